@@ -56,6 +56,10 @@ dyn_o_mite:
   # Connections to the datastore, per protocol version that clients negotiated.
   #datastore_connections: 1
 
+  # So many databases of the datastore, from 0 on, are served, replicated and compared; the same on all nodes. 1
+  # where something else keeps its data in the others.
+  #databases: 16
+
   # User name for AUTH on the datastore. Default: none.
   #datastore_user: default
 
@@ -98,6 +102,20 @@ dyn_o_mite:
   # Most client connections at a time; further ones are told so and closed. 0: no limit. C Dynomite reads it and
   # enforces no limit; here it holds.
   #client_connections: 0
+
+  # Password that clients have to give with AUTH or HELLO. The ports of dyn_listen and stats_listen do not ask for
+  # it. Default: none.
+  #requirepass: secret
+
+  # MULTI with keys of several owners: whole (it is refused) or split (each owner's part is one unit).
+  #transactions: whole
+
+  # Whether a script may write, without an error, keys that it has not declared and that another node owns. Only
+  # scripts with the same first key find them, and they are not compared or copied.
+  #stray_script_keys: false
+
+  # For tests: CONFIG SET, DEBUG, SAVE and their like are passed on, to one datastore.
+  #admin_commands: false
 
   # Unanswered requests of one client past which its socket is not read until half are answered. Bytes.
   #client_soft_budget_bytes: 8388608

@@ -7,7 +7,7 @@ DOCS = Path(__file__).resolve().parent
 sys.path.insert(0, str(DOCS.parent))
 
 from dynomite_mp import __version__  # noqa: E402
-from dynomite_mp.config.settings import describe_markdown  # noqa: E402
+from dynomite_mp.config.settings_text import describe_markdown  # noqa: E402
 
 project = "dynomite-mp"
 author = "the dynomite-mp authors"

@@ -90,6 +90,13 @@ class WarmUpMode(Enum):
     FORCE = "force"
 
 
+class Transactions(Enum):
+    """What becomes of a transaction whose keys have several owners (`transactions:`)."""
+
+    WHOLE = "whole"
+    SPLIT = "split"
+
+
 class SecureServerOption(Enum):
     """Which peer links are encrypted (`secure_server_option:`)."""
 

@@ -162,18 +162,18 @@ _PROTOCOL: tuple[Row, ...] = (
 
 # Commands that are not served, by the reason. Named in the routing column of proto/redis/commands.py.
 _REFUSED: tuple[Row, ...] = (
-    ("blocking_not_built", "blocking commands are not served yet; poll with the form that does not block"),
+    ("blocking_not_built", "nodes do not block for each other; send the command to the client port"),
     ("transactions_not_built", "transactions are not served yet; send the commands without MULTI or use a script"),
     ("pubsub_not_built", "publish and subscribe are not served yet; connect to the datastore itself"),
     ("keyspace_not_built", "commands over the whole key space are not served yet; send them to each datastore"),
-    ("scripts_not_built", "stored scripts and functions are not managed yet; use EVAL with the script's text"),
-    ("client_admin_not_built", "clients are not listed or ended by command yet; use the admin port"),
+    ("scripts_not_built", "scripts are not debugged or shown through a node; send it to the datastore itself"),
+    ("client_admin_not_built", "clients are not paused; /state/standby of the admin port lets a datastore rest"),
     (
         "never_on_shared_connection",
         "the command takes over a connection that many clients share; connect to the datastore itself",
     ),
     ("datastore_administration", "administration of a datastore is not passed on; send it to the datastore itself"),
-    ("one_database", "there is one database, number 0; give the keys a prefix instead"),
+    ("one_database", "nodes do not copy between databases for each other; send the command to the client port"),
     ("replicas_by_level", "replicas are waited for by consistency level; use dyno_config:conn_consistency"),
     (
         "sort_by_other_keys",
@@ -183,7 +183,8 @@ _REFUSED: tuple[Row, ...] = (
 )
 
 _OWN: tuple[Row, ...] = (
-    ("keys_span_nodes", "the keys of this command belong to different nodes; give them one hash tag"),
+    ("keys_span_nodes", "the keys of this command belong to different nodes; give them one hash tag"
+     ' (hash_tag: "{}") or use a database from 1 up'),
     ("no_owner", "no node owns this key in this rack; check the tokens with dynomite-mp status", NOT_YET),
     ("outcome_unknown", "outcome unknown; read the key before sending the command again", Fate.OPEN),
     ("no_lead", "no replica of the key may execute this command at the moment; send it again", NOT_YET),
@@ -223,6 +224,39 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: the value is larger than the datastore's proto-max-bulk-len; "
         "raise that or store less under one key",
         NOT_YET | Fate.LARGE,
+    ),
+    (
+        "transaction_spans_nodes",
+        "-EXECABORT dynomite-mp: the keys of this transaction belong to different nodes; give them one hash tag "
+        '(hash_tag: "{}"), use a database from 1 up, or set transactions: split',
+    ),
+    (
+        "transaction_of_all_keys",
+        "-EXECABORT dynomite-mp: in a cluster {name} cannot be one unit with other commands; send it outside MULTI",
+    ),
+    (
+        "stray_key",
+        "-ERR dynomite-mp: the script has run and has written {name}, which belongs to another node, so only scripts "
+        "find it; give its keys one hash tag, use a database from 1 up, or set stray_script_keys: true",
+    ),
+    (
+        "older_nodes",
+        "-ERR dynomite-mp: some nodes are of C Dynomite or of an older release, and would not follow this; "
+        "upgrade them first",
+    ),
+    (
+        "few_databases",
+        "-ERR dynomite-mp: the datastore has fewer databases than the node offers; set databases: to as many as it has",
+    ),
+    (
+        "no_watch",
+        "-ERR dynomite-mp: WATCH needs a lead, which nodes have only where their datacenter's links are plain; "
+        "use a script, or secure_server_option: datacenter",
+    ),
+    ("swap_in_cluster", "-ERR dynomite-mp: databases live on different nodes and cannot be swapped; MOVE their keys"),
+    (
+        "transaction_too_large",
+        "-ERR dynomite-mp: the transaction is larger than client_hard_limit_bytes; raise that or send less at a time",
     ),
 )
 

@@ -19,6 +19,8 @@ from array import array
 from libc.stdint cimport int8_t, int32_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memchr, memcpy
 
+from dynomite_mp.proto.key_names cimport NAME_HEAD, NO_DATABASE, database_named, database_token
+
 from dynomite_mp.errors import TopologyError
 
 HASH_NAMES = (
@@ -288,6 +290,9 @@ cdef uint32_t md5(const char* key, size_t n) noexcept nogil:
 
 
 cdef uint32_t token_of(int hash_kind, const char* key, size_t n) noexcept nogil:
+    cdef int database = database_named(key, n)
+    if database != NO_DATABASE:
+        return database_token(database)
     if hash_kind == HASH_MURMUR:
         return murmur(key, n)
     if hash_kind == HASH_ONE_AT_A_TIME:
@@ -325,6 +330,9 @@ cdef void hash_tag_span(
     out[0] = key
     outlen[0] = n
     if (a == 0 and b == 0) or n == 0:
+        return
+    if database_named(key, n) != NO_DATABASE:       # a database stays together, whatever tags its keys have
+        outlen[0] = NAME_HEAD
         return
     first = <const char*>memchr(key, <uint8_t>a, n)
     if first == NULL:

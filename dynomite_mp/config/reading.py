@@ -18,7 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dynomite_mp.config.other_nodes import other_nodes
-from dynomite_mp.config.settings import CONSISTENCIES, DEFAULT_POOL, SECURE_OPTIONS, SETTINGS, Config, Setting, describe
+from dynomite_mp.config.settings import CONSISTENCIES, DEFAULT_POOL, SECURE_OPTIONS, SETTINGS, Config, Setting
+from dynomite_mp.config.settings_text import describe
 from dynomite_mp.config.slips import EMPTY, find_slip, foreign_byte
 from dynomite_mp.config.values import (
     TOKEN_SPACE,
@@ -52,9 +53,8 @@ SHAPE = "the file must hold one pool name with its settings below it, indented"
 OTHER_WORDS = {
     "redis": "use data_store: 0 (Redis) or 1 (memcached)",
     "redis_auth": "use datastore_password",
-    "requirepass": "use datastore_password",
-    "redis_requirepass": "use datastore_password",
-    "redis_db": "only database 0 exists",
+    "redis_requirepass": "use datastore_password, and requirepass for clients",
+    "redis_db": "clients choose their database, with SELECT or in the URL",
     "gossip": "use enable_gossip",
     "stats_port": "use stats_listen",
     "<<": "merge keys are not supported",

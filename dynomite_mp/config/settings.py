@@ -9,7 +9,6 @@ Invariants: the name of a field is the key; the default is read by the same read
 never changes, a reload makes another one.
 """
 
-import textwrap
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 from enum import Enum
@@ -18,7 +17,7 @@ from typing import Any
 
 from dynomite_mp.config import values as read
 from dynomite_mp.config.values import Address, DatastorePersistence, LogFormat, Seed, SeedProvider, Server
-from dynomite_mp.enums import Consistency, DataStore, SecureServerOption, WarmUpMode
+from dynomite_mp.enums import Consistency, DataStore, SecureServerOption, Transactions, WarmUpMode
 
 DEFAULT_POOL = "dyn_o_mite"
 KIB, MIB, GIB = 1024, 1024**2, 1024**3
@@ -176,6 +175,10 @@ class Config:
         "Protocol of the datastore: 0 is Redis, Valkey and the like, 1 is memcached.")
     datastore_connections: int = c_number(
         "datastore", "1", "Connections to the datastore, per protocol version that clients negotiated.")
+    databases: int = setting(
+        "datastore", read.number(low=1, high=16), "16",
+        "So many databases of the datastore, from 0 on, are served, replicated and compared; the same on all nodes."
+        " 1 where something else keeps its data in the others.")
     datastore_user: str | None = setting(
         "datastore", read.read_text, None, "User name for AUTH on the datastore.",
         default_doc="none", example="default")
@@ -219,6 +222,20 @@ class Config:
         "clients", read.number(), "0",
         "Most client connections at a time; further ones are told so and closed. 0: no limit.",
         differs="C Dynomite reads it and enforces no limit; here it holds", live="workers")
+    requirepass: str | None = setting(
+        "clients", read.read_text, None,
+        "Password that clients have to give with AUTH or HELLO. The ports of dyn_listen and stats_listen do not ask for"
+        " it.", default_doc="none", example="secret", secret=True)
+    transactions: Transactions = setting(
+        "clients", read.choice(Transactions), "whole",
+        "MULTI with keys of several owners: whole (it is refused) or split (each owner's part is one unit).")
+    stray_script_keys: bool = setting(
+        "clients", read.read_bool, "false",
+        "Whether a script may write, without an error, keys that it has not declared and that another node owns. Only"
+        " scripts with the same first key find them, and they are not compared or copied.", live="workers")
+    admin_commands: bool = setting(
+        "clients", read.read_bool, "false",
+        "For tests: CONFIG SET, DEBUG, SAVE and their like are passed on, to one datastore.", live="workers")
     client_soft_budget_bytes: int = setting(
         "clients", read.size_bytes(low=16 * KIB), str(8 * MIB),
         "Unanswered requests of one client past which its socket is not read until half are answered.", unit="bytes",
@@ -437,57 +454,3 @@ def told(key: str, value: Any) -> Any:
     if issubclass(kind, Enum) and not isinstance(value, kind):
         return kind[str(value).upper()]
     return kind(int(value))
-
-
-FILE_HEAD = """\
-Every setting of dynomite-mp, with its meaning and default. The file as it is starts one node with a datastore of its
-own. It is made from the table in config/settings.py by `python -m dynomite_mp.settings`: edit the table, not this.
-Commented lines show the default, or an example where there is none. Numbers are decimal digits.
-"""
-ACTIVE_KEYS = ("listen", "dyn_listen", "tokens")
-
-
-def describe() -> str:
-    """The text of conf/dynomite.yml."""
-    lines = [f"# {line}" for line in FILE_HEAD.splitlines()]
-    lines += ["", f"{DEFAULT_POOL}:"]
-    for section, title in SECTIONS.items():
-        lines += ["", f"  # ---- {title} " + "-" * (70 - len(title))]
-        for key, row in SETTINGS.items():
-            if row.section == section:
-                lines += ["", *(f"  # {line}" for line in textwrap.wrap(describe_row(row), 112))]
-                lines += [("  " if key in ACTIVE_KEYS else "  #") + line for line in example_lines(key, row)]
-    return "\n".join(lines) + "\n"
-
-
-def describe_row(row: Setting) -> str:
-    """What a key means, in sentences."""
-    parts = [row.doc]
-    if row.unit:
-        parts.append({"ms": "Milliseconds.", "bytes": "Bytes."}[row.unit])
-    if row.default_doc:
-        parts.append(f"Default: {row.default_doc}.")
-    if row.differs:
-        parts.append(row.differs + ".")
-    if row.pending:
-        parts.append("Not acted on yet.")
-    return " ".join(parts)
-
-
-def example_lines(key: str, row: Setting) -> list[str]:
-    text = row.default if row.default is not None else row.example
-    return [f"{key}:", f"- {text}"] if row.shape == "list" else [f"{key}: {text}"]
-
-
-def describe_markdown() -> str:
-    """The settings page of the documentation."""
-    lines = ["# Settings", "", "Made from the settings table. Keys of C Dynomite are marked with C.", ""]
-    for section, title in SECTIONS.items():
-        lines += [f"## {title[0].upper() + title[1:]}", "", "| key | default | | meaning |", "|---|---|---|---|"]
-        for key, row in SETTINGS.items():
-            if row.section == section:
-                default = f"`{row.default}`" if row.default is not None else ""
-                meaning = describe_row(row).replace("|", "\\|").replace("<", "&lt;")
-                lines.append(f"| `{key}` | {default} | {'C' if row.since_c else ''} | {meaning} |")
-        lines.append("")
-    return "\n".join(lines).rstrip() + "\n"

@@ -77,6 +77,7 @@ STORE_GIVEN: Final = 0x6D
 KEY_COMPARED: Final = 0x6E
 KEY_SETTLED: Final = 0x6F
 PING_PROBE: Final = 0x70
+NEWS: Final = 0x71
 
 NO_EPISODE: Final = 0
 REASON_DOUBT: Final = 8
@@ -255,10 +256,10 @@ _ROWS = (
         FAR_C_NODES,
         "far_c_nodes",
         "replication > io",
-        ("are_there", "reached_ms"),
-        1,
+        ("are_there", "reached_ms", "are_older"),
+        2,
         "whether other datacenters have nodes of C Dynomite, which take the commands of C's own table only; what was"
-        " written before that time has reached the first datacenter",
+        " written before that time has reached the first datacenter; whether any node there knows no units",
     ),
     Message(
         STORE_GIVEN,
@@ -426,20 +427,8 @@ _ROWS = (
         SHARD_WRITE,
         "shard_write",
         "io > io",
-        (
-            "req_id",
-            "flags",
-            "deadline_ms",
-            "clock",
-            "stamp",
-            "origin_node",
-            "origin_boot",
-            "origin_worker",
-            "sequence",
-            "marks",
-            "conflict_class",
-            "request",
-        ),
+        ("req_id", "flags", "deadline_ms", "clock", "stamp", "origin_node", "origin_boot", "origin_worker", "sequence",
+         "marks", "conflict_class", "request"),
         1,
         "a SHARD_REQUEST of a peer, with what the extension of its frame said",
         hot=True,
@@ -454,7 +443,8 @@ _ROWS = (
         "is the other process handling its ring; the receiver of a question sends the same nonce and time back",
         with_sender=True,
     ),
-)
+    Message(NEWS, "news", "replication > io", ("number", "news"), 1, "of another io worker; answered by a PEER_CALL"),
+)  # fmt: skip
 
 MESSAGES: Final[Mapping[int, Message]] = MappingProxyType({row.id: row for row in _ROWS})
 BY_NAME: Final[Mapping[str, Message]] = MappingProxyType({row.name: row for row in _ROWS})

@@ -290,8 +290,11 @@ class IoProxy(WorkerProxy):
     def peer_answer(self, call_id: int, reply: bytes) -> bool:
         return self._send(messages.PEER_ANSWER, call_id, reply)
 
-    def far_c_nodes(self, are_there: bool, reached_ms: int) -> bool:
-        return self._send(messages.FAR_C_NODES, are_there, reached_ms)
+    def far_c_nodes(self, are_there: bool, reached_ms: int, are_older: bool) -> bool:
+        return self._send(messages.FAR_C_NODES, are_there, reached_ms, are_older)
+
+    def news(self, number: int, news: bytes) -> bool:
+        return self._send(messages.NEWS, number, news)
 
     def store_given(self, is_done: bool, contained_ms: int, until_ms: int) -> bool:
         return self._send(messages.STORE_GIVEN, is_done, contained_ms, until_ms)

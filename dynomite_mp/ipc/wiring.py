@@ -137,7 +137,7 @@ WIRING: Final[tuple[RingRow, ...]] = (
         Role.REPLICATION,
         Role.IO,
         (messages.REPLICA_REPLY, messages.PEER_ANSWER, *_KEYS, messages.LEADING, messages.FAR_C_NODES,
-         messages.STORE_GIVEN, messages.PING_PROBE),
+         messages.STORE_GIVEN, messages.NEWS, messages.PING_PROBE),
         MIB,
         FullPolicy.QUEUE,
         "answers of other datacenters, and of the replication process to other nodes",

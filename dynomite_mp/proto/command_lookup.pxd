@@ -38,8 +38,7 @@ cdef enum:
     SESSION_NONE = 0
     SESSION_LEASE = 1           # needs a datastore connection of its own while it runs
     SESSION_PIN = 2             # changes the state of the client's connection
-    SESSION_BEGIN = 3           # what comes from here on is carried out together
-    SESSION_END = 4             # up to here
+    SESSION_DESK = 3            # the desk says what becomes of it (workers.io.path.conversations)
 
     # CommandRow.split
     SPLIT_NONE = 0
@@ -113,14 +112,8 @@ cdef enum:
     LOCAL_CLIENT_SETINFO = 48
     LOCAL_CLIENT_SETNAME = 49
     LOCAL_CLIENT_CAPA = 50
-    LOCAL_ALL_NODES = 60        # from here on all nodes are asked (workers.replication.all_nodes)
-    LOCAL_END_SCRIPT = 60
-    LOCAL_COUNT = 61
-    LOCAL_KEYS = 62
-    LOCAL_ANY_KEY = 63
-    LOCAL_PAGE = 64
-    LOCAL_CLEAR = 65
-    LOCAL_CLEAR_ONE = 66        # database
+    LOCAL_DESK = 59             # by its name, at the desk
+    LOCAL_ALL_NODES = 60        # the same; and of another node's, this node's datastore is asked
 
 
 cdef struct CommandRow:
@@ -150,6 +143,8 @@ cdef struct CommandRow:
     uint8_t lead_unless         # it is the lack of the word that makes it so
     const char* lead_words      # with one of these the class is CONFLICT_LEAD: words of lower case, each ended by a
     #                             NUL, one more at the end; NULL: the class does not depend on options
+    uint8_t is_planned          # commands.PLANNED
+    uint8_t is_plain            # it goes its way as it is: not refused, not answered here, not for the desk
     uint8_t is_container        # the second argument names a subcommand: subcommand_lookup
 
 

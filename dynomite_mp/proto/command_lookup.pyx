@@ -137,13 +137,7 @@ _LOCAL = {
     "select": LOCAL_SELECT,
     "dyno_config:conn_consistency": LOCAL_CONSISTENCY,
     "dyno": LOCAL_DYNO,
-    "script|kill": LOCAL_END_SCRIPT,
-    "dbsize": LOCAL_COUNT,
-    "keys": LOCAL_KEYS,
-    "randomkey": LOCAL_ANY_KEY,
-    "scan": LOCAL_PAGE,
-    "flushall": LOCAL_CLEAR,
-    "flushdb": LOCAL_CLEAR_ONE,
+    **dict.fromkeys(("script|kill", "dbsize", "keys", "randomkey", "scan", "flushall", "flushdb"), LOCAL_ALL_NODES),
     "command": LOCAL_COMMAND,
     "command|count": LOCAL_COMMAND_COUNT,
     "command|docs": LOCAL_COMMAND_DOCS,
@@ -203,7 +197,7 @@ cdef _fill(CommandRow* out, uint32_t id, row):
     out.refuse_code = WIRE_ERRORS[row.refusal].code if row.refusal else 0
     out.routing = _ROUTING[row.routing.partition(":")[0]]
     if out.routing == ROUTING_ANSWERED:
-        out.local_code = _LOCAL[row.name]
+        out.local_code = _LOCAL.get(row.name, LOCAL_DESK) if row.session == "desk" else _LOCAL[row.name]
     out.container = table.COMMAND_IDS[row.container] if row.container else 0
     # The words of these columns stand in commands.py in the order of the enums.
     out.access = table.ACCESSES.index(row.access)
@@ -215,6 +209,8 @@ cdef _fill(CommandRow* out, uint32_t id, row):
     out.resend = table.RESENDS.index(row.resend)
     out.options = _options(row, spec)
     out.is_unordered = row.resp3_shape in ("set", "set_opt")
+    out.is_planned = row.name in table.PLANNED
+    out.is_plain = out.routing not in (ROUTING_REFUSED, ROUTING_ANSWERED) and out.session != SESSION_DESK
     out.is_container = row.name in table.CONTAINERS
     out.effect = table.EFFECTS.index(row.replicate)
     if row.lead_if is not None:

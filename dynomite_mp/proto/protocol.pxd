@@ -74,6 +74,12 @@ cdef struct Protocol:
     int (*fit_value)(const char* p, size_t n, int refused, Buf* out) except -1
     bint (*has_larger)(const char* p, size_t n, size_t largest) noexcept nogil
 
+    # Databases: a request whose keys name one (proto.key_names); the same for the datastore; how that is told which
+    int (*in_database)(const char* p, RequestScan* s, const CommandRow* row, int database, Buf* out) except -1
+    int (*without_database)(const char* p, size_t n, Buf* out) except -1
+    int (*put_select)(Buf* out, int database) except -1
+    # Whether a reply says that nothing was found
+    bint (*is_nothing)(const char* p, size_t n) noexcept nogil
     # Commands that nodes use among themselves: "publish this key", "for me alone"; what writes a value
     uint16_t publish
     uint16_t publish_here

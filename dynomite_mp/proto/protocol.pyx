@@ -8,6 +8,7 @@ What it is not: it has no state, and no function of its own; who asks goes by Da
 
 from dynomite_mp.proto.command_lookup cimport command_lookup
 from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.proto.redis.databases cimport in_database, put_select, without_database
 from dynomite_mp.proto.redis.effects cimport (
     conflict_asked, conflict_of, effect_conflict, effect_is_same, effect_of, effect_of_probes, effect_probes,
 )
@@ -19,6 +20,7 @@ from dynomite_mp.proto.redis.peek cimport peek_key
 from dynomite_mp.proto.redis.plain_values cimport fit_value, has_larger, unfit_version
 from dynomite_mp.proto.redis.refusals cimport fate_of, is_error, says
 from dynomite_mp.proto.redis.reply_digest cimport digest_of
+from dynomite_mp.proto.redis.reply_leaves cimport is_nothing
 from dynomite_mp.proto.redis.request_writer cimport put_key_request
 from dynomite_mp.proto.redis.resp cimport (
     inline_to_array, next_reply, next_request, request_key, request_refusal, set_max_bulk, walk_key, walk_keys,
@@ -82,6 +84,10 @@ REDIS.stand_in_reply = stand_in_reply
 REDIS.unfit_version = unfit_version
 REDIS.fit_value = fit_value
 REDIS.has_larger = has_larger
+REDIS.in_database = in_database
+REDIS.without_database = without_database
+REDIS.put_select = put_select
+REDIS.is_nothing = is_nothing
 REDIS.ok, REDIS.ok_len = b"+OK\r\n", 5
 REDIS.pong, REDIS.pong_len = b"+PONG\r\n", 7
 REDIS.arguments = arguments_redis

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from dynomite_mp.enums import DataStore
-from dynomite_mp.store.question import Held, Progress, Question, Value
+from dynomite_mp.store.question import Held, Progress, Question, Requests, Value
 from dynomite_mp.store.redis import Redis
 
 
@@ -109,7 +109,17 @@ class Dialect(Protocol):
     def log_files(self) -> Sequence[str]:
         """Patterns, in its directory: where a managed one writes what it is told as it goes."""
 
+    def serving(self, databases: int) -> "Dialect":
+        """The same, for so many databases; their keys are called as in proto.key_names."""
+
+    def directly(self, asked: Requests) -> Question[list[Any]]:
+        """What another node would be asked, on a connection to the datastore itself."""
+
     # ---- a connection begins
+
+    @property
+    def database_probes(self) -> Sequence[bytes]:
+        """One that has too few databases refuses the first; the others leave the connection as it was."""
 
     def login(self, user: str | None, password: str | None) -> bytes:
         """Empty where none is needed."""
@@ -145,7 +155,7 @@ class Dialect(Protocol):
         """What this datastore lacks for a node of ours, in words; mostly nothing."""
 
     def count(self) -> Question[int]:
-        """Of keys."""
+        """Of keys, in all databases."""
 
     def evicts(self) -> Question[bool]:
         """Whether it drops keys to make room for others."""
@@ -154,25 +164,23 @@ class Dialect(Protocol):
         """About so many keys, from 0 until the cursor is 0 again. A key may come twice."""
 
     def told(self, answer: Any, protocol: int) -> bytes:
-        """To a client: a number, keys, or True for a success."""
+        """To a client: numbers or keys."""
 
     def refused(self, why: str) -> bytes:
         """The same of an error."""
 
-    def clear_asked(self, options: Sequence[bytes]) -> None:
-        """Of a client who wants all keys removed. Refused."""
+    def sizes(self) -> Question[dict[int, int]]:
+        """Keys by database; empty ones may be left out."""
 
-    def matching(self, options: Sequence[bytes]) -> Question[list[bytes]]:
+    def matching(self, database: int, options: Sequence[bytes]) -> Question[list[bytes]]:
         """Keys, by a client's pattern. Refused."""
 
-    def page_as_asked(self, cursor: int, options: Sequence[bytes]) -> Question[tuple[int, list[bytes]]]:
+    def page_as_asked(self, database: int, cursor: int, options: Sequence[bytes]) -> Question[tuple[int, list[bytes]]]:
         """As `page`, with a client's options. Refused."""
 
-    def any_key(self) -> Question[bytes | None]: ...
-    def remove(self, keys: Sequence[bytes]) -> Question[None]:
-        """As a client would."""
+    def any_key(self, database: int) -> Question[bytes | None]: ...
 
-    def end_script(self) -> Question[tuple[int, bytes]]:
+    def end_script(self, is_function: bool = False) -> Question[tuple[int, bytes]]:
         """What runs there, as a client wants it ended: the reply that says how that went, and of several the higher
         number counts."""
 

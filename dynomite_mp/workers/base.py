@@ -100,7 +100,7 @@ class WorkerContext:
     @property
     def dialect(self) -> Dialect:
         """Of the datastore, and of those of all other nodes."""
-        return DIALECTS[self.config.data_store]
+        return DIALECTS[self.config.data_store].serving(self.config.databases)
 
     @property
     def spill(self) -> SpillDirectory:

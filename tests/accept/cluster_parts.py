@@ -100,9 +100,9 @@ class Cluster:
 
     # -- who owns what -----------------------------------------------------------------------------------------------
 
-    def owners(self, key: bytes, datacenter: str | None = None) -> list[Node]:
+    def owners(self, key: bytes, datacenter: str | None = None, database: int = 0) -> list[Node]:
         """The node of every rack that must hold the key, by the models."""
-        token = token_of(key)
+        token = token_model.of_database(database) if database else token_of(key)
         found = []
         for (its_datacenter, _), nodes in self.racks.items():
             if datacenter in (None, its_datacenter):
@@ -130,12 +130,18 @@ class Cluster:
             )  # fmt: skip
         return time.monotonic() - started
 
-    def replica_problems(self, only_prefix: bytes = b"") -> list[str]:
+    def wait_equal(self, database: int = 0, timeout_s: float = 30.0) -> None:
+        with contextlib.suppress(AssertionError):  # what differs says more
+            wait_for(lambda: not self.replica_problems(database=database), timeout_s, poll_s=0.1)
+        problems = self.replica_problems(database=database)
+        assert not problems, problems[:5]
+
+    def replica_problems(self, only_prefix: bytes = b"", database: int = 0) -> list[str]:
         """Every key that is not equal on all of its owners, or is on a node that does not own it."""
-        held = {node.host: contents(node, only_prefix) for node in self.nodes}
+        held = {node.host: contents(node, only_prefix, database) for node in self.nodes}
         problems = []
         for key in sorted({key for content in held.values() for key in content}):
-            owners = {node.host for node in self.owners(key)}
+            owners = {node.host for node in self.owners(key, database=database)}
             holders = {host for host, content in held.items() if key in content}
             if holders != owners:
                 problems.append(f"{key!r} is on {sorted(holders)}, its owners are {sorted(owners)}")
@@ -205,9 +211,10 @@ def queued(node: Node) -> int:
 # ---- what a datastore holds ------------------------------------------------------------------------------------------
 
 
-def contents(node: Node, only_prefix: bytes = b"") -> dict[bytes, tuple[Any, int]]:
+def contents(node: Node, only_prefix: bytes = b"", database: int = 0) -> dict[bytes, tuple[Any, int]]:
     """Every key of a node's own datastore: its value in a form that compares, and when it expires (-1: never)."""
     with node.store() as store:
+        raw(store, b"SELECT", b"%d" % database)
         keys = [key for key in raw(store, b"KEYS", b"*") if key.startswith(only_prefix)]
         kinds = many(store, [(b"TYPE", key) for key in keys])
         kept = [(key, kind) for key, kind in zip(keys, kinds, strict=True) if kind in READ_WHOLE]

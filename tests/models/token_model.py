@@ -171,3 +171,8 @@ def tagged(key: bytes, pair: bytes) -> bytes:
     _, opened, rest = key.partition(pair[:1])
     tag, closed, _ = rest.partition(pair[1:])
     return tag if opened and closed else key
+
+
+def of_database(database: int) -> int:
+    """Of every key of a database from 1 on: its four bits in reverse, then a mark."""
+    return int(f"{database:04b}"[::-1], 2) << 28 | 0xDB5A17

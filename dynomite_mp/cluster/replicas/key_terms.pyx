@@ -25,16 +25,16 @@ cdef class KeyTerms:
     def __dealloc__(self):
         free(self.terms)
 
-    cdef bint begin(self, uint32_t token, uint32_t term, uint64_t before) noexcept nogil:
-        cdef KeyTerm* seen = &self.terms[token & (TERMS - 1)]
-        if seen.token == token and seen.term == term:
+    cdef bint begin(self, uint32_t key, uint32_t term, uint64_t before) noexcept nogil:
+        cdef KeyTerm* seen = &self.terms[key & (TERMS - 1)]
+        if seen.key == key and seen.term == term:
             return False
-        seen.token, seen.term, seen.before = token, term, before
+        seen.key, seen.term, seen.before = key, term, before
         return True
 
-    cdef uint64_t take(self, uint32_t token, uint32_t term) noexcept nogil:
-        cdef KeyTerm* seen = &self.terms[token & (TERMS - 1)]
-        cdef uint64_t before = seen.before if seen.token == token and seen.term == term else 0
+    cdef uint64_t take(self, uint32_t key, uint32_t term) noexcept nogil:
+        cdef KeyTerm* seen = &self.terms[key & (TERMS - 1)]
+        cdef uint64_t before = seen.before if seen.key == key and seen.term == term else 0
         if before:
             seen.before = 0
         return before

@@ -8,3 +8,6 @@ from dynomite_mp.cluster.replicas.write_table cimport WriteId, WriteTable
 cdef void take_back(WriteTable table, uint64_t hash, const WriteId* id) noexcept nogil
 # It was executed, and has changed nothing: it is not to be executed again.
 cdef void leave_out(WriteTable table, uint64_t hash, const WriteId* id) noexcept nogil
+
+# A script has written a key that it had not named, in the place that its stamp says.
+cdef void take_in(WriteTable table, uint64_t hash, const WriteId* id, uint64_t stamp) noexcept nogil

@@ -12,7 +12,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 
 from dynomite_mp.cluster.replicas.write_table cimport (
     BOUNDARY, ENTRY_COPIED, ENTRY_DISORDERED, ENTRY_GIVEN, ENTRY_LACKING, ENTRY_PUBLISHED, FAMILY_MIXED, GONE, WINDOW,
-    Bucket, Entry, Origin, Recent, WriteId, WriteTable, id_of, is_of, key_hash,
+    COMES_FIRST, WRITE_ORDERED, Bucket, Entry, Origin, Recent, WriteId, WriteTable, id_of, is_of, key_hash,
 )
 
 cdef enum:
@@ -45,6 +45,18 @@ cdef void leave_out(WriteTable table, uint64_t hash, const WriteId* id) noexcept
             return
         newer = recent
         at = 0 if recent.back in (0, GONE) else at - recent.back
+
+
+cdef void take_in(WriteTable table, uint64_t hash, const WriteId* id, uint64_t stamp) noexcept nogil:
+    """Newer writes may have been noted, but the datastore had them in order."""
+    cdef Bucket* bucket = &table.buckets[hash & table.bucket_mask]
+    cdef int way = table.find(bucket, hash)
+    cdef bint was_disordered = way >= 0 and bucket.entries[way].flags & ENTRY_DISORDERED
+    table.note(hash, WRITE_ORDERED, FAMILY_MIXED, id, stamp, COMES_FIRST)
+    bucket = &table.buckets[hash & table.bucket_mask]   # there may be more of them now
+    way = table.find(bucket, hash)
+    if way >= 0 and not was_disordered:
+        bucket.entries[way].flags &= ~<int>ENTRY_DISORDERED
 
 
 cdef void step_back(WriteTable table, Bucket* bucket, int way, const Recent* left_out) noexcept nogil:

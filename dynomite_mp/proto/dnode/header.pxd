@@ -30,7 +30,8 @@ cpdef enum:                     # DnodeScan.version
     DNODE_VERSION_BATCHES = 3   # the same, and it reads batches of writes and runs of replies
     DNODE_VERSION_ORDERS = 4    # the same, and as a key's lead it executes every write whose order or reply matters
     DNODE_VERSION_PLACES = 5    # the same, and it knows nodes by their places in the ring (cluster.places), and errands
-    DNODE_VERSION_NEWEST = 5    # what this version writes
+    DNODE_VERSION_UNITS = 6     # the same, and it takes units, databases and DYNO HEAR
+    DNODE_VERSION_NEWEST = 6    # what this version writes
 
 cdef enum:
     DNODE_HEADER_MOST = 128     # bytes of a header beside its data

@@ -1,6 +1,6 @@
 """What nodes of ours ask each other beside the requests of clients: DYNO, a word, and what goes with it.
 
-    call(question), about_key(key), about_place() ---------> a request; it starts with OURS_ONLY
+    call, hear, about_key, about_place -------> a request; it starts with OURS_ONLY
     the answer  <--call_answered, answer_of-- the reply to a call
                 <--key_answered-------------- the reply about a key
 
@@ -14,6 +14,12 @@ import hiredis
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.proto.redis.requests import request
 
+ALL_NODES: Final = "*"
+OWN_DATACENTER: Final = "+"
+OWN_NODE: Final = ""
+"""Whom news are for, if not for the node at one place of the ring."""
+WITH_OWN_NODE: Final = (ALL_NODES, OWN_DATACENTER, OWN_NODE)
+
 OURS_ONLY: Final = b"*3\r\n$4\r\nDYNO\r\n"
 """A C node would close the connection."""
 
@@ -21,6 +27,11 @@ OURS_ONLY: Final = b"*3\r\n$4\r\nDYNO\r\n"
 def call(question: bytes) -> bytes:
     """To the replication process of a node."""
     return request(b"DYNO", b"CALL", question)
+
+
+def hear(news: bytes) -> bytes:
+    """To the io workers of a node; answered as a call is."""
+    return request(b"DYNO", b"HEAR", news)
 
 
 def answer_of(answer: bytes) -> bytes:

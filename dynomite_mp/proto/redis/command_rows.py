@@ -57,14 +57,15 @@ pfadd            -2    1:1:1     write normal     -     -     commute   as_is   
 pfcount          -2    1:-1:1    read  normal     -     -     -         -                -       always      -
 pfmerge          -2    1:-1:1    write normal     -     -     lead      effect:keys      -       before_send -
 @generic
-copy             -3    1:2:1     write normal     -     -     lead      effect:keys      -       before_send -
+copy             -3    1:2:1     write normal     -     -     lead      effect:keys      desk    before_send -
 del              -2    1:-1:1    write normal     keys  sum   overwrite as_is            -       always      -
 dump             2     1:1:1     read  rack_owner -     -     -         -                -       always      -
 exists           -2    1:-1:1    read  normal     keys  sum   -         -                -       always      -
 expire           -3    1:1:1     write normal     -     -     ordered   effect:expire_at -       before_send -
 expireat         -3    1:1:1     write normal     -     -     ordered   as_is            -       before_send -
 expiretime       2     1:1:1     read  rack_owner -     -     -         -                -       always      -
-keys             2     -         read  answered   -     -     -         -                -       always      -
+keys             2     -         read  answered   -     -     -         -                desk    always      -
+move             3     1:1:1     write answered   -     -     lead      -                desk    -           -
 object|encoding  3     2:2:1     read  rack_owner -     -     -         -                -       always      -
 object|freq      3     2:2:1     read  rack_owner -     -     -         -                -       always      -
 object|help      2     -         -     local_node -     -     -         -                -       always      -
@@ -75,13 +76,13 @@ pexpire          -3    1:1:1     write normal     -     -     ordered   effect:e
 pexpireat        -3    1:1:1     write normal     -     -     ordered   as_is            -       before_send -
 pexpiretime      2     1:1:1     read  rack_owner -     -     -         -                -       always      -
 pttl             2     1:1:1     read  rack_owner -     -     -         -                -       always      -
+randomkey        1     -         read  answered   -     -     -         -                desk    always      -
 rename           3     1:2:1     write normal     -     -     lead      effect:keys      -       before_send -
 renamenx         3     1:2:1     write normal     -     -     lead      effect:keys      -       before_send -
 restore          -4    1:1:1     write normal     -     -     overwrite? effect:expire_at -      always      -
-randomkey        1     -         read  answered   -     -     -         -                -       always      -
-scan             -2    -         read  answered   -     -     -         -                -       always      -
-sort             -2    special   write normal     -     -     lead      effect:keys      -       before_send -
-sort_ro          -2    special   read  normal     -     -     -         -                -       always      -
+scan             -2    -         read  answered   -     -     -         -                desk    always      -
+sort             -2    special   write normal     -     -     lead      effect:keys      desk    before_send -
+sort_ro          -2    special   read  normal     -     -     -         -                desk    always      -
 touch            -2    1:-1:1    read  normal     keys  sum   -         -                -       always      -
 ttl              2     1:1:1     read  rack_owner -     -     -         -                -       always      -
 type             2     1:1:1     read  normal     -     -     -         -                -       always      -
@@ -214,8 +215,8 @@ xinfo|stream     -3    2:2:1     read  rack_owner -     -     -         -       
 xlen             2     1:1:1     read  normal     -     -     -         -                -       always      -
 xpending         -3    1:1:1     read  rack_owner -     -     -         -                -       always      -
 xrange           -4    1:1:1     read  normal     -     -     -         -                -       always      -
-xread            -4    streams   read  normal     -     -     -         -                -       always      map
-xreadgroup       -7    streams   write normal     -     -     lead      effect:group     -       before_send map
+xread            -4    streams   read  normal     -     -     -         -                desk    always      map
+xreadgroup       -7    streams   write normal     -     -     lead      effect:group     desk    before_send map
 xrevrange        -4    1:1:1     read  normal     -     -     -         -                -       always      -
 xsetid           -3    1:1:1     write normal     -     -     ordered   as_is            -       before_send -
 xtrim            -4    1:1:1     write normal     -     -     ordered   as_is            -       before_send -
@@ -244,16 +245,61 @@ json.strlen      -2    1:1:1     read  normal     -     -     -         -       
 json.toggle      3     1:1:1     write normal     -     -     lead      effect:keys      -       before_send -
 json.type        -2    1:1:1     read  normal     -     -     -         -                -       always      -
 @script
-eval             -3    numkeys:2 write normal     -     -     lead      as_is            -       before_send script
-eval_ro          -3    numkeys:2 read  normal     -     -     -         -                -       always      script
-evalsha          -3    numkeys:2 write normal     -     -     lead      as_is            -       before_send script
-evalsha_ro       -3    numkeys:2 read  normal     -     -     -         -                -       always      script
-fcall            -3    numkeys:2 write normal     -     -     lead      as_is            -       before_send script
-fcall_ro         -3    numkeys:2 read  normal     -     -     -         -                -       always      script
-script|exists    -3    -         -     all_nodes  -     -     -         -                -       never       -
-script|flush     -2    -         -     all_nodes  -     -     -         -                -       never       -
-script|kill      2     -         -     answered   -     -     -         -                -       never       -
-script|load      3     -         -     all_nodes  -     -     -         -                -       never       -
+eval             -3    numkeys:2 write normal     -     -     lead      as_is            desk    before_send script
+eval_ro          -3    numkeys:2 read  normal     -     -     -         -                desk    always      script
+evalsha          -3    numkeys:2 write normal     -     -     lead      as_is            desk    before_send script
+evalsha_ro       -3    numkeys:2 read  normal     -     -     -         -                desk    always      script
+fcall            -3    numkeys:2 write normal     -     -     lead      as_is            desk    before_send script
+fcall_ro         -3    numkeys:2 read  normal     -     -     -         -                desk    always      script
+function|delete  3     -         write answered   -     -     lead      -                desk    -           -
+function|dump    2     -         -     local_node -     -     -         -                -       always      -
+function|flush   -2    -         write answered   -     -     lead      -                desk    -           -
+function|help    2     -         -     local_node -     -     -         -                -       always      -
+function|kill    2     -         -     answered   -     -     -         -                desk    -           -
+function|list    -2    -         -     local_node -     -     -         -                -       always      maps
+function|load    -3    -         write answered   -     -     lead      -                desk    -           -
+function|restore -3    -         write answered   -     -     lead      -                desk    -           -
+function|stats   2     -         -     local_node -     -     -         -                -       always      map
+script|exists    -3    -         -     all_nodes  -     -     -         -                desk    never       -
+script|flush     -2    -         -     all_nodes  -     -     -         -                desk    never       -
+script|help      2     -         -     local_node -     -     -         -                -       always      -
+script|kill      2     -         -     answered   -     -     -         -                desk    never       -
+script|load      3     -         -     all_nodes  -     -     -         -                desk    never       -
+@blocking
+blmove           6     1:2:1     write answered   -     -     lead      -                desk    -           -
+blmpop           -5    numkeys:2 write answered   -     -     lead      -                desk    -           -
+blpop            -3    1:-2:1    write answered   -     -     lead      -                desk    -           -
+brpop            -3    1:-2:1    write answered   -     -     lead      -                desk    -           -
+brpoplpush       4     1:2:1     write answered   -     -     lead      -                desk    -           -
+bzmpop           -5    numkeys:2 write answered   -     -     lead      -                desk    -           -
+bzpopmax         -3    1:-2:1    write answered   -     -     lead      -                desk    -           -
+bzpopmin         -3    1:-2:1    write answered   -     -     lead      -                desk    -           -
+@transaction
+discard          1     -         -     answered   -     -     -         -                desk    -           -
+exec             1     -         -     answered   -     -     -         -                desk    -           -
+multi            1     -         -     answered   -     -     -         -                desk    -           -
+unwatch          1     -         -     answered   -     -     -         -                desk    -           -
+watch            -2    1:-1:1    -     answered   -     -     -         -                desk    -           -
+@pubsub
+psubscribe       -2    -         -     answered   -     -     -         -                desk    -           -
+publish          3     -         -     answered   -     -     -         -                desk    -           -
+pubsub|channels  -2    -         -     answered   -     -     -         -                desk    -           -
+pubsub|help      2     -         -     local_node -     -     -         -                -       always      -
+pubsub|numpat    2     -         -     answered   -     -     -         -                desk    -           -
+pubsub|numsub    -2    -         -     answered   -     -     -         -                desk    -           -
+pubsub|shardchannels -2 -        -     answered   -     -     -         -                desk    -           -
+pubsub|shardnumsub -2  -         -     answered   -     -     -         -                desk    -           -
+punsubscribe     -1    -         -     answered   -     -     -         -                desk    -           -
+spublish         3     1:1:1     -     answered   -     -     -         -                desk    -           -
+ssubscribe       -2    1:-1:1    -     answered   -     -     -         -                desk    -           -
+subscribe        -2    -         -     answered   -     -     -         -                desk    -           -
+sunsubscribe     -1    1:-1:1    -     answered   -     -     -         -                desk    -           -
+unsubscribe      -1    -         -     answered   -     -     -         -                desk    -           -
+@between_nodes
+dyno:apply       -4    numkeys:1 write normal     -     -     ordered   as_is            desk    before_send -
+dyno:await       3     1:1:1     read  rack_owner -     -     -         -                desk    always      -
+dyno:in          -3    1:1:1     read  rack_owner -     -     -         -                desk    always      -
+dyno:unit        -5    numkeys:1 write normal     -     -     lead      as_is            desk    before_send -
 @connection
 auth             -2    -         -     answered   -     -     -         -                pin     -           -
 client|capa      -3    -         -     answered   -     -     -         -                -       -           -
@@ -261,10 +307,14 @@ client|getname   2     -         -     answered   -     -     -         -       
 client|help      2     -         -     answered   -     -     -         -                -       -           -
 client|id        2     -         -     answered   -     -     -         -                -       -           -
 client|info      2     -         -     answered   -     -     -         -                -       -           verbatim
+client|kill      -3    -         -     answered   -     -     -         -                desk    -           -
+client|list      -2    -         -     answered   -     -     -         -                desk    -           verbatim
 client|no-evict  3     -         -     answered   -     -     -         -                -       -           -
 client|no-touch  3     -         -     answered   -     -     -         -                -       -           -
+client|reply     3     -         -     answered   -     -     -         -                desk    -           -
 client|setinfo   4     -         -     answered   -     -     -         -                -       -           -
 client|setname   3     -         -     answered   -     -     -         -                pin     -           -
+client|unblock   -3    -         -     answered   -     -     -         -                desk    -           -
 echo             2     -         -     answered   -     -     -         -                -       -           -
 hello            -1    -         -     answered   -     -     -         -                pin     -           map
 ping             -1    -         -     answered   -     -     -         -                -       -           -
@@ -282,18 +332,32 @@ command|info     -2    -         -     answered   -     -     -         -       
 command|list     -2    -         -     answered   -     -     -         -                -       -           -
 config|get       -3    -         -     local_node -     -     -         -                -       always      map
 config|help      2     -         -     local_node -     -     -         -                -       always      -
-dbsize           1     -         read  answered   -     -     -         -                -       always      -
-flushall         -1    -         write answered   -     -     lead      -                -       before_send -
-flushdb          -1    -         write answered   -     -     lead      -                -       before_send -
-info             -1    -         -     local_node -     -     -         -                -       always      verbatim
+dbsize           1     -         read  answered   -     -     -         -                desk    always      -
+flushall         -1    -         write answered   -     -     lead      -                desk    before_send -
+flushdb          -1    -         write answered   -     -     lead      -                desk    before_send -
+info             -1    -         -     local_node -     -     -         -                desk    always      verbatim
 lastsave         1     -         -     local_node -     -     -         -                -       always      -
+latency|doctor   2     -         -     local_node -     -     -         -                -       always      verbatim
+latency|graph    3     -         -     local_node -     -     -         -                -       always      verbatim
+latency|help     2     -         -     local_node -     -     -         -                -       always      -
+latency|histogram -2   -         -     local_node -     -     -         -                -       always      map
+latency|history  3     -         -     local_node -     -     -         -                -       always      -
+latency|latest   2     -         -     local_node -     -     -         -                -       always      -
+latency|reset    -2    -         -     local_node -     -     -         -                -       always      -
 lolwut           -1    -         read  local_node -     -     -         -                -       always      verbatim
 memory|doctor    2     -         -     local_node -     -     -         -                -       always      verbatim
 memory|help      2     -         -     local_node -     -     -         -                -       always      -
 memory|malloc-stats 2  -         -     local_node -     -     -         -                -       always      verbatim
 memory|stats     2     -         -     local_node -     -     -         -                -       always      map
 memory|usage     -3    2:2:1     read  rack_owner -     -     -         -                -       always      -
+module|help      2     -         -     local_node -     -     -         -                -       always      -
+module|list      2     -         -     local_node -     -     -         -                -       always      maps
 role             1     -         -     local_node -     -     -         -                -       always      -
+slowlog|get      -2    -         -     local_node -     -     -         -                -       always      -
+slowlog|help     2     -         -     local_node -     -     -         -                -       always      -
+slowlog|len      2     -         -     local_node -     -     -         -                -       always      -
+slowlog|reset    2     -         -     local_node -     -     -         -                -       always      -
+swapdb           3     -         write answered   -     -     lead      -                desk    -           -
 time             1     -         -     local_node -     -     -         -                -       always      -
 @dyno
 dyno             -2    -         -     answered   -     -     -         -                -       -           -
@@ -303,60 +367,16 @@ dyno_config:conn_consistency 2 - -     answered   -     -     -         -       
 
 REFUSED = """\
 # name          arity key_spec access session
-@blocking_not_built
-blmove          6     1:2:1    write  lease
-blmpop          -5    numkeys:2 write lease
-blpop           -3    1:-2:1   write  lease
-brpop           -3    1:-2:1   write  lease
-brpoplpush      4     1:2:1    write  lease
-bzmpop          -5    numkeys:2 write lease
-bzpopmax        -3    1:-2:1   write  lease
-bzpopmin        -3    1:-2:1   write  lease
-@transactions_not_built
-discard         1     -        -      end
-exec            1     -        -      end
-multi           1     -        -      begin
-unwatch         1     -        -      lease
-watch           -2    1:-1:1   -      lease
-@pubsub_not_built
-psubscribe      -2    -        -      pin
-publish         3     -        -      -
-pubsub|channels -2    -        -      -
-pubsub|help     2     -        -      -
-pubsub|numpat   2     -        -      -
-pubsub|numsub   -2    -        -      -
-pubsub|shardchannels -2 -      -      -
-pubsub|shardnumsub -2 -        -      -
-punsubscribe    -1    -        -      pin
-spublish        3     1:1:1    -      -
-ssubscribe      -2    1:-1:1   -      pin
-subscribe       -2    -        -      pin
-sunsubscribe    -1    1:-1:1   -      pin
-unsubscribe     -1    -        -      pin
 @scripts_not_built
-function|delete 3     -        write  -
-function|dump   2     -        -      -
-function|flush  -2    -        write  -
-function|help   2     -        -      -
-function|kill   2     -        -      -
-function|list   -2    -        -      -
-function|load   -3    -        write  -
-function|restore -3   -        write  -
-function|stats  2     -        -      -
 script|debug    3     -        -      -
-script|help     2     -        -      -
 script|show     3     -        -      -
 @client_admin_not_built
-client|kill     -3    -        -      -
-client|list     -2    -        -      -
 client|pause    -3    -        -      -
-client|unblock  -3    -        -      -
 client|unpause  2     -        -      -
 @never_on_shared_connection
 client|caching  3     -        -      pin
 client|getredir 2     -        -      -
 client|import-source 3 -       -      -
-client|reply    3     -        -      pin
 client|tracking -3    -        -      pin
 client|trackinginfo 2 -        -      -
 monitor         1     -        -      lease
@@ -366,9 +386,6 @@ sync            1     -        -      lease
 @replicas_by_level
 wait            3     -        -      lease
 waitaof         4     -        -      lease
-@one_database
-move            3     1:1:1    write  -
-swapdb          3     -        write  -
 @cluster_disabled
 asking          1     -        -      -
 cluster|addslots -3   -        -      -
@@ -426,17 +443,8 @@ config|rewrite  2     -        -      -
 config|set      -4    -        -      -
 debug           -2    -        -      -
 failover        -1    -        -      -
-latency|doctor  2     -        -      -
-latency|graph   3     -        -      -
-latency|help    2     -        -      -
-latency|histogram -2  -        -      -
-latency|history 3     -        -      -
-latency|latest  2     -        -      -
-latency|reset   -2    -        -      -
 memory|purge    2     -        -      -
 migrate         -6    3:3:1    write  -
-module|help     2     -        -      -
-module|list     2     -        -      -
 module|load     -3    -        -      -
 module|loadex   -3    -        -      -
 module|unload   3     -        -      -
@@ -446,10 +454,6 @@ replicaof       3     -        -      -
 save            1     -        -      -
 shutdown        -1    -        -      -
 slaveof         3     -        -      -
-slowlog|get     -2    -        -      -
-slowlog|help    2     -        -      -
-slowlog|len     2     -        -      -
-slowlog|reset   2     -        -      -
 @cross_protocol
 host:           -1    -        -      -
 post            -1    -        -      -

@@ -19,8 +19,8 @@ Columns
                with the options that LEAD_IF names
   replicate    as_is | effect:<function> | none: what the other replicas are sent (expire_at: expiry.pyx, the others
                effects.pyx)
-  session      none | lease (a datastore connection of its own) | pin (state of the connection) | begin | end: what is
-               between the two is carried out together
+  session      none | lease (a datastore connection of its own) | pin (state of the connection) | desk (what becomes
+               of it depends on that state or on its arguments: workers.io.commands.desk)
   resend       never | before_send | always: may it be sent a second time
   resp3_shape  same, or how a RESP2 reply becomes the RESP3 one: map, maps, set, sets, double, doubles, scores,
                scores_in (one level down), coords, verbatim, script; `_opt`: only with the option that asks for it
@@ -30,7 +30,7 @@ Invariants: names are unique; an id is a row's place + 1; a row that names no ro
 counter slab (512 cells).
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
 
@@ -45,7 +45,7 @@ ROUTINGS = ("refused", "normal", "local_node", "rack_owner", "all_nodes", "answe
 SPLITS = ("none", "keys", "pairs")
 MERGES = ("none", "array", "sum", "ok")
 CONFLICTS = ("none", "overwrite", "commute", "ordered", "lead")
-SESSIONS = ("none", "lease", "pin", "begin", "end")
+SESSIONS = ("none", "lease", "pin", "desk")
 RESENDS = ("never", "before_send", "always")
 EFFECTS = (
     "none", "as_is", "effect:expire_at", "effect:set", "effect:delete", "effect:pop", "effect:members",
@@ -59,6 +59,8 @@ SHAPES = frozenset(
         *("scores", "scores_opt", "scores_in", "coords", "coords_opt", "verbatim", "script"),
     )
 )
+PLANNED = frozenset({"eval", "dyno:unit", "dyno:apply", "dyno:await", "dyno:in"})
+"""A datastore may get these in another form than nodes do (workers.io.path.store_forms)."""
 SPECIAL_KEYS = frozenset({"sort", "sort_ro", "georadius", "georadiusbymember"})
 
 
@@ -213,3 +215,11 @@ COMMANDS: tuple[Command, ...] = _build()
 COMMAND_BY_NAME: Mapping[str, Command] = MappingProxyType({row.name: row for row in COMMANDS})
 COMMAND_IDS: Mapping[str, int] = MappingProxyType({row.name: place + 1 for place, row in enumerate(COMMANDS)})
 CONTAINERS: frozenset[str] = frozenset(row.container for row in COMMANDS if row.container is not None)
+
+
+def command_of(words: Sequence[bytes]) -> Command | None:
+    """The row of a request."""
+    name = words[0].lower().decode("latin-1")
+    if name in CONTAINERS and len(words) > 1:
+        name = f"{name}|{words[1].lower().decode('latin-1')}"
+    return COMMAND_BY_NAME.get(name)

@@ -15,7 +15,7 @@ has in front; so the lead pops, and the others are told what is to go.
     LPUSH, HSET, INCR   no error           the same: they run at the lead for their order, or for their reply
     XADD k * f v        $.. 17-0           XADD k 17-0 f v
     XCLAIM k g c ..     *1 17-0 ..         XCLAIM k g c 0 17-0 FORCE, and what is struck out of the pending ones
-    EVAL ..             anything           the same
+    EVAL ..             anything           the same, where its writes were not noted (units.py)
     SUNIONSTORE d a b   :2                 RESTORE d 0 <bytes> REPLACE ABSTTL, from probes sent behind it:
                                            DUMP d, PTTL d
 
@@ -36,6 +36,8 @@ from dynomite_mp.proto.command_lookup cimport (
 )
 from dynomite_mp.proto.redis.request_writer cimport put_arg, put_array, put_bulk, put_integer, put_word
 from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, KeyWalk, RequestScan, Span, arg_is, request_scan_reset
+from dynomite_mp.proto.key_names cimport NO_DATABASE, database_named
+from dynomite_mp.proto.redis.databases cimport put_key
 from dynomite_mp.proto.redis.reply_leaves cimport count_leaves, next_leaf
 from dynomite_mp.proto.redis.resp cimport (
     arg_integer, has_word, next_request, nth_arg, walk_args, walk_key, walk_keys, walk_next,
@@ -99,8 +101,8 @@ _ALWAYS = (
 _IF_SOME = (
     "expire expireat pexpire pexpireat persist hdel linsert lpushx rpushx lrem sadd srem zrem zremrangebylex"
     " zremrangebyrank zremrangebyscore xack xdel xtrim xgroup|destroy")
-# No reply matters; publishes a key; led at quorum levels only; each key goes alone.
-_APART = {"pfadd", "exists", "del", "unlink", "flushall", "flushdb"}
+# No reply matters; publishes a key; led at quorum levels only.
+_APART = {"pfadd", "exists", "del", "unlink"}
 
 _RULES = {
     **{name: _rule(FORM_SAME, ANY_REPLY) for name in _ALWAYS.split()},
@@ -129,9 +131,7 @@ _RULES = {
     "xadd": _rule(FORM_ID),
     "xclaim": _rule(FORM_CLAIM, ANY_REPLY),
     "xautoclaim": _rule(FORM_CLAIM, ANY_REPLY),
-    "eval": _rule(FORM_SAME, SCRIPT_REPLY),
-    "evalsha": _rule(FORM_SAME, SCRIPT_REPLY),
-    "fcall": _rule(FORM_SAME, SCRIPT_REPLY),
+    **{name: _rule(FORM_SAME, SCRIPT_REPLY) for name in ("eval", "evalsha", "fcall", "dyno:unit", "dyno:apply")},
     "bitop": _rule(FORM_DUMP, ANY_REPLY, first=2, last=2),
     "pfmerge": _rule(FORM_DUMP, ANY_REPLY, first=1, last=1),
     "copy": _rule(FORM_DUMP, ONE, first=2, last=2),
@@ -148,7 +148,7 @@ _RULES = {
 
 def _build():
     cdef Rule* rule
-    lead = {row.name for row in COMMANDS if row.refusal is None and (
+    lead = {row.name for row in COMMANDS if row.routing == "normal" and (
         row.conflict in ("lead", "ordered", "commute") or row.lead_if)} - _APART
     if lead != _RULES.keys() - _APART:
         raise InternalError(f"effects: no rule of {sorted(lead ^ _RULES.keys())}", "compare redis/command_rows.py")
@@ -390,6 +390,12 @@ cdef int expiry_alone(const CommandRow* row, const char* p, const RequestScan* s
     return EFFECT_WRITTEN
 
 
+cdef int put_found(Buf* out, const Rule* rule, const char* p, const RequestScan* s, const char* key,
+                   size_t n) noexcept nogil:
+    # A key that a reply has named is of the database of the request's first one.
+    return put_key(out, database_named(p + s.args[2].off, s.args[2].len) if rule.names_key else NO_DATABASE, key, n)
+
+
 cdef int popped(const Rule* rule, const char* p, const RequestScan* s, const char* reply, size_t n,
                 Buf* out) noexcept nogil:
     """LPOP and RPOP: as many as were popped, from the key that LMPOP names."""
@@ -412,8 +418,8 @@ cdef int popped(const Rule* rule, const char* p, const RequestScan* s, const cha
     if count == 0:
         return EFFECT_NOTHING
     # One element is popped without a count: a C node in another datacenter knows no other form.
-    if put_array(out, 2 + (count > 1)) < 0 or put_word(out, name) < 0 or put_arg(out, from_, &key) < 0 or (
-            count > 1 and put_integer(out, count) < 0):
+    if put_array(out, 2 + (count > 1)) < 0 or put_word(out, name) < 0 or put_found(
+            out, rule, p, s, from_ + key.off, key.len) < 0 or (count > 1 and put_integer(out, count) < 0):
         return EFFECT_FAILED
     return EFFECT_WRITTEN
 
@@ -433,7 +439,8 @@ cdef int members(const Rule* rule, const char* p, const RequestScan* s, const ch
     if rule.names_key:
         next_leaf(reply, n, &pos, &key, &is_null)
         from_ = reply
-    if put_array(out, 2 + leaves // rule.step) < 0 or put_word(out, rule.name) < 0 or put_arg(out, from_, &key) < 0:
+    if put_array(out, 2 + leaves // rule.step) < 0 or put_word(out, rule.name) < 0 or put_found(
+            out, rule, p, s, from_ + key.off, key.len) < 0:
         return EFFECT_FAILED
     while next_leaf(reply, n, &pos, &leaf, &is_null):
         if i % rule.step == 0 and put_arg(out, reply, &leaf) < 0:
@@ -542,7 +549,7 @@ cdef int effect_of_probes(const CommandRow* row, const char* p, RequestScan* s, 
     return EFFECT_WRITTEN if count else EFFECT_NOTHING
 
 
-# ---- for tests
+# ---- for the commands within a unit, and for tests
 
 cdef const CommandRow* framed(bytes request, RequestScan* s) except NULL:
     cdef const CommandRow* row

@@ -177,7 +177,7 @@ cdef int absolute_expiry(
     return second_argument_form(form, p, s, now_ms, out)
 
 
-# ---- for tests
+# ---- for the commands within a unit, and for tests
 
 def absolute(bytes request, int64_t now_ms):
     """The request with its expiry made absolute; the same bytes when there is nothing to make."""

@@ -13,6 +13,7 @@ from typing import Final
 
 import hiredis
 
+from dynomite_mp.proto.redis.databases import anchor
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.snapshot import Snapshot
 
@@ -59,8 +60,8 @@ class SnapshotOffer:
     greeting: bytes = request("REPLCONF", "capa", "eof")
     wish: bytes = request("PSYNC", "?", -1)
 
-    def __init__(self, is_wanted: Callable[[bytes], bool]) -> None:
-        self._snapshot = Snapshot(is_wanted)
+    def __init__(self, is_wanted: Callable[[bytes], bool], databases: int = 1) -> None:
+        self._snapshot = Snapshot(is_wanted, [number for number in range(1, databases) if is_wanted(anchor(number))])
         self._said = b""  # before the snapshot
         self._is_begun = False
         self.offset: int | None = None

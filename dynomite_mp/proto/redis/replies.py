@@ -1,9 +1,17 @@
-"""Replies that the node makes itself, from Python values to RESP2 or RESP3 bytes.
+"""Replies that the node makes itself, from Python values to RESP2 or RESP3 bytes, or from parts of others.
 
 Not for the data path: replies of datastores pass through as the bytes they came in.
 """
 
 from collections.abc import Mapping, Sequence
+from typing import Final
+
+from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.proto.redis.framer import frame_replies
+
+OK_LINE: Final = b"+OK\r\n"
+NULLS: Final = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
+NAME_SHOWN: Final = 200  # bytes
 
 
 class Status(str):
@@ -38,3 +46,30 @@ def encode_reply(value: Reply, protocol: int) -> bytes:
         head = b"~%d\r\n" % len(value) if protocol == 3 else b"*%d\r\n" % len(value)
         return head + b"".join(encode_reply(Status(item), protocol) for item in sorted(value))
     return b"*%d\r\n" % len(value) + b"".join(encode_reply(item, protocol) for item in value)
+
+
+def error_line(row: str, name: bytes = b"") -> bytes:
+    """A row of errors.WIRE_ERRORS; a user's bytes in it cannot end the line."""
+    return WIRE_ERRORS[row].line.replace(b"{name}", repr(name[:NAME_SHOWN])[1:].encode())
+
+
+def array_of(replies: Sequence[bytes], kind: bytes = b"*") -> bytes:
+    return b"%b%d\r\n%b" % (kind, len(replies), b"".join(replies))
+
+
+def elements_of(reply: bytes) -> list[bytes]:
+    """Of an array or a map, each as it is."""
+    return [frame.raw for frame in frame_replies(reply[reply.index(b"\n") + 1 :])[0]]
+
+
+def text_of(reply: bytes) -> bytes:
+    """Of a bulk string."""
+    return reply[reply.index(b"\n") + 1 : -2]
+
+
+def no_array(protocol: int) -> bytes:
+    return b"_\r\n" if protocol == 3 else b"*-1\r\n"
+
+
+def is_error(reply: bytes) -> bool:
+    return reply[:1] == b"-"

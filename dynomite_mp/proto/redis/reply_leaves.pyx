@@ -54,3 +54,8 @@ cdef int64_t count_leaves(const char* p, size_t n) noexcept nogil:
     while next_leaf(p, n, &pos, &leaf, &is_null):
         count += not is_null
     return count
+
+
+cdef bint is_nothing(const char* p, size_t n) noexcept nogil:
+    # Null, or an empty array.
+    return n <= 5 and count_leaves(p, n) == 0

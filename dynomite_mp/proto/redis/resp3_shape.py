@@ -14,8 +14,10 @@ nested deeper than any reply, is left as it came, which is valid RESP3 too.
 
 from collections.abc import Callable, Sequence
 
-from dynomite_mp.proto.redis.commands import COMMANDS, Command
+from dynomite_mp.proto.redis import units
+from dynomite_mp.proto.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.proto.redis.framer import frame_requests
+from dynomite_mp.proto.redis.replies import NULLS, array_of, elements_of
 
 MOST_NESTING = 16
 NULL = b"_\r\n"
@@ -56,7 +58,24 @@ def reshape_frame(command_id: int, request: bytes, reply: bytes) -> bytes:
     if reply[:1] == b"$" and command.resp3_shape not in SHAPERS:
         return NULL if reply[1:2] == b"-" else reply
     requests, _, _ = frame_requests(request)
+    if requests and command.name == "dyno:unit":
+        return _of_unit(requests[0].args, reply)
     return reshape(command, requests[0].args, reply) if requests else reply
+
+
+def _of_unit(words: Words, reply: bytes) -> bytes:
+    """Each reply by the command that it answers."""
+
+    def shaped(asked: bytes, answer: bytes) -> bytes:
+        command = command_of(inner := units.words_of(asked))
+        return reshape(command, inner, answer) if command else answer
+
+    how, _watch, *requests = words[2 + int(words[1]) :]
+    if how == units.SINGLE:
+        return shaped(requests[0], reply)
+    if reply[:1] != b"*" or reply in NULLS:
+        return reply
+    return array_of(list(map(shaped, requests, elements_of(reply))))
 
 
 # ---- RESP2 to a tree and a tree to bytes -----------------------------------------------------------------------------

@@ -16,6 +16,7 @@ cdef struct Text:
 
 
 cdef class Snapshot:
+    cdef frozenset databases        # others than 0 whose keys would be wanted
     cdef object is_wanted
     cdef Buf data
     cdef uint16_t version

@@ -238,7 +238,8 @@ cdef bytes decompressed(const uint8_t* p, size_t n, size_t size):
 cdef class Snapshot:
     """One, from its first byte. `is_wanted` is asked for every key."""
 
-    def __cinit__(self, is_wanted: Callable[[bytes], bool]):
+    def __cinit__(self, is_wanted: Callable[[bytes], bool], databases=()):
+        self.databases = frozenset(databases)
         self.is_wanted = is_wanted
 
     def __dealloc__(self):
@@ -352,6 +353,8 @@ cdef class Snapshot:
             self.expiry_ms = <uint64_t>seconds * 1000
         elif p[0] == DATABASE:
             take_number(p, self.at, &at, &self.database)
+            if self.database in self.databases:
+                raise StoreError(f"the snapshot has wanted keys in database {self.database}, and only 0 can be taken")
         elif p[0] == END:
             self.is_over = True
         elif p[0] < KINDS:

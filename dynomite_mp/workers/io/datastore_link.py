@@ -5,7 +5,7 @@ loading its data it counts as unreachable and is asked again. How it is asked, i
 
 What it is not: it sends no client's request.
 
-    down --connect--> connecting --LOGIN, UPGRADE, PING--> up --lost--> down, again after 50 ms, 100 ms ... 1 s
+    down --connect--> connecting --LOGIN, UPGRADE, DATABASES, PING--> up --lost--> down, again after 50 ms ... 1 s
 """
 
 import asyncio
@@ -34,6 +34,7 @@ LOGIN: Final = "login"
 UPGRADE: Final = "upgrade"
 PING: Final = "ping"
 KEEP: Final = "keep"
+DATABASES: Final = "databases"
 LIMITS: Final = "limits"
 
 
@@ -123,6 +124,12 @@ class DatastoreLink:
             self._ask(conn, LOGIN, login)
         if self.group == GROUP_TYPED:
             self._ask(conn, UPGRADE, self._dialect.upgrade)
+        self._ask_ready(conn)
+
+    def _ask_ready(self, conn: DatastoreConn) -> None:
+        conn.has_databases = bool(self._dialect.database_probes)
+        for probe in self._dialect.database_probes:
+            self._ask(conn, DATABASES, probe)
         self._ask(conn, PING, self._dialect.ping)
 
     def _ask(self, conn: DatastoreConn, what: str, request: bytes) -> None:
@@ -136,6 +143,8 @@ class DatastoreLink:
             self._loop.call_later(KEEP_S, self._keep, conn)
         elif what == PING:
             self._on_ping(conn, line)
+        elif what == DATABASES:
+            conn.has_databases = conn.has_databases and not line
         elif what == LIMITS:
             self._path.fanout.set_largest_value(self._dialect.largest_value(reply))
         elif line:
@@ -185,7 +194,7 @@ class DatastoreLink:
 
     def _ask_again(self, conn: DatastoreConn) -> None:
         if conn is self._conn and conn.fd >= 0 and not self._is_closed:
-            self._ask(conn, PING, self._dialect.ping)
+            self._ask_ready(conn)
 
     def on_lost(self, conn: DatastoreConn, error: int) -> None:
         was_up, self.is_up = self.is_up, False

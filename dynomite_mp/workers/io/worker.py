@@ -1,6 +1,6 @@
 """The io worker: listens for clients, keeps the datastore connected, and gives the data path its turns.
 
-It owns the uvloop callbacks (epoll set, 10 ms timer), accepts clients, makes and remakes datastore connections, applies
+It owns the uvloop callbacks (epoll set, 10 ms timer), opens its doors, makes and remakes datastore connections, applies
 settings and drains. No byte of a request passes through this file, but through `path/request_path`.
 
     uvloop --readable(epoll set)--> path.turn          doorbell --> drain_ring --> path.turn (rings of other shards)
@@ -10,7 +10,6 @@ settings and drains. No byte of a request passes through this file, but through 
 import asyncio
 import logging
 import math
-import os
 from dataclasses import replace
 from typing import Any
 
@@ -21,7 +20,6 @@ from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS, told
 from dynomite_mp.enums import Missing, NodeState, Role
-from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.ipc import messages, proxies
 from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.ring import SpscRing
@@ -32,8 +30,11 @@ from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.io.applied_keys import AppliedKeys
 from dynomite_mp.workers.io.catch_up import WayBack
 from dynomite_mp.workers.io.commands.connection import Sessions
+from dynomite_mp.workers.io.commands.desk import Desk
 from dynomite_mp.workers.io.datastore_link import DatastoreLink
+from dynomite_mp.workers.io.doors import Doors
 from dynomite_mp.workers.io.gauges import IoGauges
+from dynomite_mp.workers.io.hearing import Hearing
 from dynomite_mp.workers.io.path.replication_ring import RemoteLane
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.path.shard_link import ShardLink
@@ -41,7 +42,6 @@ from dynomite_mp.workers.io.peer_mesh import PeerMesh
 from dynomite_mp.workers.io.timer import IoTimer
 from dynomite_mp.workers.io.topology_answer import TopologyAnswer
 from dynomite_mp.workers.io.wanted_keys import WantedKeys
-from dynomite_mp.workers.links.conn import Listener
 from dynomite_mp.workers.links.hooks import GROUP_BASIC, GROUP_TYPED
 from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, count_peer_change, peer_rows
@@ -50,7 +50,6 @@ log = logging.getLogger("dynomite_mp.io")
 
 POLL_S = 0.010
 IDLE_MS = 200  # and less than what others take for silence: a longer pause means that this process stood still
-ACCEPT_PAUSE_S = 0.1
 SKEW_REPORT_S = 60.0
 CALL_ID_BITS = 40  # ids of calls do not repeat after a restart of this process
 COPIES_S = 1.0  # for the other racks to take the copies of what was answered
@@ -71,7 +70,7 @@ class IoWorker(Worker):
         self._topology_answer = TopologyAnswer(context.slab_name, config, self._view)
         self._sessions = Sessions(
             listen=str(config.listen), worker_index=context.index, worker_count=config.io_workers,
-            topology=self._topology_answer,
+            topology=self._topology_answer, databases=config.databases, password=config.requirepass,
         )  # fmt: skip
         topology = self._view.topology
         self._path = RequestPath(
@@ -87,13 +86,12 @@ class IoWorker(Worker):
         )
         self._timer = IoTimer(self._path, self._relieve_pressure, min(IDLE_MS, config.peer_silence_ms // 2))
         self._spill = SpillDirectory(context.runtime_dir / "spill", config.spill_limit_bytes)
-        self._configure(config)
-        self._listeners: list[Listener] = []
         self._said_ready = 0
         self._links: list[DatastoreLink] = []
         self._first_up = asyncio.Event()
         self._gauges = IoGauges(self._path, context.port.slab)
         self._key = node_key(config)
+        self._serve_clients()
         self._mesh = PeerMesh(
             self._path,
             self._loop,
@@ -106,8 +104,7 @@ class IoWorker(Worker):
         self._skews: dict[str, float] = {}
         self._set_identity()
         self._mesh.swap(topology)
-        self._is_serving = False
-        self._accepts_clients = self._is_draining = False
+        self._is_serving = self._accepts_clients = self._is_draining = self._are_older_far = False
         self._way_back = WayBack(self._path, context.port.slab, self.proxies.replication, self._open_clients)
         self._way_back.has_others = has_replicas(topology)
         self._path.questions.place = answer_of(place_of(topology.local).encode())
@@ -119,6 +116,14 @@ class IoWorker(Worker):
                 self._path.shards.connect(sender.index, self._shard_link(sender, ring))
         if has_replicas(topology):
             self._open_remote_lane()
+
+    def _serve_clients(self) -> None:
+        context = self.context
+        self._doors = Doors(self._path, self._gauges, self._key, context.index, self.config)
+        self._hearing = Hearing(self._path, self._on_call, self.config.io_workers)
+        self._desk = Desk(self._path, self._sessions, self._hearing, self.config, context.datastore)
+        self._desk.reach.swap(self._view.topology)
+        self._configure(self.config)
 
     def _listen_to_path(self) -> None:
         # Before others take it for silent and keep writes for it of which it would not know.
@@ -181,7 +186,7 @@ class IoWorker(Worker):
     def _configure(self, config: Config) -> None:
         self._sessions.read_consistency = config.read_consistency
         self._sessions.write_consistency = config.write_consistency
-        self._client_limit = _share(config.client_connections, self.context.index, config.io_workers)
+        self._doors.config = self._desk.reach.config = config
         self._path.fanout.set_remote_reads(config.read_other_datacenters)
         self._path.outcomes.set_read_repairs(config.read_repairs_enabled)
         self._path.configure(
@@ -235,8 +240,7 @@ class IoWorker(Worker):
         why = "the node has started" if self.context.boot == 1 else "an io worker has started"
         self._way_back.begin(why, Missing.EVERYTHING)
         # The sockets are that of `listen` and that of `dyn_listen`, in this order; see _open_clients.
-        peers = self.context.sockets[1]
-        self._listeners.append(Listener(self._path, peers, self._on_accept_peer, self._on_exhausted))
+        self._doors.open_to_peers(self.context.sockets[1])
         if self._way_back.missing:  # soon over, mostly; and the other racks are hardly connected yet
             self._loop.call_later(FIRST_CATCH_UP_S, self._open_clients)
         else:
@@ -249,14 +253,13 @@ class IoWorker(Worker):
         """Clients are accepted from now on; those that came before have waited in the socket's queue."""
         if not self._accepts_clients and not self._is_draining:
             self._accepts_clients = True
-            clients = self.context.sockets[0]
-            self._listeners.append(Listener(self._path, clients, self._on_accept, self._on_exhausted))
+            self._doors.open_to_clients(self.context.sockets[0])
 
     async def drain(self, deadline_s: float) -> None:
         """Stop accepting, let go of clients between two requests, answer what has come, close."""
         self._is_draining = True
-        for listener in self._listeners:
-            listener.close()
+        self._doors.close()
+        self._desk.drain()
         end = self._loop.time() + deadline_s
         self._path.answers.part()
         await self._until_no_clients(min(end, self._loop.time() + PART_S))
@@ -281,6 +284,8 @@ class IoWorker(Worker):
         self._path.shrink_idle()
         self._topology_answer.forget()
         self._path.missed.ask_again()
+        self._desk.tick()
+        self._hearing.expire()
         # Who is in the cluster is the same for all io workers; the first one says it.
         members = self._view.members() if self.context.index == 0 else ()
         self.slab.post(encode(Bulletin(members, peer_rows(self._mesh.links))))
@@ -311,6 +316,8 @@ class IoWorker(Worker):
         self._way_back.has_others = has_replicas(topology)
         self._path.questions.place = answer_of(place_of(topology.local).encode())
         self._mesh.swap(topology)
+        self._desk.reach.swap(topology)
+        self._note_older()
         if has_replicas(topology) and not self._path.has_remote_lane():
             self._open_remote_lane()
         self.slab.set_gauge("topology_version", topology_version)
@@ -366,10 +373,18 @@ class IoWorker(Worker):
         self._path.unsure.keys_settled(keys)
 
     def on_peer_answer(self, call_id: int, reply: bytes) -> None:
-        self._path.questions.answer(call_id, reply)
+        self._hearing.answered(call_id, reply)
 
-    def on_far_c_nodes(self, are_there: bool, reached_ms: int) -> None:
+    def on_news(self, number: int, news: bytes) -> None:
+        self._hearing.from_worker(number, news)
+
+    def on_far_c_nodes(self, are_there: bool, reached_ms: int, are_older: bool) -> None:
         self._path.set_far_c_nodes(are_there, reached_ms)
+        self._are_older_far = are_older
+        self._note_older()
+
+    def _note_older(self) -> None:
+        self._path.conversations.has_older_nodes = self._are_older_far or any(one.is_older for one in self._mesh.links)
 
     def on_leading(self, nonce: int, address: str, is_leading: int) -> None:
         """A node of another rack, or this one, leads from now on, or no longer."""
@@ -393,6 +408,7 @@ class IoWorker(Worker):
     def _on_peer_change(self, link: PeerLink) -> None:
         if link.is_for_leads:
             return  # the node's other connection says whether it is there
+        self._note_older()
         count_peer_change(self.slab, link, self._mesh.links)
         self.proxies.gossip.link_state(link.node.address, link.is_up)
 
@@ -414,25 +430,6 @@ class IoWorker(Worker):
         if ring.depth_bytes:
             self._path.turn()  # serves the shard rings
         return 0
-
-    # ---- clients
-
-    def _on_accept(self, fd: int, address: Any) -> None:
-        if self._path.clients >= self._client_limit:
-            _refuse(fd)
-            return
-        self._path.accept(fd, _text(address) or str(self.config.listen))
-        self._gauges.count("client_connections_total")
-
-    def _on_accept_peer(self, fd: int, address: Any) -> None:
-        self._path.accept_peer(fd, _text(address), self._key)
-        self._gauges.count("dnode_client_connections_total")
-
-    def _on_exhausted(self) -> None:
-        """No file descriptor left: the listener rests, the clients that are there are served."""
-        self._gauges.count("accept_pauses")
-        for listener in self._listeners:
-            self._loop.call_later(ACCEPT_PAUSE_S, listener.restart)
 
     # ---- datastore
 
@@ -468,6 +465,7 @@ class IoWorker(Worker):
             self._sessions.note_server(link.hello)
         if link.is_up and (self._is_serving or link.times_up > 1):
             self._way_back.begin("the datastore was away", Missing.EVERYTHING)
+            self._desk.functions.on_new_datastore()
         if any(o.is_up for o in self._links) and all(o.is_up or o.is_unsupported for o in self._links):
             self._first_up.set()
 
@@ -475,25 +473,3 @@ class IoWorker(Worker):
 def has_replicas(topology: Topology) -> bool:
     """Whether any key is kept by more than one node."""
     return len(topology.datacenters) > 1 or len(topology.local_dc.racks) > 1
-
-
-def _share(limit: int, index: int, workers: int) -> float:
-    """This worker's part of a limit on the whole node; 0 means none."""
-    return limit // workers + (index < limit % workers) if limit else math.inf
-
-
-def _text(address: Any) -> str:
-    """host:port of a peer name; a unix socket has none."""
-    if not isinstance(address, tuple):
-        return ""
-    return f"{address[0]}:{address[1]}" if ":" not in address[0] else f"[{address[0]}]:{address[1]}"
-
-
-def _refuse(fd: int) -> None:
-    """One client too many: say so and close."""
-    try:
-        os.write(fd, WIRE_ERRORS["max_clients"].line)
-    except OSError as failure:
-        log.debug("refused client had gone: %s", failure)
-    finally:
-        os.close(fd)

@@ -85,6 +85,7 @@ cdef class Conn:
     cdef bint is_last               # the socket is closed behind what is sent now: both shall arrive together
     cdef bint keeps_sent            # sent bytes stay in outbuf until the subclass consumes them
     cdef size_t kept                # of the bytes in outbuf: sent
+    cdef size_t withheld            # of those at its end: not to be sent yet
     cdef bint reads_much            # the last read filled the room it had: give the next one more
     cdef uint64_t window            # of PollSet, in which it asked for something last
     cdef uint64_t bytes_in

@@ -482,7 +482,7 @@ cdef class Conn:
         """One send; what does not fit waits for EPOLLOUT."""
         cdef bint keeps = self.keeps_sent and self.sendbuf == &self.outbuf
         cdef size_t skip = self.kept if keeps else 0
-        cdef size_t n = buf_len(self.sendbuf) - skip
+        cdef size_t n = buf_len(self.sendbuf) - skip - self.withheld
         cdef ssize_t sent
         cdef int error = 0
         if n == 0:

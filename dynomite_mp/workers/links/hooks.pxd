@@ -20,6 +20,7 @@ cpdef enum:
     PAUSE_BUDGET = 1                # its unanswered requests are over its soft budget
     PAUSE_HELD = 2                  # its next request waits for a condition
     PAUSE_PRESSURE = 4              # the process is over its budget
+    PAUSE_AWAITED = 8               # its last request is with the desk; the socket is read, to see it close
 
     # What happened to a request that was handed on
     TAKEN = 0

@@ -26,6 +26,7 @@ from dynomite_mp.proto.dnode.header import (
     DNODE_VERSION_ORDERS,
     DNODE_VERSION_OURS,
     DNODE_VERSION_PLACES,
+    DNODE_VERSION_UNITS,
 )
 from dynomite_mp.proto.dnode.questions import about_place, call_answered
 from dynomite_mp.workers.links import dialling
@@ -81,6 +82,7 @@ class PeerLink:
         self.is_up = False
         self.is_ours = False
         self.knows_places = False  # cluster.places
+        self.is_older = False  # when it was connected last, it knew no units and no databases
         self.contradiction = ""
         self.times_up = 0
         self.last_error = ""
@@ -204,6 +206,7 @@ class PeerLink:
             return
         self.is_ours = conn.is_ours = conn.version_seen >= DNODE_VERSION_OURS
         self.knows_places = conn.version_seen >= DNODE_VERSION_PLACES
+        self.is_older = conn.version_seen < DNODE_VERSION_UNITS
         conn.takes_batches = conn.version_seen >= DNODE_VERSION_BATCHES
         conn.orders_writes = conn.version_seen >= DNODE_VERSION_ORDERS
         self._backoff_ms = BACKOFF_FIRST_MS

@@ -141,10 +141,13 @@ cdef enum SlotKind:
     SLOT_REQUEST = 0
     SLOT_HANDSHAKE = 1              # our own AUTH, HELLO, PING: the reply goes to the connection's owner
     SLOT_PROBE = 2                  # asks a silent target whether it lives; any reply will do
+    SLOT_PART = 3                   # goes before a request, to the datastore: only a refusal matters
+    SLOT_SELECT = 4                 # the same, and what follows a refusal would be of another database
 
 
 cdef struct Slot:
     void* asked                     # of an io worker a Request; NULL: expired or detached, a late reply is swallowed
+    void* recast                    # Recast (a counted reference) where the datastore got other bytes; else NULL
     size_t size                     # its bytes in the output buffer, header included
     uint64_t queued_ns
     uint16_t rack                   # which replica it is, in this datacenter

@@ -20,6 +20,7 @@ Invariants:
 
 import logging
 
+from cpython.ref cimport PyObject, Py_XDECREF
 from libc.stdint cimport uint64_t
 
 from dynomite_mp.ipc.counters cimport SlabWriter
@@ -182,6 +183,7 @@ cdef class TargetConn(Conn):
 
     cdef void let_go(self, Slot* slot) noexcept:
         """The bytes of a taken slot are no longer needed."""
+        Py_XDECREF(<PyObject*>slot.recast)
         if self.fd >= 0:
             self.kept -= slot.size
             buf_consume(&self.outbuf, slot.size)
@@ -276,6 +278,7 @@ cdef class TargetConn(Conn):
             left -= min(left, slot.size)
             if slot.kind == SLOT_REQUEST:
                 self.path.target_lost(self, &slot, buf_ptr(&self.outbuf), slot.size)
+            Py_XDECREF(<PyObject*>slot.recast)
             buf_consume(&self.outbuf, slot.size)
         self.owner.on_lost(self, error)
 

@@ -22,8 +22,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
-import msgpack  # type: ignore[import-untyped]
-
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.errors import WIRE_ERRORS, DynomiteError
 from dynomite_mp.store.dialect import reply_of
@@ -36,7 +34,6 @@ log = logging.getLogger("dynomite_mp.replication")
 ANSWER_MS: Final = 10_000
 LACKS_MS: Final = 1000
 AWAY_S, AGAIN_S = 3.0, 0.1  # connections may be lost for a moment
-REMOVED_AT_ONCE: Final = 500
 NODE_BITS, MARK_BITS = 14, 8
 WHOLE, LACKING, AWAY = 0, 1, 2
 """What a node says of its keys."""
@@ -46,29 +43,26 @@ T = TypeVar("T")
 
 
 class AllNodes:
-    """`connect()` makes a client of the own datastore; `is_lacking()`: it may miss writes; `as_client` is one of this
-    node's clients."""
+    """`connect()` makes a client of the own datastore; `is_lacking()`: it may miss writes."""
 
     def __init__(
         self,
         calls: PeerCalls,
         connect: Callable[[], StoreClient],
         is_lacking: Callable[[], bool],
-        as_client: StoreClient,
     ) -> None:
         self._calls = calls
         self._connect = connect
         self._is_lacking = is_lacking
-        self._as_client = as_client
         self._pages = connect()
         self._dialect = self._pages.dialect
         self._topology: Topology | None = None
-        self._words: dict[str, Callable[[Sequence[bytes]], Awaitable[Any]]] = {
+        self._words: dict[str, Callable[[int, Sequence[bytes]], Awaitable[Any]]] = {
             "count": partial(self._anew, self._count),
             "keys": partial(self._anew, self._keys),
             "any_key": partial(self._anew, self._any_key),
             "page": partial(self._anew, self._page),
-            "clear": self._clear,
+            "databases": partial(self._anew, self._databases),
         }
         calls.handlers["end_script"] = self._end_own_script
         calls.handlers["lacks_keys"] = self._lacks_keys
@@ -79,15 +73,13 @@ class AllNodes:
 
     def close(self) -> None:
         self._pages.close()
-        self._as_client.close()
 
-    async def answer(self, question: bytes) -> bytes:
+    async def answer(self, word: str, protocol: int, database: int, options: Sequence[bytes]) -> bytes:
         """The reply for the client."""
-        word, protocol, options = msgpack.unpackb(question)
         if word == "end_script":
-            return await self._end_script()
+            return await self._end_script(options)
         try:
-            return self._dialect.told(await self._words[word](options), protocol)
+            return self._dialect.told(await self._words[word](database, options), protocol)
         except Refused as refusal:
             return self._dialect.refused(refusal.detail)
         except DynomiteError as problem:
@@ -155,29 +147,34 @@ class AllNodes:
 
     # ---- keys
 
-    async def _count(self, _options: Sequence[bytes]) -> int:
-        return sum(await self._ask_rack(self._dialect.count))
+    async def _count(self, database: int, _options: Sequence[bytes]) -> int:
+        return sum(sizes.get(database, 0) for sizes in await self._ask_rack(self._dialect.sizes))
 
-    async def _keys(self, options: Sequence[bytes]) -> Sequence[bytes]:
-        found = await self._ask_rack(lambda: self._dialect.matching(options))
+    async def _databases(self, _database: int, _options: Sequence[bytes]) -> list[int]:
+        """That may have keys."""
+        return sorted({database for sizes in await self._ask_rack(self._dialect.sizes) for database in sizes})
+
+    async def _keys(self, database: int, options: Sequence[bytes]) -> Sequence[bytes]:
+        found = await self._ask_rack(lambda: self._dialect.matching(database, options))
         return list(dict.fromkeys(itertools.chain.from_iterable(found)))
 
-    async def _any_key(self, _options: Sequence[bytes]) -> bytes | None:
+    async def _any_key(self, database: int, _options: Sequence[bytes]) -> bytes | None:
         """Of a node that has many, one comes as often as it would from one datastore."""
         nodes = await self._rack()
-        counts = await asyncio.gather(*(self._ask(node, self._dialect.count()) for node in nodes))
+        sizes = await asyncio.gather(*(self._ask(node, self._dialect.sizes()) for node in nodes))
+        counts = [one.get(database, 0) for one in sizes]
         if not any(counts):
             return None
         (node,) = random.choices(nodes, counts)
-        return await self._ask(node, self._dialect.any_key())
+        return await self._ask(node, self._dialect.any_key(database))
 
-    async def _page(self, options: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
+    async def _page(self, database: int, options: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
         if not options[0].isdigit():
             raise Refused("ERR invalid cursor")
-        after, keys = await self._page_at(int(options[0]), options[1:])
+        after, keys = await self._page_at(database, int(options[0]), options[1:])
         return b"%d" % after, keys
 
-    async def _page_at(self, cursor: int, options: Sequence[bytes]) -> tuple[int, list[bytes]]:
+    async def _page_at(self, database: int, cursor: int, options: Sequence[bytes]) -> tuple[int, list[bytes]]:
         assert self._topology is not None
         numbers = {node.address: number for number, node in enumerate(sorted(self._topology.nodes(), key=place_of), 1)}
         racks = [rack.nodes for dc in self._topology.datacenters for rack in dc.racks]
@@ -185,12 +182,12 @@ class AllNodes:
         rack: Sequence[Node]
         rack, place = spots.get(cursor % (1 << NODE_BITS), ((), 0))
         inner = cursor >> NODE_BITS
-        found = await self._page_of(rack[place], inner, options, is_chosen=False) if rack else None
+        found = await self._page_of(rack[place], database, inner, options, is_chosen=False) if rack else None
         if found is None:
             chosen = await self._rack()
             if chosen != rack:  # all of that one: its nodes may have other shares of the keys
                 rack, place, inner = chosen, 0, 0
-            found = await self._page_of(rack[place], inner, options, is_chosen=True)
+            found = await self._page_of(rack[place], database, inner, options, is_chosen=True)
         if found is None:
             raise CallError(f"{rack[place].address} does not answer")
         after, mark, keys = found
@@ -199,10 +196,11 @@ class AllNodes:
         return (numbers[rack[place + 1].address] if place + 1 < len(rack) else 0), keys
 
     async def _page_of(
-        self, node: Node, cursor: int, options: Sequence[bytes], *, is_chosen: bool
+        self, node: Node, database: int, cursor: int, options: Sequence[bytes], *, is_chosen: bool
     ) -> tuple[int, int, list[bytes]] | None:
         """None: it does not answer, or another one may have more."""
-        args = cursor >> MARK_BITS, cursor % (1 << MARK_BITS), list(options), is_chosen
+        args: list[Any] = [cursor >> MARK_BITS, cursor % (1 << MARK_BITS), list(options), is_chosen]
+        args += [database] if database else []  # older nodes know none
         try:
             if node.is_local:
                 found = await self._own_page(*args)
@@ -216,7 +214,7 @@ class AllNodes:
         return found if found is None else (found[0], found[1], found[2])
 
     async def _own_page(
-        self, inner: int, mark: int, options: Sequence[bytes], is_chosen: bool
+        self, inner: int, mark: int, options: Sequence[bytes], is_chosen: bool, database: int = 0
     ) -> tuple[int, int, list[bytes]] | str | None:
         """Behind that cursor of the datastore that had this mark; a refusal as text."""
         own_mark = zlib.crc32(await self._pages.ask(self._dialect.identity())) % (1 << MARK_BITS)
@@ -224,43 +222,33 @@ class AllNodes:
         if not is_chosen and (self._is_lacking() or not is_same):
             return None
         try:
-            after, keys = await self._pages.ask(self._dialect.page_as_asked(inner if is_same else 0, options))
+            after, keys = await self._pages.ask(self._dialect.page_as_asked(database, inner if is_same else 0, options))
         except Refused as refusal:
             return refusal.detail
         return after, own_mark, keys
 
-    async def _clear(self, options: Sequence[bytes]) -> bool:
-        """Each key as a client would remove it, so that no replica that is away keeps any."""
-        self._dialect.clear_asked(options)
-        cursor = 0
-        while True:
-            cursor, keys = await self._anew(self._page_at, cursor, (b"COUNT", b"%d" % REMOVED_AT_ONCE))
-            if keys:
-                await self._as_client.ask(self._dialect.remove(keys))
-            if cursor == 0:
-                return True
-
     # ---- scripts
 
-    async def _end_script(self) -> bytes:
+    async def _end_script(self, options: Sequence[bytes]) -> bytes:
         """Each datastore is asked by a connection of its own: those of the io workers may stand still behind what is to
         be ended."""
-        return max(await asyncio.gather(*(self._end_script_at(address) for address in self._calls.addresses)))[1]
+        asked = (self._end_script_at(address, options) for address in self._calls.addresses)
+        return max(await asyncio.gather(*asked))[1]
 
-    async def _end_script_at(self, address: str) -> tuple[int, bytes]:
+    async def _end_script_at(self, address: str, options: Sequence[bytes]) -> tuple[int, bytes]:
         try:
             if address == self._calls.local_address:
-                return await self._end_own_script()
-            rank, reply = await self._calls.call(address, "end_script", timeout_ms=ANSWER_MS, is_hasty=True)
+                return await self._end_own_script(*options)
+            rank, reply = await self._calls.call(address, "end_script", *options, timeout_ms=ANSWER_MS, is_hasty=True)
         except DynomiteError as problem:
             log.info("no script is ended at %s: %s", address, problem)
             return LOST
         return rank, reply
 
-    async def _end_own_script(self) -> tuple[int, bytes]:
+    async def _end_own_script(self, kind: bytes = b"") -> tuple[int, bytes]:
         store = self._connect()
         try:
-            return await store.ask(store.dialect.end_script())
+            return await store.ask(store.dialect.end_script(kind == b"function"))
         finally:
             store.close()
 

@@ -4,7 +4,7 @@
     calls.call(address, verb, ...)  --REQ DYNO CALL--------> io worker --PEER_CALL--> replication: handlers[verb](...)
                                     <------ msgpack: [DONE, result] or [FAILED, text] or [PENDING, ticket]
 
-Two connections a node, made when they are first needed: one for calls, one for the rest, so that a question is not
+Connections to a node are made when first needed: one for calls, one for news, one for the rest, so that no question is
 answered behind a stream of values. Replies on a connection come in order, so no handler may keep it: what is not done
 after PENDING_MS is answered with a ticket, and the asker asks for that (`wait`) until it is. `call` hides this.
 
@@ -47,7 +47,7 @@ TICKETS_MAX = 10000
 ASK_MS = 5000
 TICK_S = 0.010
 LOOK_AGAIN_S = 0.02
-CALLS, REQUESTS = 0, 1  # what a connection is for
+CALLS, REQUESTS, NEWS = 0, 1, 2  # what a connection is for
 
 Reply = tuple[bytes, ExtensionFields | None]
 Handler = Callable[..., Awaitable[Any]]

@@ -15,32 +15,12 @@ from typing import Any, Final, TypeVar
 from dynomite_mp.store.dialect import Dialect
 from dynomite_mp.store.question import DatastoreUnreachable, Question, Requests, answer
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 
-READ_BYTES: Final = 256 * 1024
 ANSWER_S: Final = 10.0
 REPLIES_PER_S: Final = 100  # at least, where there are many
 
 T = TypeVar("T")
-
-
-async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """A connection, logged in."""
-    where = address.address
-    if where.path:
-        reader, writer = await asyncio.open_unix_connection(where.path, limit=READ_BYTES)
-    else:
-        reader, writer = await asyncio.open_connection(where.host, where.port, limit=READ_BYTES)
-    if login := dialect.login(address.user, address.password):
-        try:
-            writer.write(login)
-            reply = await reader.readline()
-            if not reply or dialect.refusal(reply):
-                why = dialect.refusal(reply) or "closed the connection"
-                raise DatastoreUnreachable(f"datastore at {where}: {why}", "see datastore_user and datastore_password")
-        except BaseException:
-            writer.close()
-            raise
-    return reader, writer
 
 
 class StoreClient:
@@ -54,23 +34,27 @@ class StoreClient:
 
     async def ask(self, question: Question[T]) -> T:
         """DatastoreUnreachable when the datastore does not answer, or refuses."""
-        return await answer(question, self._exchange)
+        return await answer(question, self._exchange_directly)
+
+    async def _exchange_directly(self, asked: Requests) -> list[Any]:
+        async with self._turn:
+            try:
+                return await answer(self.dialect.directly(asked), self._exchange)
+            except BaseException:
+                self.close()  # replies that still come would be taken for those of the next exchange
+                raise
 
     async def _exchange(self, asked: Requests) -> list[Any]:
         if self._address is None:
             raise DatastoreUnreachable("no datastore is known")
-        async with self._turn:
-            try:
-                async with asyncio.timeout(ANSWER_S + asked.replies / REPLIES_PER_S):
-                    if self._streams is None:
-                        self._streams = await open_store(self._address, self.dialect)
-                    return await self._replies(asked, *self._streams)
-            except BaseException as problem:
-                self.close()  # replies that still come would be taken for those of the next exchange
-                if isinstance(problem, OSError | TimeoutError | EOFError):
-                    why = str(problem) or "no reply in time"
-                    raise DatastoreUnreachable(f"datastore at {self._address.address}: {why}") from None
-                raise
+        try:
+            async with asyncio.timeout(ANSWER_S + asked.replies / REPLIES_PER_S):
+                if self._streams is None:
+                    self._streams = await open_store(self._address, self.dialect)
+                return await self._replies(asked, *self._streams)
+        except (OSError, TimeoutError, EOFError) as problem:
+            why = str(problem) or "no reply in time"
+            raise DatastoreUnreachable(f"datastore at {self._address.address}: {why}") from None
 
     async def _replies(self, asked: Requests, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> list[Any]:
         writer.write(b"".join(asked.payloads))

@@ -18,6 +18,8 @@ from collections.abc import Awaitable, Sequence
 from itertools import chain
 from typing import Any
 
+import msgpack  # type: ignore[import-untyped]
+
 from dynomite_mp.cluster.replicas.hints import Bounds, DirtyReason
 from dynomite_mp.cluster.replicas.key_sources import Sources
 from dynomite_mp.cluster.topology import Topology
@@ -36,7 +38,7 @@ from dynomite_mp.ipc.message_codec import (
 )
 from dynomite_mp.ipc.ring import SpscRing
 from dynomite_mp.ipc.wiring import Endpoint
-from dynomite_mp.workers.base import DatastoreAddress, Worker, WorkerContext
+from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, count_peer_change, lag_rows, peer_rows
 from dynomite_mp.workers.replication.all_nodes import AllNodes
@@ -55,6 +57,7 @@ from dynomite_mp.workers.replication.hint_lane import now_ms
 from dynomite_mp.workers.replication.key_copies.copies import KeyCopies
 from dynomite_mp.workers.replication.leader_handover import Leadership
 from dynomite_mp.workers.replication.log_sync import log_sync_of
+from dynomite_mp.workers.replication.relay import Relay
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 from dynomite_mp.workers.replication.repair.unfinished_keys import UnfinishedKeys
 from dynomite_mp.workers.replication.store_client import StoreClient
@@ -126,21 +129,19 @@ class ReplicationWorker(Worker):
         self._far_c: set[str] = set()  # addresses of C nodes of other datacenters, since they were connected last
         self._store = StoreClient(context.datastore, context.dialect)
         self._all_nodes = self._for_clients()
+        self._relay = Relay(self.calls, config.io_workers, lambda worker, *news: self.proxies.io(worker).news(*news))
         self._place = KnownPlace(self.calls, has_gossip=config.enable_gossip, most_ms=config.catch_up_max_ms)
         self.returning = self._way_back()
         self.repairs = Repairs(context, self.calls, self.copies, self.hints, self.warm_up.is_whole)
-        self._unfinished = UnfinishedKeys(
-            context.port.journals, lambda: chain(self.copies.left(), self.repairs.doubted)
-        )
+        journals = context.port.journals
+        self._unfinished = UnfinishedKeys(journals, lambda: chain(self.copies.left(), self.repairs.doubted))
         self._answers: set[asyncio.Task[None]] = set()
 
     def _for_clients(self) -> AllNodes:
-        clients_at = DatastoreAddress(self.config.listen.from_here, managed=False)
         return AllNodes(
             self.calls,
             lambda: StoreClient(self.context.datastore, self.context.dialect),
             lambda: self.returning.is_returning,
-            StoreClient(clients_at, self.context.dialect),
         )
 
     def _missed_writes(self) -> HintLanes:
@@ -338,11 +339,19 @@ class ReplicationWorker(Worker):
         self.copies.on_applied(copy_id, rows)
 
     def on_peer_call(self, sender: Endpoint, call_id: int, address: str, payload: bytes) -> None:
-        """Another node's replication process asks, or a client; the answer goes back the same way."""
-        answer = self._all_nodes.answer if not address else self.calls.answer
-        task = self._loop.create_task(self._answer(sender.index, call_id, answer(payload)))
+        """Another node's replication process asks, or the io worker itself; the answer goes back the same way."""
+        answer = self.calls.answer(payload) if address else self._own_call(sender.index, *msgpack.unpackb(payload))
+        task = self._loop.create_task(self._answer(sender.index, call_id, answer))
         self._answers.add(task)
         task.add_done_callback(self._answers.discard)
+
+    async def _own_call(self, worker: int, word: str, *args: Any) -> bytes:
+        if word == "tell":
+            return await self._relay.tell(worker, *args)
+        if word == "heard":
+            self._relay.heard(*args)
+            return b""
+        return await self._all_nodes.answer(word, *args)
 
     def on_lead_ready(self, sender: Endpoint, since_ns: int) -> None:
         self._leadership.note_ready(sender.index, since_ns)
@@ -358,6 +367,7 @@ class ReplicationWorker(Worker):
 
     def _swap(self, topology: Topology) -> None:
         self._all_nodes.swap(topology)
+        self._relay.swap(topology)
         self._mesh.swap(topology)
         self.calls.swap(topology)
         self.hints.swap(topology)
@@ -402,8 +412,9 @@ class ReplicationWorker(Worker):
         """To all io workers, and now and then again: what is known of other datacenters."""
         present = {link.node.address for link in self._mesh.links}
         reached_ms = self._arrivals.reached_ms()
+        are_older = any(link.is_older for link in self._mesh.links)
         for worker in range(self.config.io_workers):
-            self.proxies.io(worker).far_c_nodes(bool(self._far_c & present), reached_ms)
+            self.proxies.io(worker).far_c_nodes(bool(self._far_c & present), reached_ms, are_older)
 
     def _untold_ms(self) -> int:
         """How old the oldest write is that another datacenter is still to get, and no other rack here has."""

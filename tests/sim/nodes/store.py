@@ -113,6 +113,9 @@ class Store:
             return b"%1\r\n" + bulk(b"version") + bulk(b"7.2.0")
         if name == b"AUTH":
             return OK
+        if name == b"SELECT":
+            session.database = int(words[1])
+            return OK
         if self._wires.world.now_ns < self._loaded_ns:
             return LOADING
         if name == b"PING":
@@ -121,9 +124,6 @@ class Store:
             return bulk(f"# Server\r\nredis_version:7.2.0\r\nrun_id:{self.run_id}\r\nloading:0\r\n".encode())
         if name == b"CONFIG":
             return b"*0\r\n"
-        if name == b"SELECT":
-            session.database = int(words[1])
-            return OK
         try:
             keys = self._databases.setdefault(session.database, Keys())
             return keys.execute(words, self._wires.world.unix_ns // 1_000_000, session.protocol)

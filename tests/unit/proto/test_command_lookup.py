@@ -32,7 +32,8 @@ def test_the_c_row_says_what_the_table_says(row) -> None:  # type: ignore[no-unt
 
 
 def test_local_codes_differ() -> None:
-    rows = [row_fields(COMMAND_IDS[row.name]) for row in COMMANDS if row.routing == "answered"]
+    answered = [row for row in COMMANDS if row.routing == "answered" and row.session != "desk"]  # that goes by names
+    rows = [row_fields(COMMAND_IDS[row.name]) for row in answered]
     codes = [row["local_code"] for row in rows if row is not None]
     assert len(codes) == len(set(codes))
 

@@ -12,7 +12,9 @@ import pytest
 from dynomite_mp.errors import StoreError
 from dynomite_mp.store import joined_values, probe
 from dynomite_mp.store.question import DatastoreLoading, DatastoreUnreachable, Value
-from dynomite_mp.store.redis import CHUNK, MARK, Redis, RedisReplication
+from dynomite_mp.store.redis import CHUNK, Redis
+from dynomite_mp.store.redis_asking import MARK
+from dynomite_mp.store.redis_replication import RedisReplication
 from tests.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
 from tests.unit.store.redis_link import Link
 
@@ -348,7 +350,7 @@ def test_keys_that_gather_aside_take_the_place_of_all_others(link: Link, replica
     link.ask(replication.swap_aside(place))
     assert sorted(link.call("KEYS", "*")) == [b"new", b"newer"]
     link.call("SELECT", place)
-    assert sorted(link.call("KEYS", "*")) == sorted([b"old", MARK.encode()])
+    assert sorted(link.call("KEYS", "*")) == sorted([b"old", MARK])
     link.call("SELECT", 0)
     link.ask(replication.clear_aside())
     keyspace = link.call("INFO", "keyspace")

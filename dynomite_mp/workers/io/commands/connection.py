@@ -7,6 +7,7 @@ a plain benchmark never have one.
 What it is not: nothing here reaches a datastore, and nothing here is on the path of a GET.
 """
 
+import hmac
 import itertools
 import time
 from collections.abc import Callable
@@ -16,8 +17,10 @@ from typing import Final
 from dynomite_mp.enums import Consistency
 from dynomite_mp.errors import WIRE_ERRORS, ProtocolError
 from dynomite_mp.proto.redis import commands
+from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import Error, Reply, Status, encode_reply
+from dynomite_mp.workers.io.path.client_conn import ClientConn
 
 OK: Final = Status("OK")
 DYNO_HELP: Final = (
@@ -38,6 +41,15 @@ _LEVELS: Final = (
 
 
 @dataclass(slots=True)
+class Queued:
+    """What has come since MULTI."""
+
+    commands: list[tuple[Command, list[bytes]]] = field(default_factory=list)
+    size_bytes: int = 0
+    is_spoilt: bool = False
+
+
+@dataclass(slots=True, eq=False)
 class Session:
     """State of one client connection."""
 
@@ -45,7 +57,10 @@ class Session:
     address: str
     read_consistency: Consistency
     write_consistency: Consistency
+    conn: ClientConn | None = None
+    is_logged_in: bool = True
     protocol: int = 2
+    database: int = 0
     name: bytes = b""
     lib_name: bytes = b""
     lib_ver: bytes = b""
@@ -53,6 +68,27 @@ class Session:
     no_touch: bool = False
     is_closing: bool = False
     opened_at: float = field(default_factory=time.monotonic)
+    queued: Queued | None = None
+    is_watching: bool = False
+    is_blocked: bool = False
+    is_leaving: bool = False
+    unanswered: float = 0
+    """So many of its next requests get no reply: CLIENT REPLY."""
+    subscriptions: dict[str, dict[bytes, None]] = field(default_factory=dict)
+    """By kind, "", "p" or "s"; none is empty."""
+
+    @property
+    def is_attended(self) -> bool:
+        """Whether any command may mean something else to it than to others."""
+        return bool(self.queued or self.is_watching or self.subscriptions or self.unanswered or not self.is_logged_in)
+
+    def note_refusal(self) -> None:
+        if self.queued:
+            self.queued.is_spoilt = True
+
+    def close(self) -> None:
+        if self.conn is not None:
+            self.conn.close()
 
 
 Answer = Callable[["Sessions", Session, list[bytes]], Reply]
@@ -70,6 +106,8 @@ class Sessions:
         read_consistency: Consistency = Consistency.DC_ONE,
         write_consistency: Consistency = Consistency.DC_ONE,
         topology: Callable[[], bytes] = lambda: b"{}",
+        databases: int = DATABASES,
+        password: str | None = None,
     ) -> None:
         """`topology` makes the document of DYNO TOPOLOGY."""
         self.listen = listen
@@ -78,18 +116,25 @@ class Sessions:
         self.server_version = "7.0.0"  # of the datastore, once it has told
         self.resp3 = True
         self._topology = topology
+        self._databases = databases
+        self._password = password.encode() if password else None
+        self.on_leaving: Callable[[Session], None] = lambda _session: None  # it has sent its last byte
+        self.on_closed: Callable[[Session], None] = lambda _session: None
         # Ids of different workers never meet.
         self._ids = itertools.count(worker_count + worker_index, worker_count)
         self.open_sessions: dict[int, Session] = {}
 
-    def open(self, address: str, read_level: int, write_level: int) -> Session:
+    def open(self, address: str, read_level: int, write_level: int, conn: ClientConn | None = None) -> Session:
         """With the levels that the connection has: those of all others may have changed since it began."""
-        session = Session(next(self._ids), address, Consistency(read_level), Consistency(write_level))
+        session = Session(next(self._ids), address, Consistency(read_level), Consistency(write_level), conn)
+        session.is_logged_in = self._password is None
         self.open_sessions[session.id] = session
         return session
 
     def close(self, session: Session) -> None:
         self.open_sessions.pop(session.id, None)
+        session.conn = None
+        self.on_closed(session)
 
     def note_server(self, hello: bytes) -> None:
         """The datastore's own answer to HELLO: its version is what clients are told."""
@@ -118,31 +163,36 @@ class Sessions:
 
     def reset(self, session: Session, _args: list[bytes]) -> Reply:
         session.protocol = 2
+        session.database = session.unanswered = 0
+        session.is_logged_in = self._password is None
         session.name = b""
         session.no_evict = session.no_touch = False
         session.read_consistency, session.write_consistency = self.read_consistency, self.write_consistency
         return Status("RESET")
 
-    def select(self, _session: Session, args: list[bytes]) -> Reply:
-        if not _is_integer(args[1]):
-            return _error("not_an_integer")
-        database = int(args[1])
-        if not 0 <= database < DATABASES:
-            return _error("no_such_database")
-        if database:
-            return _error("one_database")
+    def select(self, session: Session, args: list[bytes]) -> Reply:
+        database = self.database_of(args[1])
+        if isinstance(database, Error):
+            return database
+        session.database = database
         return OK
 
-    def auth(self, _session: Session, args: list[bytes]) -> Reply:
+    def database_of(self, word: bytes) -> int | Error:
+        if not _is_integer(word):
+            return _error("not_an_integer")
+        return int(word) if 0 <= int(word) < self._databases else _error("no_such_database")
+
+    def auth(self, session: Session, args: list[bytes]) -> Reply:
         if len(args) > 3:
             return _error("syntax_error")
-        if len(args) == 2:
+        if len(args) == 2 and self._password is None:
             return _error("no_password_set")
-        return self._check_user(args[1])
+        return self._log_in(session, args[1] if len(args) == 3 else b"default", args[-1])
 
-    def _check_user(self, user: bytes) -> Reply:
-        if user != b"default":
+    def _log_in(self, session: Session, user: bytes, password: bytes) -> Reply:
+        if user != b"default" or not (self._password is None or hmac.compare_digest(password, self._password)):
             return _error("wrong_password")
+        session.is_logged_in = True
         return OK
 
     def hello(self, session: Session, args: list[bytes]) -> Reply:
@@ -158,7 +208,7 @@ class Sessions:
         while at < len(args):
             option = args[at].upper()
             if option == b"AUTH" and at + 2 < len(args):
-                verdict = self._check_user(args[at + 1])
+                verdict = self._log_in(session, args[at + 1], args[at + 2])
                 if isinstance(verdict, Error):
                     return verdict
                 at += 3
@@ -169,6 +219,12 @@ class Sessions:
                 at += 2
             else:
                 return _error("hello_syntax", name=args[at].decode(errors="replace"))
+        if not session.is_logged_in:
+            return Error(
+                "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "
+                "<pass> option can be used to authenticate the client and select the RESP protocol version at the "
+                "same time"
+            )
         session.protocol, session.name = protocol, name
         return {
             "server": "redis",
@@ -226,10 +282,17 @@ class Sessions:
         return OK
 
     def client_info(self, session: Session, _args: list[bytes]) -> Reply:
+        return self.line_of(session)
+
+    def line_of(self, session: Session) -> str:
+        """In CLIENT LIST."""
         age = int(time.monotonic() - session.opened_at)
+        flags = "P" * bool(session.subscriptions) + "x" * bool(session.queued) + "b" * session.is_blocked
+        subscribed = " ".join(f"{kind}sub={len(session.subscriptions.get(kind, ()))}" for kind in ("", "p", "s"))
         return (
             f"id={session.id} addr={session.address} laddr={self.listen} name={session.name.decode(errors='replace')} "
-            f"age={age} idle=0 flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 user=default "
+            f"age={age} idle=0 flags={flags or 'N'} db={session.database} {subscribed} "
+            f"multi={len(session.queued.commands) if session.queued else -1} user=default "
             f"lib-name={session.lib_name.decode(errors='replace')} lib-ver={session.lib_ver.decode(errors='replace')} "
             f"resp={session.protocol}\n"
         )
@@ -328,7 +391,7 @@ def _switch(word: bytes) -> bool | None:
 
 
 def _top_rows() -> list[commands.Command]:
-    return [row for row in commands.COMMANDS if "|" not in row.name]
+    return [row for row in commands.COMMANDS if "|" not in row.name and row.tested_by != "between_nodes"]
 
 
 def _names(container: str) -> list[str]:

@@ -1,6 +1,6 @@
 # The face of client_conn.pyx: a client's connection.
 cimport cython
-from libc.stdint cimport uint16_t, uint64_t
+from libc.stdint cimport uint64_t
 
 from dynomite_mp.proto.frames cimport RequestScan
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
@@ -9,7 +9,9 @@ from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 @cython.final
 cdef class ClientConn(SourceConn):
     cdef RequestScan scan
-    cdef uint16_t refused           # what was, and would have changed what follows: a code; 0: nothing
+    cdef bint is_attended           # the desk sees each of its requests
+    cdef int database
+    cdef uint64_t overlap_tail      # position in the queue behind the last request that others need not wait for
     cdef bint is_lingering          # write side shut down, input is thrown away
     cdef uint64_t linger_until_ns
     cdef readonly object session    # None until a command needs one

@@ -11,3 +11,7 @@ class ClientConn(SourceConn):
     @property
     def session(self) -> Session | None:
         """None until a command needs one."""
+    @property
+    def unread_bytes(self) -> int:
+        """Of replies and messages."""
+    def close(self) -> None: ...

@@ -11,7 +11,7 @@ protocol error it lingers until the other side closes, lest a reset take the err
 from dynomite_mp.proto.buffer cimport buf_clear, buf_consume, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, request_scan_reset
 from dynomite_mp.workers.links.conn cimport REQUESTS_PER_TURN
-from dynomite_mp.workers.links.hooks cimport HOLD, DataPath
+from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_AWAITED, DataPath
 from dynomite_mp.workers.links.request cimport queue_len
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 
@@ -80,6 +80,8 @@ cdef class ClientConn(SourceConn):
             if self.is_finishing and not self.is_half_closed:
                 buf_clear(&self.inbuf)          # QUIT: nothing behind it counts
                 break
+        if self.pause_bits & PAUSE_AWAITED and buf_len(&self.inbuf) > self.path.client_soft_bytes:
+            self.pause()
         self.poll.count_source(self, REQUESTS_PER_TURN - budget)
         if self.is_finishing:
             self.poll.mark_dirty(self)
@@ -87,11 +89,20 @@ cdef class ClientConn(SourceConn):
             buf_shrink_idle(&self.inbuf, 0)
         return 0
 
+    @property
+    def unread_bytes(self):
+        return buf_len(&self.outbuf) + self.parked_bytes
+
+    def close(self):
+        self.close_now(0)
+
     cdef int on_eof(self) except -1:
         if self.is_lingering:
             self.close_now(0)
             return 0
         self.path.slab.add(self.path.cells.client_eof, 1)
+        if self.session is not None:
+            self.path.sessions.on_leaving(self.session)
         return SourceConn.on_eof(self)
 
     cdef int after_flush(self) except -1:

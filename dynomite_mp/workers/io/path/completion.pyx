@@ -147,7 +147,7 @@ cdef class Answers:
         try:
             for source in held:
                 source.is_held = False
-                if source.fd < 0:
+                if source.fd < 0 and not source.is_inner:
                     continue
                 source.pause_bits &= ~PAUSE_HELD
                 self.path.guarded_feed(source)

@@ -9,7 +9,13 @@ cdef class DatastoreConn(TargetConn):
     cdef readonly int group
     cdef readonly int index
     cdef ReplyScan scan
+    cdef public bint has_databases  # as many as the node offers
+    cdef int database               # that is selected behind what is queued
+    cdef bytes refusal              # the first among the parts before the request whose reply is next
+    cdef list gates                 # (position of a slot, bytes_out at its begin, whom to ask), the oldest first
+    cdef bint is_asking             # about the first of them
 
     cdef int release(self) except -1
     cdef bint breaks_off(self, const char* p, size_t n) except -1
+    cdef int shut_gate(self, ask) except -1
     cdef bint gathers(self) noexcept

@@ -9,15 +9,19 @@ Invariants:
 - a pause of it is one of this process: to nodes that waited for it this one was silent, and others lead by then;
 - while the path holds writes back, what is queued stays here, but for a request of which a part has left;
 - while a reply is awaited, what is queued is gathered, up to gather_bytes; it leaves at the end of the turn in which a
-  reply has come.
+  reply has come;
+- nothing behind a gate is sent until all before it is answered, and who has shut it has opened it.
 """
 
 import logging
 
+from libc.stdint cimport uint64_t
+from libc.string cimport memcpy
+
 from dynomite_mp.proto.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
 from dynomite_mp.workers.links.hooks cimport DataPath
-from dynomite_mp.workers.links.request cimport SLOT_HANDSHAKE, Slot, slots_at, slots_len
+from dynomite_mp.workers.links.request cimport SLOT_HANDSHAKE, SLOT_PART, SLOT_SELECT, Slot, slots_at, slots_len
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 log = logging.getLogger("dynomite_mp.io")
@@ -33,16 +37,36 @@ cdef class DatastoreConn(TargetConn):
         self.owner = owner
         self.group = group
         self.index = index
+        self.gates = []
         reply_scan_reset(&self.scan)
 
     cdef int flush(self) except -1:
         if self.is_up and not self.send_blocked and (self.path.holds_writes or self.gathers()):
             return 0
+        if self.gates:
+            self.withheld = self.bytes_out + buf_len(&self.outbuf) - self.kept - <uint64_t>self.gates[0][1]
         TargetConn.flush(self)
 
+    cdef int shut_gate(self, ask) except -1:
+        """Before what is queued next, and behind something; ask(open_gate) when that is answered."""
+        self.gates.append((self.slots.tail, self.bytes_out + buf_len(&self.outbuf) - self.kept, ask))
+        return 0
+
+    def open_gate(self, bytes instead):
+        if self.fd < 0:
+            return
+        assert self.is_asking and <size_t>len(instead) in (0, slots_at(&self.slots, self.slots.head).size)
+        memcpy(buf_ptr(&self.outbuf), <const char*>instead, len(instead))
+        del self.gates[0]
+        self.is_asking = False
+        self.withheld = 0
+        self.poll.mark_dirty(self)
+
     cdef bint breaks_off(self, const char* p, size_t n) except -1:
-        """An answer to a request of which a part has not left yet: what follows would be taken for other requests."""
-        if slots_len(&self.slots) == 0 or slots_at(&self.slots, self.slots.head).size <= self.kept:
+        """An answer to a request of which a part has not left yet: what follows would be taken for other requests. Or
+        a database is refused: it would be executed in another one."""
+        cdef Slot* slot = slots_at(&self.slots, self.slots.head) if slots_len(&self.slots) else NULL
+        if slot == NULL or (slot.size <= self.kept and slot.kind != SLOT_SELECT):
             return False
         log.warning("%r refuses a request half-way and is closed: %s", self, p[:n].decode(errors="replace").strip())
         self.close_now(0)
@@ -81,13 +105,18 @@ cdef class DatastoreConn(TargetConn):
                     return 0
                 if slot.kind == SLOT_HANDSHAKE:
                     self.handshake_reply(p, self.scan.pos)
-                else:
+                elif slot.kind < SLOT_PART:
                     self.path.target_reply(self, &slot, p, self.scan.pos, self.scan.is_error)
+                elif self.scan.is_error and self.refusal is None:
+                    self.refusal = p[:self.scan.pos]
                 self.let_go(&slot)
                 if self.fd < 0:
                     return 0
             buf_consume(&self.inbuf, self.scan.pos)
             reply_scan_reset(&self.scan)
+        if self.gates and not self.is_asking and self.gates[0][0] == self.slots.head:
+            self.is_asking = True
+            self.gates[0][2](self.open_gate)
         if buf_len(&self.outbuf) > self.kept:
             self.poll.mark_dirty(self)          # what was gathered meanwhile
         if self.inbuf.cap > KEEP_BYTES:

@@ -15,6 +15,7 @@ from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
+from dynomite_mp.workers.io.path.store_forms cimport StoreForms
 from dynomite_mp.workers.io.path.value_fit cimport ValueFit
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder
 from dynomite_mp.workers.io.path.write_spread cimport WriteSpread
@@ -42,6 +43,7 @@ cdef class Fanout:
     cdef Outcomes outcomes
     cdef PastNumbers numbers
     cdef ValueFit values
+    cdef StoreForms forms
     cdef bint holds_keys            # writes of some key wait (key_holds)
     cdef object connect_on_demand   # preconnect: false, and no request has come yet
     cdef bint reads_remote          # a read that no rack of this datacenter can answer goes to another
@@ -68,11 +70,11 @@ cdef class Fanout:
     cdef int to_datastore(self, Request* request, int rack, const CommandRow* row,
                           const char* p, size_t n, bint may_hold) except -1
     cdef int refuse_large(self, Request* request, int rack, const char* p, size_t n) except -1
-    cdef bint says_all(self, int code) noexcept
     cdef bint state_allows(self, Request* request) noexcept
     cdef int to_peer(self, Request* request, int node, int rack, const CommandRow* row,
                      const char* p, size_t n, bint may_hold) except -1
     cdef int target_reply(self, Conn target, Slot* slot, const char* p, size_t n, bint is_error) except -1
+    cdef int planned_reply(self, Conn target, Slot* slot, const char* p, size_t n) except -1
     cdef int note_reply(self, Request* request, TargetConn conn, Slot* slot, int what,
                         const char* reply, size_t reply_len) except -1
     cdef int target_expired(self, Conn target, Slot* slot, const char* p, size_t n) except -1

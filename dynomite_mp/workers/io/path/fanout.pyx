@@ -39,8 +39,8 @@ from dynomite_mp.proto.dnode.header cimport (
     EXTENSION_STALE, Extension, encode_extension,
 )
 from dynomite_mp.proto.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_COMMUTE, CONFLICT_OVERWRITE, EFFECT_KEYS, KEYS_NONE, LOCAL_ANY_KEY, LOCAL_COUNT,
-    LOCAL_END_SCRIPT, LOCAL_KEYS, ROUTING_ALL_NODES, ROUTING_LOCAL_NODE, ROUTING_RACK_OWNER, CommandRow, command_row,
+    ACCESS_WRITE, CONFLICT_COMMUTE, CONFLICT_OVERWRITE, EFFECT_KEYS, KEYS_NONE, ROUTING_ALL_NODES, ROUTING_LOCAL_NODE,
+    ROUTING_RACK_OWNER, CommandRow, command_row,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan
 from dynomite_mp.proto.verdicts cimport (
@@ -59,6 +59,7 @@ from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport (
     AS_BEFORE, DOWN, IS_HELD, NOT_HELD, OUT_AGAIN, OUT_ERROR, OUT_GOOD, OUT_UNREACHABLE, OUT_UNSENT, Steps,
 )
+from dynomite_mp.workers.io.path.store_forms cimport Recast, StoreForms, as_asked
 from dynomite_mp.workers.io.path.value_fit cimport ValueFit
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
 from dynomite_mp.workers.io.path.write_spread cimport WriteSpread
@@ -97,7 +98,7 @@ cdef uint16_t E_TAKES_LESS = WIRE_ERRORS["store_takes_less"].code
 cdef class Fanout:
     def __cinit__(self, DataPath path, Steps steps, WriteOrder order, Owners owners, Answers answers, Stamps stamps,
                   Leads leads, Admission admission, MissedWrites missed, Staleness staleness, Errands errands,
-                  WriteSpread spread, Outcomes outcomes):
+                  WriteSpread spread, Outcomes outcomes, StoreForms forms):
         self.path = path
         self.protocol = path.protocol
         self.steps = steps
@@ -112,6 +113,7 @@ cdef class Fanout:
         self.errands = errands
         self.spread = spread
         self.outcomes = outcomes
+        self.forms = forms
         self.numbers = PastNumbers()
         self.values = ValueFit(path)
 
@@ -165,7 +167,8 @@ cdef class Fanout:
                 kind = self.protocol.stand_in(row.id, p, &scan, &self.answers.scratch)
         if kind == STAND_IN_OK or (kind == STAND_IN_NONE and known != NUMBER_AWAITED):
             return self.skipped_as(request, rack, kind == STAND_IN_NONE)
-        slot = conn.enqueue(NULL, 0, buf_ptr(&self.answers.scratch), buf_len(&self.answers.scratch))
+        slot = self.forms.enqueue(<DatastoreConn>conn, request, command_row(self.protocol.publish),     # any read
+                                  buf_ptr(&self.answers.scratch), buf_len(&self.answers.scratch))
         if slot == NULL:
             return self.skipped_as(request, rack, False)
         slot.asked = request
@@ -418,7 +421,7 @@ cdef class Fanout:
             self.admission.kept.part(0 if self.admission.kept.group(0) == 0 else 1, &p, &n)
         if self.values.refused and row.id == self.protocol.restore:
             self.values.fit(&p, &n)
-        slot = conn.enqueue(NULL, 0, p, n)
+        slot = self.forms.enqueue(conn, request, row, p, n)
         if slot == NULL:
             request.error_code = E_NO_MEMORY
             return DOWN
@@ -452,19 +455,6 @@ cdef class Fanout:
             self.missed.one_refused(request, rack, False, p, n)
         self.outcomes.outcome(request, rack, OUT_ERROR, reply, len(reply), p, n)
         return TAKEN
-
-    cdef bint says_all(self, int code) noexcept:
-        """Whether this node's datastore alone can answer what is asked of all: it has every key, and with what others
-        hold as well only a count and a list may come from here."""
-        cdef int node
-        if self.owners.table.is_alone:
-            return code != LOCAL_END_SCRIPT
-        if self.owners.node_state != STATE_NORMAL or self.staleness.is_catching_up or self.staleness.is_store_closed:
-            return False
-        for node in range(self.owners.table.nodes):
-            if node != self.owners.table.local_node and self.owners.table.rack_of(node) == self.owners.table.my_rack:
-                return False
-        return code == LOCAL_COUNT or code == LOCAL_KEYS or code == LOCAL_ANY_KEY
 
     cdef bint state_allows(self, Request* request) noexcept:
         """STANDBY takes nothing; WRITES_ONLY takes writes and keeps them back; RESUMING takes writes."""
@@ -543,19 +533,26 @@ cdef class Fanout:
         cdef int what = OUT_GOOD
         cdef int64_t number = 0
         cdef bytes shaped
+        cdef const char* asked = buf_ptr(&conn.outbuf)
+        cdef size_t asked_len = 0
+        if slot.recast != NULL and (<Recast>slot.recast).plan is not None:
+            return self.planned_reply(target, slot, p, n)
+        as_asked(slot, &asked, &asked_len)
         self.count_reply(conn, slot, n, is_error)
         if slot.is_write:
             self.order.answered((<DatastoreConn>conn).group, slot.bucket, slot.is_write == 2)
+            if self.forms.awaited and not (is_error or self.protocol.is_nothing(p, n)):
+                self.forms.wrote(asked, asked_len)
         elif slot.spreads:
-            self.spread.has_arrived(slot, buf_ptr(&conn.outbuf) + slot.head_len, slot.size - slot.head_len)
+            self.spread.has_arrived(slot, asked, asked_len)
         if slot.place and self.protocol.read_number(p, n, &number):
             self.numbers.keep(slot.place, number)
         if request == NULL:
             if slot.is_write and not is_error:
-                self.missed.unsure.executed_late(buf_ptr(&conn.outbuf) + slot.head_len, slot.size - slot.head_len)
+                self.missed.unsure.executed_late(asked, asked_len)
             return 0
         if is_error and request.command == self.protocol.restore and type(conn) is DatastoreConn:
-            self.values.learn(buf_ptr(&conn.outbuf) + slot.head_len, slot.size - slot.head_len, p, n)
+            self.values.learn(asked, asked_len, p, n)
         if slot.stand_in:
             return self.stand_in_came(slot, p, n)
         if is_error:
@@ -570,24 +567,32 @@ cdef class Fanout:
                 if self.protocol.says(p, n, E_STATE):
                     self.staleness.put_off_by(request, conn, slot.rack)
         elif request.group == GROUP_TYPED and n and p[0] != c"+" and p[0] != c":" and answers_without_types(conn):
-            shaped = self.protocol.reshape(request.command, buf_ptr(&conn.outbuf)[slot.head_len:slot.size], p[:n])
+            shaped = self.protocol.reshape(request.command, asked[:asked_len], p[:n])
             p, n = shaped, len(shaped)
         if request.is_owed:
             what = self.note_reply(request, conn, slot, what, p, n)
             if what == OUT_AGAIN:
                 request_release(request)
                 return 0
-        self.outcomes.outcome(request, slot.rack, what, p, n, buf_ptr(&conn.outbuf) + slot.head_len,
-                              slot.size - slot.head_len)
+            asked = buf_ptr(&conn.outbuf)           # it may have moved
+            as_asked(slot, &asked, &asked_len)
+        self.outcomes.outcome(request, slot.rack, what, p, n, asked, asked_len)
         request_release(request)
         return 0
+
+    cdef int planned_reply(self, Conn target, Slot* slot, const char* p, size_t n) except -1:
+        cdef bytes reply = self.forms.finish(<DatastoreConn>target, <Recast>slot.recast, p, n)
+        (<Recast>slot.recast).plan = None
+        self.target_reply(target, slot, reply, len(reply), self.protocol.is_error(reply, len(reply)))
+        return self.forms.give_up() if self.forms.done is not None else 0
 
     cdef int note_reply(self, Request* request, TargetConn conn, Slot* slot, int what,
                         const char* reply, size_t reply_len) except -1:
         """What a replica's reply to a write says of its copy; the outcome, or OUT_AGAIN: it is on its way once more."""
-        cdef const char* p = buf_ptr(&conn.outbuf) + slot.head_len
-        cdef size_t n = slot.size - slot.head_len
+        cdef const char* p = buf_ptr(&conn.outbuf)
+        cdef size_t n = 0
         cdef uint32_t marks = 0 if slot.is_write else (<PeerOutConn>conn).reply_marks
+        as_asked(slot, &p, &n)
         if marks & (EXTENSION_CATCHING_UP | EXTENSION_FORCE_READ):
             self.staleness.doubt(request, slot.rack, missing_by(marks))
         if marks & EXTENSION_NOT_EXECUTED:
@@ -622,8 +627,9 @@ cdef class Fanout:
         cdef TargetConn conn = <TargetConn>target
         cdef Request* request = request_of(slot)
         slot.asked = NULL
+        as_asked(slot, &p, &n)
         if slot.spreads:
-            self.spread.has_arrived(slot, p + slot.head_len, n - slot.head_len)
+            self.spread.has_arrived(slot, p, n)
         self.path.slab.add(self.path.cells.timeouts, 1)
         if isinstance(conn, DatastoreConn):
             self.path.slab.add(self.path.cells.store_timeouts[(<DatastoreConn>conn).group], 1)
@@ -633,10 +639,8 @@ cdef class Fanout:
             request.error_code = E_PEER_TIMEOUT
         request.racks_tried = <uint16_t>self.owners.table.racks  # its time is up wherever it might go
         if request.is_owed and not slot.stand_in:
-            self.missed.by_target(request, conn, HINT_UNKNOWN, p + slot.head_len, n - slot.head_len)
-        if request.mode >= PLAN_LEAD or (request.mode == PLAN_ONE_READ and self.staleness.has_way(request)):
-            p, n = p + slot.head_len, n - slot.head_len
-        else:
+            self.missed.by_target(request, conn, HINT_UNKNOWN, p, n)
+        if request.mode < PLAN_LEAD and not (request.mode == PLAN_ONE_READ and self.staleness.has_way(request)):
             p, n = NULL, 0                          # it goes nowhere else
         self.outcomes.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, p, n)
         request_release(request)
@@ -645,10 +649,11 @@ cdef class Fanout:
     cdef int target_lost(self, Conn target, Slot* slot, const char* p, size_t n) except -1:
         """Whether it was executed nobody can say: a read goes elsewhere, a write does not."""
         cdef Request* request = request_of(slot)
+        as_asked(slot, &p, &n)
         if slot.is_write:
             self.order.answered((<DatastoreConn>target).group, slot.bucket, slot.is_write == 2)
         elif slot.spreads:
-            self.spread.has_arrived(slot, p + slot.head_len, n - slot.head_len)
+            self.spread.has_arrived(slot, p, n)
         if request == NULL:
             return 0
         self.path.slab.add(self.path.cells.unreachable, 1)
@@ -657,18 +662,17 @@ cdef class Fanout:
         else:
             request.error_code = E_PEER_DOWN if slot.is_unsent else E_PEER_LOST
         if request.is_owed and not slot.stand_in:
-            self.missed.by_target(request, <TargetConn>target, HINT_MISSED if slot.is_unsent else HINT_UNKNOWN,
-                                  p + slot.head_len, n - slot.head_len)
+            self.missed.by_target(request, <TargetConn>target, HINT_MISSED if slot.is_unsent else HINT_UNKNOWN, p, n)
         self.outcomes.outcome(request, slot.rack,
                               OUT_UNSENT if slot.is_unsent and request.mode == PLAN_LEAD else OUT_UNREACHABLE, NULL, 0,
-                              p + slot.head_len, n - slot.head_len)
+                              p, n)
         request_release(request)
         return 0
 
     cdef int target_silent(self, TargetConn conn) except -1:
         """What can be had elsewhere is not waited for any longer."""
         cdef uint64_t at
-        cdef size_t offset = 0
+        cdef size_t offset = 0, n = 0
         cdef Slot* slot
         cdef Request* request
         cdef const char* p
@@ -692,10 +696,11 @@ cdef class Fanout:
                                                          and request.state == REQUEST_WAITING)))):
                 slot.asked = NULL
                 request.error_code = E_DATASTORE_TIMEOUT if is_store else E_PEER_TIMEOUT
-                p = buf_ptr(&conn.outbuf) + offset + slot.head_len
+                p = buf_ptr(&conn.outbuf) + offset
+                as_asked(slot, &p, &n)
                 if request.is_owed and not slot.stand_in:
-                    self.missed.by_target(request, conn, HINT_UNKNOWN, p, slot.size - slot.head_len)
-                self.outcomes.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, p, slot.size - slot.head_len)
+                    self.missed.by_target(request, conn, HINT_UNKNOWN, p, n)
+                self.outcomes.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, p, n)
                 request_release(request)
             offset += slots_at(&conn.slots, at).size  # not `slot`: what has gone on may have made them move
         return 0

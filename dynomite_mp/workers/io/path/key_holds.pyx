@@ -312,7 +312,10 @@ cdef class KeyHolds:
         if self.fanout.values.refused:
             self.fanout.values.fit(&p, &n)
         request = request_new()
-        slot = conn.enqueue(NULL, 0, p, n) if request != NULL else NULL
+        if request == NULL:
+            raise MemoryError
+        request.token = hold.token
+        slot = self.fanout.forms.enqueue(conn, request, command_row(self.protocol.restore), p, n)
         if slot == NULL:
             raise MemoryError
         if self.copy_source is None:

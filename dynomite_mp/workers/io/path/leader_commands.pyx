@@ -428,11 +428,11 @@ cdef class LeaderCommands:
         if self.owners.remote is None or self.owners.table.racks == 1 or not self.leads.is_led_anew(request.token):
             return 0
         before = self.stamps.recent.stamp_of(request.key_hash)
-        if not self.shipping.key_terms.begin(request.token, self.leads.term, before if before else 1):
+        if not self.shipping.key_terms.begin(<uint32_t>request.key_hash, self.leads.term, before if before else 1):
             return 0
         if self.leads.all_can_lead(request.token, True):
             return self.unsure.copy_keys(request, p, n, COPY_DISORDERED) if request.is_wide else 0  # it is published
-        self.shipping.key_terms.take(request.token, self.leads.term)
+        self.shipping.key_terms.take(<uint32_t>request.key_hash, self.leads.term)
         for rack in range(self.owners.table.racks):
             if rack != self.owners.table.my_rack:
                 self.missed.by_owner(request, rack, HINT_UNKNOWN, p, n)
@@ -490,6 +490,7 @@ cdef class LeaderCommands:
         cdef RequestScan scan
         cdef const CommandRow* row = command_row(request.command)
         cdef bint is_late = False
+        cdef bytes effect
         cdef int made
         if what == OUT_UNSENT or (what == OUT_UNREACHABLE and self.protocol.fate_of(reply, reply_len) & FATE_UNDONE):
             self.shipping.close_lead(request)
@@ -518,6 +519,9 @@ cdef class LeaderCommands:
             return self.lost_lead(request, self.owners.table.my_rack, p, n)
         if request.is_foreign:                      # it has happened: whatever became of it here, others get it too
             return self.shipping.ship_same(request, row, p, n, reply, reply_len)
+        if self.fanout.forms.done is not None:
+            effect = self.fanout.forms.take_effect(request, p, n)
+            return self.shipping.ship(request, effect, len(effect), reply, reply_len)
         request_scan_reset(&scan)
         if not self.protocol.effect_is_same(row):
             self.protocol.next_request(p, n, &scan)

@@ -1,4 +1,4 @@
-# The face of peer_questions.pyx: what other nodes ask of this node itself, and clients of all nodes.
+# The face of peer_questions.pyx: what other nodes ask of this node itself.
 cimport cython
 from libc.stdint cimport uint64_t
 
@@ -19,14 +19,14 @@ cdef class PeerQuestions:
     cdef Steps steps
     cdef Answers answers
     cdef object on_call             # (call id, address, payload) -> bool: towards the replication process
+    cdef public object on_hear      # the same, for the io workers
     cdef dict calls                 # call id -> (SourceConn, frame id, until ns)
     cdef uint64_t next_call
     cdef public bytes place         # the answer to where this node is in the ring
 
     cdef int serve(self, PeerInConn peer, const char* p, RequestScan* scan) except -1
-    cdef int serve_call(self, PeerInConn peer, const char* p, RequestScan* scan) except -1
-    cdef int ask_all_nodes(self, SourceConn client, int code, list words) except -1
-    cdef int pass_on(self, SourceConn source, address, bytes question, uint64_t frame_id, uint64_t wait_ns) except -1
+    cdef int pass_on(self, PeerInConn source, whom, const char* p, RequestScan* scan) except -1
+    cdef int give_up(self, uint64_t call_id) except -1
     cdef Request* find_call(self, SourceConn source, uint64_t frame_id) noexcept
 
 

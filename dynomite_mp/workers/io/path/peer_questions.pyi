@@ -5,6 +5,7 @@ from typing import final
 class PeerQuestions:
     """What other nodes ask of this node itself."""
 
+    on_hear: Callable[[int, str, bytes], bool] | None
     place: bytes
     """The whole reply to where this node is in the ring."""
 
@@ -14,3 +15,5 @@ class PeerQuestions:
         """`reply` is a whole one; one to a call that nobody waits for any more is dropped."""
     def expire(self) -> None:
         """Calls that the replication process leaves unanswered get an error."""
+    def take_id(self) -> int:
+        """For a call of this process itself."""

@@ -1,16 +1,14 @@
-"""What a client asks of all nodes, and what other nodes ask of this node itself, in frames like those for its
-datastore: `DYNO CALL <question>`. They also tell it: `DYNO TELL behind`, for it does not know what it missed while it
-was cut off.
+"""What other nodes ask of this node itself, in frames like those for its datastore: `DYNO CALL <question>`, and of its
+io workers `DYNO HEAR <news>`. They also tell it: `DYNO TELL behind`, for it does not know what it missed while it was
+cut off.
 
 What it is: the io worker's part of a call between replication processes. The question goes to this node's replication
 process as it came, and the answer goes back on the connection, in the order of its requests.
 
-    io worker: PeerInConn --DYNO CALL--> serve_call --PEER_CALL--> replication process
-               ClientConn --command----> ask_all_nodes ------^
-               either <-- deliver <-- answer <--PEER_ANSWER--+
+    io worker: PeerInConn --DYNO CALL--> pass_on --PEER_CALL--> replication process
+                          <-- deliver <-- answer <--PEER_ANSWER--+
 
-What it is not: it does not know what is asked (workers.replication.calls, for clients workers.replication.all_nodes).
-
+What it is not: it does not know what is asked (workers.replication.calls, workers.io.hearing).
 Invariants: a call that the replication process does not answer in time, because it ended, gets an error; an answer to
 a connection that is gone, or to a call of a predecessor of this process, is dropped.
 """
@@ -18,28 +16,17 @@ a connection that is gone, or to a call of a predecessor of this process, is dro
 from libc.stdint cimport uint64_t
 
 from dynomite_mp.proto.buffer cimport buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport (
-    LOCAL_ANY_KEY, LOCAL_CLEAR, LOCAL_CLEAR_ONE, LOCAL_COUNT, LOCAL_END_SCRIPT, LOCAL_KEYS, LOCAL_PAGE,
-)
 from dynomite_mp.proto.frames cimport RequestScan, arg_is
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.steps cimport Steps
-from dynomite_mp.workers.links.hooks cimport GROUP_TYPED, TAKEN, DataPath
+from dynomite_mp.workers.links.hooks cimport TAKEN, DataPath
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, queue_push, request_new
-
-from msgpack import packb
 
 from dynomite_mp.errors import WIRE_ERRORS
 
 cdef uint64_t CALL_NS = 3000000000  # the other side answers within a fraction of this, if only that it goes on
-cdef uint64_t CLIENT_NS = 12000000000  # a datastore may be busy, and listen again only after seconds
-cdef uint64_t CLEAR_NS = 600000000000  # millions of keys, one by one
-_WORDS = {
-    LOCAL_END_SCRIPT: "end_script", LOCAL_COUNT: "count", LOCAL_KEYS: "keys", LOCAL_ANY_KEY: "any_key",
-    LOCAL_PAGE: "page", LOCAL_CLEAR: "clear", LOCAL_CLEAR_ONE: "clear",
-}
 cdef unsigned short E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
 cdef unsigned short E_CALL_LOST = WIRE_ERRORS["call_lost"].code
 
@@ -55,7 +42,9 @@ cdef class PeerQuestions:
     cdef int serve(self, PeerInConn peer, const char* p, RequestScan* scan) except -1:
         """A request `DYNO <what> ...` of a peer."""
         if scan.argc == 3 and arg_is(p, &scan.args[1], b"call"):
-            return self.serve_call(peer, p, scan)
+            return self.pass_on(peer, self.on_call, p, scan)
+        if scan.argc == 3 and arg_is(p, &scan.args[1], b"hear"):
+            return self.pass_on(peer, self.on_hear, p, scan)
         if scan.argc == 3 and arg_is(p, &scan.args[1], b"tell") and arg_is(p, &scan.args[2], b"behind"):
             self.steps.told_behind()
             return self.answers.answer(peer, self.protocol.ok, self.protocol.ok_len)
@@ -65,26 +54,19 @@ cdef class PeerQuestions:
         self.protocol.append_unknown(&self.answers.scratch, p, scan)
         return self.answers.answer_scratch(peer)
 
-    cdef int serve_call(self, PeerInConn peer, const char* p, RequestScan* scan) except -1:
+    cdef int pass_on(self, PeerInConn source, whom, const char* p, RequestScan* scan) except -1:
         cdef bytes question = p[scan.args[2].off:scan.args[2].off + scan.args[2].len]
-        return self.pass_on(peer, peer.address, question, peer.frame_id, CALL_NS)
-
-    cdef int ask_all_nodes(self, SourceConn client, int code, list words) except -1:
-        cdef bytes question = packb([_WORDS[code], 3 if client.group == GROUP_TYPED else 2, words[1:]])
-        return self.pass_on(client, "", question, self.next_call + 1, CLEAR_NS if code >= LOCAL_CLEAR else CLIENT_NS)
-
-    cdef int pass_on(self, SourceConn source, address, bytes question, uint64_t frame_id, uint64_t wait_ns) except -1:
         cdef Request* request
         self.next_call += 1
-        if self.on_call is None or not self.on_call(self.next_call, address, question):
-            return self.answers.refuse(source, E_CALL_LOST)
         request = request_new()
         if request == NULL or queue_push(&source.queue, request) < 0:
             return self.answers.refuse(source, E_NO_MEMORY)
         request.client = <void*>source
-        request.origin_id = frame_id
+        request.origin_id = source.frame_id
         request.refs = 1
-        self.calls[self.next_call] = (source, frame_id, self.path.now_ns + wait_ns)
+        self.calls[self.next_call] = (source, source.frame_id, self.path.now_ns + CALL_NS)
+        if whom is None or not whom(self.next_call, source.address, question):
+            self.give_up(self.next_call)
         return TAKEN
 
     cdef Request* find_call(self, SourceConn source, uint64_t frame_id) noexcept:
@@ -112,11 +94,18 @@ cdef class PeerQuestions:
     def expire(self):
         self.path.read_clock()
         for call_id, (_source, _frame, until_ns) in list(self.calls.items()):
-            if self.path.now_ns < until_ns:
-                continue
-            self.answers.refuse_begin()
-            self.protocol.append_error(&self.answers.scratch, E_CALL_LOST)
-            self.answer(call_id, buf_ptr(&self.answers.scratch)[:buf_len(&self.answers.scratch)])
+            if self.path.now_ns >= until_ns:
+                self.give_up(call_id)
+
+    cdef int give_up(self, uint64_t call_id) except -1:
+        self.answers.refuse_begin()
+        self.protocol.append_error(&self.answers.scratch, E_CALL_LOST)
+        self.answer(call_id, buf_ptr(&self.answers.scratch)[:buf_len(&self.answers.scratch)])
+        return 0
+
+    def take_id(self):
+        self.next_call += 1
+        return self.next_call
 
     def connect(self, on_call, uint64_t first_id):
         self.on_call = on_call

@@ -48,7 +48,7 @@ cdef class Placing:
         # With other datacenters each key of a write goes the way that it goes alone, lest two writes of it overtake
         # each other there.
         cdef bint is_each = ((place.flags & WITH_LEVEL) >> LEVEL_SHIFT == LEVEL_EACH_SAFE_QUORUM or (
-            self.owners.table.has_remote and row.access == ACCESS_WRITE and row.split != SPLIT_NONE
+            self.owners.table.has_remote and row.access == ACCESS_WRITE and (row.split != SPLIT_NONE or row.is_planned)
             and not place.flags & WITH_FORWARD))
         if found < 0:
             return scan.error_code

@@ -9,6 +9,7 @@ from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.conversations cimport Conversations
 from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.fanout cimport Fanout
 from dynomite_mp.workers.io.path.key_holds cimport KeyHolds
@@ -29,6 +30,7 @@ from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
+from dynomite_mp.workers.io.path.store_forms cimport StoreForms
 from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder
 from dynomite_mp.workers.io.path.write_spread cimport WriteSpread
@@ -69,6 +71,8 @@ cdef class RequestPath(DataPath):
     cdef readonly Shards shards
     cdef readonly Placing placing
     cdef readonly Budgets budgets
+    cdef readonly StoreForms forms
+    cdef readonly Conversations conversations
     cdef PathSteps steps
     cdef WriteOrder order
     cdef readonly KeyHolds holds
@@ -109,8 +113,6 @@ cdef class RequestPath(DataPath):
                      const char* p, size_t n) except -1
     cdef int split(self, Request* whole, const char* p, RequestScan* scan, const CommandRow* row,
                    uint32_t flags) except -1
-    cdef bint is_behind_refusal(self, ClientConn client, const CommandRow* row) except -1
-    cdef int answer_locally(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int handle_inline(self, ClientConn client, const char* p, RequestScan* scan) except -1
     cdef int protocol_error(self, Conn conn, uint16_t code) except -1
     cdef void peer_opened(self, Conn conn, int change) noexcept

@@ -8,6 +8,7 @@ from dynomite_mp.workers.io.path.admission import Admission
 from dynomite_mp.workers.io.path.budgets import Budgets
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 from dynomite_mp.workers.io.path.completion import Answers
+from dynomite_mp.workers.io.path.conversations import Conversations
 from dynomite_mp.workers.io.path.errands import Errands
 from dynomite_mp.workers.io.path.fanout import Fanout
 from dynomite_mp.workers.io.path.key_holds import KeyHolds
@@ -27,6 +28,7 @@ from dynomite_mp.workers.io.path.shipping import Shipping
 from dynomite_mp.workers.io.path.staleness import Staleness
 from dynomite_mp.workers.io.path.stamps import Stamps
 from dynomite_mp.workers.io.path.steps import Steps
+from dynomite_mp.workers.io.path.store_forms import StoreForms
 from dynomite_mp.workers.io.path.unsure_keys import UnsureKeys
 from dynomite_mp.workers.io.path.write_spread import WriteSpread
 from dynomite_mp.workers.links.hooks import DataPath
@@ -48,6 +50,8 @@ class RequestPath(DataPath):
     staleness: Staleness
     errands: Errands
     spread: WriteSpread
+    forms: StoreForms
+    conversations: Conversations
     outcomes: Outcomes
     fanout: Fanout
     shipping: Shipping

@@ -13,7 +13,7 @@ commands.connection.
     ClientConn.feed                                               |
       | (b) next_request: where it ends, which command            |
       v                                                           |
-    handle --(c) answered here: ping, hello, errors               |
+    handle --(c) not just for its key's owner: conversations      |
       | token of the key, shard, group: placing                   |
       v                                                           |
     forward --(d) original bytes appended ------------------------+      request -> tail of SourceConn.queue
@@ -47,9 +47,8 @@ from dynomite_mp.ipc.key_journal cimport KeyJournal
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.dnode.header cimport EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_STAMP, Extension
 from dynomite_mp.proto.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEAD, EFFECT_EXPIRE_AT, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_HELLO, LOCAL_PING, LOCAL_QUIT,
-    LOCAL_RESET, LOCAL_SELECT, ROUTING_ANSWERED, ROUTING_REFUSED, SESSION_BEGIN, SESSION_END, CommandRow,
-    command_lookup, command_row,
+    ACCESS_WRITE, CONFLICT_LEAD, EFFECT_EXPIRE_AT, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_PING, ROUTING_ANSWERED,
+    ROUTING_REFUSED, CommandRow, command_lookup, command_row,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, arg_is
 from dynomite_mp.proto.split_request cimport SplitRequest
@@ -58,6 +57,7 @@ from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.conversations cimport Conversations
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.errands cimport NO_ERRAND, Errands
 from dynomite_mp.workers.io.path.fanout cimport Fanout
@@ -83,14 +83,15 @@ from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
+from dynomite_mp.workers.io.path.store_forms cimport StoreForms
 from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
 from dynomite_mp.workers.io.path.write_spread cimport WriteSpread
 from dynomite_mp.workers.links.conn cimport Conn
-from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, PAUSE_BUDGET, REFUSED, TAKEN, DataPath
+from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_BUDGET, REFUSED, TAKEN, DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport (
-    ERRAND_HERE, Request, Slot, queue_len, queue_push, request_new, request_release, slots_len,
+    ERRAND_HERE, Request, Slot, queue_push, request_new, request_release, slots_len,
 )
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
@@ -100,9 +101,6 @@ from dynomite_mp.errors import WIRE_ERRORS
 cdef enum:
     MS = 1000000
 
-cdef uint16_t E_ABORTED = WIRE_ERRORS["transaction_aborted"].code
-cdef uint16_t E_BEHIND = WIRE_ERRORS["behind_refusal"].code
-cdef uint16_t E_DATABASE = WIRE_ERRORS["one_database"].code
 cdef uint16_t E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
 cdef uint16_t E_SEVERAL_NODES = WIRE_ERRORS["keys_span_nodes"].code
 cdef uint16_t E_SPILL_FAILED = WIRE_ERRORS["spill_failed"].code
@@ -145,6 +143,10 @@ cdef class PathSteps(Steps):
     cdef int begin_anew(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         return self.fanout.dispatch(request, row, p, n)
 
+    cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
+                     uint32_t flags) except -1:
+        return self.path.forward(source, p, scan, row, flags)
+
     cdef int told_behind(self) except -1:
         if self.on_told_behind is not None:
             self.on_told_behind()
@@ -185,8 +187,10 @@ cdef class RequestPath(DataPath):
         self.errands = Errands(self, self.steps, self.owners, self.answers, self.staleness)
         self.spread = WriteSpread(self, self.owners)
         self.outcomes = Outcomes(self, self.steps, self.owners, self.answers, self.unsure, self.staleness, self.errands)
+        self.forms = StoreForms(self, self.owners, self.stamps, self.unsure)
         self.fanout = Fanout(self, self.steps, self.order, self.owners, self.answers, self.stamps, self.leads,
-                             self.admission, self.missed, self.staleness, self.errands, self.spread, self.outcomes)
+                             self.admission, self.missed, self.staleness, self.errands, self.spread, self.outcomes,
+                             self.forms)
         self.shipping = Shipping(self, self.owners, self.answers, self.stamps, self.leads, self.unsure, self.missed,
                                  self.outcomes, self.fanout)
         self.commands = LeaderCommands(self, self.owners, self.answers, self.stamps, self.leads, self.unsure,
@@ -201,6 +205,7 @@ cdef class RequestPath(DataPath):
         self.holds = KeyHolds(self, self.order, self.owners, self.stamps, self.leads, self.unsure, self.staleness,
                               self.outcomes, self.fanout)
         self.questions = PeerQuestions(self, self.steps, self.answers)
+        self.conversations = Conversations(self, self.steps, self.owners, self.answers, self.staleness)
         self.steps.fanout, self.steps.commands = self.fanout, self.commands
         self.steps.publishing, self.steps.holds = self.publishing, self.holds
         self.steps.path = self
@@ -336,17 +341,11 @@ cdef class RequestPath(DataPath):
             return self.handle_inline(client, p, scan)
         row = self.lookup(p, scan)
         if row == NULL:
+            if client.is_attended:
+                client.session.note_refusal()
             return self.answers.answer_scratch(client)
-        if client.refused and self.is_behind_refusal(client, row):
-            return TAKEN
-        if row.routing == ROUTING_REFUSED:
-            if self.protocol.error_closes(row.refuse_code):
-                return self.protocol_error(client, row.refuse_code)
-            if row.session == SESSION_BEGIN and buf_len(&client.inbuf) > client.scan.pos:
-                client.refused = row.refuse_code    # the client has not waited for the answer
-            return self.answers.refuse(client, row.refuse_code)
-        if row.routing == ROUTING_ANSWERED:
-            return self.answer_locally(client, p, scan, row)
+        if client.is_attended or client.database or not row.is_plain:
+            return self.conversations.handle(client, p, scan, row)
         return self.forward(client, p, scan, row,
                             client.group | (client.write_level if row.access == ACCESS_WRITE
                                             else client.read_level) << LEVEL_SHIFT)
@@ -544,46 +543,6 @@ cdef class RequestPath(DataPath):
         request_release(whole)
         return TAKEN
 
-    cdef bint is_behind_refusal(self, ClientConn client, const CommandRow* row) except -1:
-        """Whether a request means something else than the client meant, after what was refused; then it is answered."""
-        if client.refused == E_DATABASE:
-            if row.routing == ROUTING_ANSWERED:
-                return False
-            self.answers.refuse(client, E_DATABASE)
-        elif row.local_code == LOCAL_RESET or row.local_code == LOCAL_QUIT:
-            return False
-        elif row.session == SESSION_END:
-            client.refused = 0
-            self.answers.refuse(client, E_ABORTED)
-        else:
-            self.answers.refuse(client, E_BEHIND)
-        return True
-
-    cdef int answer_locally(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1:
-        cdef bytes reply
-        if row.local_code == LOCAL_PING and scan.argc == 1:
-            self.slab.add(self.cells.local_requests, 1)
-            return self.answers.answer(client, self.protocol.pong, self.protocol.pong_len)
-        if row.local_code in (LOCAL_HELLO, LOCAL_RESET) and queue_len(&client.queue):
-            return self.answers.hold(client, 0, False)  # replies awaited belong to the old protocol
-        if row.local_code >= LOCAL_ALL_NODES:
-            if self.fanout.says_all(row.local_code):
-                return self.forward(client, p, scan, row, client.group)
-            return self.questions.ask_all_nodes(client, row.local_code, self.protocol.arguments(p, scan))
-        if client.session is None:
-            client.session = self.sessions.open(client.address, client.read_level, client.write_level)
-        reply = self.sessions.answer(client.session, row.local_code, self.protocol.arguments(p, scan))
-        client.group = GROUP_TYPED if client.session.protocol == 3 else GROUP_BASIC
-        if row.local_code == LOCAL_SELECT or row.local_code == LOCAL_RESET:
-            client.refused = E_DATABASE if self.protocol.says(reply, len(reply), E_DATABASE) else 0
-        client.read_level = client.session.read_consistency
-        client.write_level = client.session.write_consistency
-        self.slab.add(self.cells.local_requests, 1)
-        self.answers.answer(client, reply, len(reply))
-        if client.session.is_closing:
-            client.finish()
-        return TAKEN
-
     cdef int handle_inline(self, ClientConn client, const char* p, RequestScan* scan) except -1:
         """A line as typed by hand: handled as the array it stands for."""
         cdef RequestScan whole
@@ -627,7 +586,8 @@ cdef class RequestPath(DataPath):
             self.slab.observe(self.cells.payload_size, n)
 
     cdef bint awaits_events(self) noexcept:
-        return self.ticking                         # something was in flight at the last tick, or has come since
+        """Something was in flight at the last tick, or has come since."""
+        return self.ticking and (<DataPath>self).turns >= self.conversations.busy_turn
 
     cdef int before_flush(self) except -1:
         if self.shards.is_open:

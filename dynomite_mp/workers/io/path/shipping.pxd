@@ -43,7 +43,7 @@ cdef class Shipping:
     cdef int ship_same(self, Request* request, const CommandRow* row, const char* p, size_t n,
                        const char* reply, size_t reply_len) except -1
     cdef int ship(self, Request* request, const char* p, size_t n, const char* reply, size_t reply_len) except -1
-    cdef int ship_all(self, Request* request, const char* p, size_t n, const char* reply, size_t reply_len) except -1
+    cdef int ship_all(self, Request* request, const char* p, size_t n) except -1
     cdef int sent_all(self, Request* request, const char* reply, size_t reply_len) except -1
     cdef int ship_one(self, Request* request, const CommandRow* row, int conflict, const char* p, size_t n,
                       bint is_refused, bint is_further) except -1

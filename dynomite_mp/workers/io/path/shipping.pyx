@@ -9,7 +9,7 @@ made it.
 What it is not: it does not know what an effect is (proto.protocol), nor who leads.
 """
 
-from libc.stdint cimport int64_t, uint16_t, uint64_t
+from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
 from libc.stdio cimport snprintf
 
 from dynomite_mp.cluster.replicas.key_terms cimport KeyTerms
@@ -91,17 +91,17 @@ cdef class Shipping:
         if apart == EFFECT_SAME:
             self.ship_one(request, row, conflict, p, n, self.protocol.is_error(reply, reply_len), False)
         else:
-            self.ship_all(request, buf_ptr(&self.effects), buf_len(&self.effects), reply, reply_len)
+            self.ship_all(request, buf_ptr(&self.effects), buf_len(&self.effects))
         return self.sent_all(request, reply, reply_len)
 
     cdef int ship(self, Request* request, const char* p, size_t n, const char* reply, size_t reply_len) except -1:
         """p[:n] are the effect's requests, none when nothing has changed."""
         request.refs += 1
         request.pending = 1                         # nobody finishes it before the last one is on its way
-        self.ship_all(request, p, n, reply, reply_len)
+        self.ship_all(request, p, n)
         return self.sent_all(request, reply, reply_len)
 
-    cdef int ship_all(self, Request* request, const char* p, size_t n, const char* reply, size_t reply_len) except -1:
+    cdef int ship_all(self, Request* request, const char* p, size_t n) except -1:
         cdef RequestScan scan
         cdef size_t at = 0
         cdef bint is_whole = command_row(request.command).access != ACCESS_WRITE
@@ -110,7 +110,7 @@ cdef class Shipping:
             self.protocol.next_request(p + at, n - at, &scan)
             self.ship_one(request, self.protocol.row_of(p + at, &scan, NULL),
                           <int>CONFLICT_WHOLE if is_whole else self.protocol.effect_conflict(p + at, scan.pos),
-                          p + at, scan.pos, self.protocol.is_error(reply, reply_len), at > 0)
+                          p + at, scan.pos, False, at > 0)
             at += scan.pos
         return 0
 
@@ -251,6 +251,7 @@ cdef class Shipping:
             return 0
         if not request.has_reserve:
             self.close_lead(request)
+            self.fanout.forms.is_everywhere(request)
             return self.answers.fail(request, E_NO_MEMORY)
         if request.reserve_len:
             return self.finish_lead(request, request.reserve, request.reserve_len)
@@ -266,6 +267,8 @@ cdef class Shipping:
         cdef int applied = racks
         cdef uint64_t missed = request.missed_racks
         self.close_lead(request)
+        if self.fanout.forms.messages:
+            self.fanout.forms.is_everywhere(request)
         while missed:
             missed &= missed - 1
             applied -= 1
@@ -283,7 +286,7 @@ cdef class Shipping:
 
     cdef void tell_before(self, Request* effect) noexcept:
         """The first effect of a key that another node led a moment ago says what this one had of it before."""
-        cdef uint64_t before = self.key_terms.take(effect.token, self.leads.term)
+        cdef uint64_t before = self.key_terms.take(<uint32_t>effect.parent.key_hash, self.leads.term)
         if before and effect.conflict != CONFLICT_WHOLE:
             effect.marks |= EXTENSION_FIRST
             set_contained(effect, before)

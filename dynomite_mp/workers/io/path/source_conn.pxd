@@ -15,6 +15,7 @@ cdef class SourceConn(Conn):
     cdef uint32_t pause_bits
     cdef uint32_t wait_bucket       # 1 + order bucket it waits for, 0 = none
     cdef bint is_held
+    cdef bint is_inner              # it has no socket, and is not closed for that
     cdef bint is_finishing          # close when everything is answered and sent
     cdef bint is_parting            # so it is, or will be after the next answer
     cdef uint64_t parted_at         # bytes_out when it was told

@@ -1,6 +1,10 @@
 # The face of steps.pyx: what a part of the request path may ask of those behind it.
+from libc.stdint cimport uint32_t
+
 from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.proto.frames cimport RequestScan
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
+from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.links.request cimport Request
 
 
@@ -36,3 +40,5 @@ cdef class Steps:
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1
     cdef int begin_anew(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int told_behind(self) except -1
+    cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
+                     uint32_t flags) except -1

@@ -1,7 +1,8 @@
 """What a part of the request path may ask of those behind it: the only way back.
 
     owners -> answers -> stamps -> leads -> unsure_keys -> admission -> missed_writes -> staleness -> errands
-           -> write_spread -> outcomes -> fanout -> shipping -> leader_commands -> publishing -> key_holds
+           -> write_spread -> outcomes -> store_forms -> fanout -> shipping -> leader_commands -> publishing
+           -> key_holds -> conversations
 
 What it is: each part holds those before it in this line, and calls them directly. A read that has to go on to another
 rack, or a write that is for its key's lead, is the business of one behind: that is asked for here, and carried out by
@@ -60,4 +61,9 @@ cdef class Steps:
 
     cdef int told_behind(self) except -1:
         """A peer keeps writes for this node."""
+        raise NotImplementedError
+
+    cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
+                     uint32_t flags) except -1:
+        """A whole request goes its way."""
         raise NotImplementedError

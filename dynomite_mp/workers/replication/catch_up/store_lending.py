@@ -19,8 +19,9 @@ from typing import Final
 from dynomite_mp.errors import StoreError
 from dynomite_mp.store.dialect import Replication
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.links.store_stream import open_store
 from dynomite_mp.workers.replication.calls import CallError, PeerCalls
-from dynomite_mp.workers.replication.store_client import StoreClient, open_store
+from dynomite_mp.workers.replication.store_client import StoreClient
 
 log = logging.getLogger("dynomite_mp.replication")
 

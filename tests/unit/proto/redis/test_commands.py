@@ -50,15 +50,11 @@ def test_containers_are_refused_unless_they_are_commands_too() -> None:
 @pytest.mark.parametrize(
     ("reason", "names"),
     [
-        ("blocking_not_built", "blpop brpop blmove brpoplpush blmpop bzpopmin bzpopmax bzmpop"),
-        ("transactions_not_built", "multi exec discard watch unwatch"),
-        ("pubsub_not_built", "publish subscribe psubscribe ssubscribe spublish pubsub|channels"),
-        ("scripts_not_built", "script|debug script|show function|load"),
-        ("never_on_shared_connection", "monitor sync psync client|reply client|tracking"),
-        ("client_admin_not_built", "client|kill client|pause"),
+        ("scripts_not_built", "script|debug script|show"),
+        ("never_on_shared_connection", "monitor sync psync client|tracking"),
+        ("client_admin_not_built", "client|pause"),
         ("replicas_by_level", "wait waitaof"),
-        ("one_database", "move swapdb"),
-        ("datastore_administration", "shutdown debug replicaof slaveof migrate config|set acl|list latency|latest"),
+        ("datastore_administration", "shutdown debug replicaof slaveof migrate config|set acl|list"),
         ("cluster_disabled", "cluster|info cluster|slots readonly asking"),
     ],
 )

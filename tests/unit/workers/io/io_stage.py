@@ -21,6 +21,7 @@ import hiredis
 
 from dynomite_mp.cluster.route import RouteTable
 from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.config import defaults
 from dynomite_mp.config.reading import Address
 from dynomite_mp.enums import Consistency, DataStore, Role
 from dynomite_mp.ipc.segment import Fabric
@@ -28,7 +29,9 @@ from dynomite_mp.ipc.wiring import expand
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.connection import Sessions
+from dynomite_mp.workers.io.commands.desk import Desk
 from dynomite_mp.workers.io.datastore_link import DatastoreLink
+from dynomite_mp.workers.io.hearing import Hearing
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.conn import Listener
 
@@ -188,6 +191,7 @@ class Stage:
         await self.store.start()
         self._loop.add_reader(self.path.fd, self._turn)
         address = DatastoreAddress(Address("", 0, str(self.store.path)), managed=False)
+        self.desk = Desk(self.path, self.sessions, Hearing(self.path, lambda *_: False, 1), defaults(), address)
         for group in (0, 1):
             for index in range(self._connections):
                 link = DatastoreLink(self.path, self._loop, address, REDIS, group, index, self._on_change)

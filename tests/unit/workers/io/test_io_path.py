@@ -294,50 +294,19 @@ async def test_error_that_can_go_on_keeps_the_connection(stage: Stage) -> None:
     client = await stage.client()
     for words, text in (
         (("GET",), "wrong number of arguments for 'get'"),
-        (("SUBSCRIBE", "c"), "publish and subscribe"),
-        (("BLPOP", "l", "0"), "blocking"),
-        (("MULTI",), "transactions"),
+        (("MONITOR",), "many clients share"),
+        (("BLPOP", "l", "-1"), "negative"),
+        (("EXEC",), "without MULTI"),
         (("CONFIG", "NOPE"), "subcommand"),
         (("EVAL", "return 1", "-1"), "Number of keys can't be negative"),
-        (("XREAD", "BLOCK", "0", "STREAMS", "s", "$"), "blocking"),
+        (("XREAD", "BLOCK", "0", "STREAMS", "s"), "Unbalanced"),
         (("NOSUCH",), "unknown command"),
-        (("SELECT", "1"), "one database"),
+        (("SELECT", "16"), "out of range"),
     ):
         reply = await client.call(*words)
         assert isinstance(reply, hiredis.ReplyError), words
         assert text in str(reply)
     assert await client.call("PING") == b"PONG"
-
-
-async def test_what_a_refused_transaction_holds_is_not_carried_out(stage: Stage) -> None:
-    client = await stage.client()
-    commands = [("MULTI",), ("INCR", "a"), ("PING",), ("EXEC",), ("INCR", "b")]
-    client.writer.write(b"".join(hiredis.pack_command(words) for words in commands))
-    assert await stage.store.request() == (2, [b"INCR", b"b"])
-    stage.store.reply(b":1\r\n")
-    texts = [str(await client.reply()) for _ in range(4)]
-    assert "transactions" in texts[0]
-    assert texts[1] == texts[2]
-    assert "not carried out" in texts[1]
-    assert texts[3].startswith("EXECABORT")
-    assert await client.reply() == 1
-
-
-async def test_a_client_that_has_seen_the_refusal_goes_on(stage: Stage) -> None:
-    client = await stage.client()
-    assert isinstance(await client.call("MULTI"), hiredis.ReplyError)
-    client.writer.write(hiredis.pack_command(("INCR", "a")))
-    assert await stage.store.request() == (2, [b"INCR", b"a"])
-
-
-async def test_nothing_is_written_into_another_database_than_was_asked_for(stage: Stage) -> None:
-    client = await stage.client()
-    assert "one database" in str(await client.call("SELECT", "1"))
-    assert "one database" in str(await client.call("SET", "k", "v"))
-    assert await client.call("PING") == b"PONG"
-    assert await client.call("SELECT", "0") == b"OK"
-    client.writer.write(hiredis.pack_command(("SET", "k", "v")))
-    assert await stage.store.request() == (2, [b"SET", b"k", b"v"])
 
 
 async def test_inline_commands(stage: Stage) -> None:

@@ -64,7 +64,7 @@ def test_words_and_their_answer(client: Client, code: int, line: bytes, reply: o
 
 
 def test_other_databases_and_users_are_refused(client: Client) -> None:
-    assert str(client.ask(SELECT, b"SELECT", b"1")).startswith("ERR")
+    assert str(client.ask(SELECT, b"SELECT", b"16")).startswith("ERR")
     assert str(client.ask(AUTH, b"AUTH", b"secret")).startswith("ERR")
     assert str(client.ask(AUTH, b"AUTH", b"somebody", b"x")).startswith("WRONGPASS")
     assert str(client.ask(CLUSTER, b"CLUSTER", b"INFO")).startswith("ERR")

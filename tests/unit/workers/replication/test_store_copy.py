@@ -16,12 +16,13 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.store.question import Requests, answer
 from dynomite_mp.store.redis import Redis, RedisReplication
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.links.store_stream import open_store
 from dynomite_mp.workers.replication.calls import CallError
 from dynomite_mp.workers.replication.catch_up import store_copy as subject
 from dynomite_mp.workers.replication.catch_up import store_lending
 from dynomite_mp.workers.replication.catch_up.store_copy import StoreCopy
 from dynomite_mp.workers.replication.catch_up.store_lending import StoreLending
-from dynomite_mp.workers.replication.store_client import StoreClient, open_store
+from dynomite_mp.workers.replication.store_client import StoreClient
 from tests.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
 from tests.unit.store.redis_link import Link
 

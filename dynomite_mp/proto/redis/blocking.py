@@ -1,0 +1,156 @@
+"""Blocking commands, taken apart into what does not block: one attempt for each key, and the reply made of it.
+
+    BLPOP a b 5               LPOP a     $1 x   ->   [a, x]          to take it back: LPUSH a x
+    BZMPOP 5 2 a b MIN        ZMPOP 1 a MIN                          ZADD a NX score member
+    BLMOVE a b LEFT LEFT 5    LMOVE a b LEFT LEFT                    nothing: b has it
+    XREAD BLOCK 5 STREAMS ..  XREAD STREAMS a id                     nothing: the stream has it
+
+What it is not: it does not wait (workers.io.commands.blocking).
+"""
+
+import math
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.errors import ProtocolError
+from dynomite_mp.proto.redis.replies import NULLS, array_of, elements_of, encode_reply, text_of
+from dynomite_mp.proto.redis.requests import integer_of
+
+Words = Sequence[bytes]
+
+NOTHING: Final = (*NULLS, b"*0\r\n")
+NUMBER: Final = re.compile(rb"[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?|[-+]?inf|0x[0-9a-f]{1,16}", re.IGNORECASE)
+LONGEST_MS: Final = 1 << 62
+STREAM_OPTIONS: Final = {b"block": 1, b"count": 1, b"group": 2, b"noack": 0}
+
+
+@dataclass(slots=True)
+class Blocking:
+    """One request; an attempt is `before`, a key, `after`, and of a stream where to read."""
+
+    kind: bytes
+    """Of the value that it waits for, as TYPE says."""
+    keys: Words
+    timeout_s: float
+    """0: for ever."""
+    before: Words
+    after: Words = ()
+    ids: dict[bytes, bytes] = field(default_factory=dict)
+
+    def attempt(self, *keys: bytes) -> tuple[bytes, ...]:
+        """Of several keys only where they are streams."""
+        return (*self.before, *keys, *self.after, *(self.ids[key] for key in keys if self.ids))
+
+    def rivals(self, key: bytes) -> tuple[bytes, ...]:
+        """Equal for requests of which none finds anything at this key when one does not."""
+        if self.is_of_group:
+            return tuple(self.before[:3])
+        return self.kind, self.ids.get(key, b"")
+
+    @property
+    def is_move(self) -> bool:
+        return self.before[0] in (b"LMOVE", b"RPOPLPUSH")
+
+    @property
+    def is_of_group(self) -> bool:
+        return self.before[0] == b"XREADGROUP"
+
+    def answer(self, key: bytes, found: bytes) -> bytes:
+        """The reply, of an attempt that has found something."""
+        if self.before[0] in (b"LPOP", b"RPOP"):
+            return array_of([encode_reply(key, 2), found])
+        if self.before[0] in (b"ZPOPMIN", b"ZPOPMAX"):
+            return array_of([encode_reply(key, 2), *elements_of(found)])
+        return found
+
+    def as_attempt(self, answer: bytes) -> tuple[Words, bytes]:
+        """The other way round: the attempt that a datastore's reply stands for, and what that has found."""
+        if self.is_move:
+            return self.attempt(self.keys[0]), answer
+        key, *found = elements_of(answer)
+        return self.attempt(text_of(key)), answer if self.after else array_of(found)
+
+    def taking_back(self, answer: bytes) -> Words:
+        """For a client that has gone; empty where nothing is lost."""
+        if self.ids or self.is_move:
+            return ()
+        key, *found = _leaves(answer)
+        if self.kind == b"zset":
+            return (b"ZADD", key, b"NX", *reversed(found))
+        is_left = self.after[0].lower() == b"left" if self.after else self.before[0] == b"LPOP"
+        return (b"LPUSH" if is_left else b"RPUSH", key, *reversed(found))
+
+
+def _leaves(reply: bytes) -> list[bytes]:
+    if reply[:1] == b"*":
+        return [leaf for element in elements_of(reply) for leaf in _leaves(element)]
+    return [text_of(reply) if reply[:1] == b"$" else reply[1:-2]]
+
+
+def _seconds(word: bytes) -> float:
+    if len(word) > 100 or not NUMBER.fullmatch(word):
+        raise ProtocolError("ERR timeout is not a float or out of range")
+    return _checked((int(word, 16) if b"x" in word.lower() else float(word)) * 1000)
+
+
+def _checked(timeout_ms: float) -> float:
+    if timeout_ms < 0:
+        raise ProtocolError("ERR timeout is negative")
+    if timeout_ms > LONGEST_MS:
+        raise ProtocolError("ERR timeout is out of range")
+    return math.ceil(timeout_ms) / 1000
+
+
+def _kind(words: Words) -> bytes:
+    return b"zset" if words[0][1:2].lower() == b"z" else b"list"
+
+
+def _pop(words: Words) -> Blocking:
+    return Blocking(_kind(words), words[1:-1], _seconds(words[-1]), (words[0][1:].upper(),))
+
+
+def _move(words: Words) -> Blocking:
+    return Blocking(b"list", words[1:2], _seconds(words[-1]), (words[0][1:].upper(),), words[2:-1])
+
+
+def _pop_many(words: Words) -> Blocking:
+    count = integer_of(words[2]) or 0
+    if count <= 0:
+        raise ProtocolError("ERR numkeys should be greater than 0")
+    if 3 + count >= len(words):
+        raise ProtocolError("ERR syntax error")
+    before = words[0][1:].upper(), b"1"
+    return Blocking(_kind(words), words[3 : 3 + count], _seconds(words[1]), before, words[3 + count :])
+
+
+def _read(words: Words) -> Blocking | None:
+    options: dict[bytes, Words] = {}
+    at = 1
+    while at < len(words) and (option := words[at].lower()) in STREAM_OPTIONS:
+        options[option] = words[at : at + 1 + STREAM_OPTIONS[option]]
+        at += 1 + STREAM_OPTIONS[option]
+    rest = words[at + 1 :]
+    if b"block" not in options:
+        return None
+    if not rest or words[at].lower() != b"streams":
+        raise ProtocolError("ERR syntax error")
+    if len(rest) % 2:
+        raise ProtocolError("ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
+    timeout_ms = integer_of(options.pop(b"block")[1])
+    if timeout_ms is None:
+        raise ProtocolError("ERR timeout is not an integer or out of range")
+    group = options.pop(b"group", ())
+    before = words[0].upper(), *group, *(word for option in options.values() for word in option), b"STREAMS"
+    keys, ids = rest[: len(rest) // 2], rest[len(rest) // 2 :]
+    return Blocking(b"stream", keys, _checked(timeout_ms), before, (), dict(zip(keys, ids, strict=True)))
+
+
+POPS: Final[dict[str, Callable[[Words], Blocking]]] = {
+    **dict.fromkeys(("blpop", "brpop", "bzpopmin", "bzpopmax"), _pop),
+    **dict.fromkeys(("blmove", "brpoplpush"), _move),
+    **dict.fromkeys(("blmpop", "bzmpop"), _pop_many),
+}
+FORMS: Final[dict[str, Callable[[Words], Blocking | None]]] = {**POPS, "xread": _read, "xreadgroup": _read}
+"""By command. None: this request does not block. ProtocolError: its detail is the error for the client."""

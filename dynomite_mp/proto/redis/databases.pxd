@@ -1,0 +1,13 @@
+# The face of databases.pyx: requests whose keys name their database, and back.
+
+from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.proto.frames cimport RequestScan
+
+# Appends the request with its keys as those of a database; as it is, if it has none.
+cdef int in_database(const char* p, RequestScan* s, const CommandRow* row, int database, Buf* out) except -1
+# Appends the request as a datastore takes it; the database that its first key names, else 0.
+cdef int without_database(const char* p, size_t n, Buf* out) except -1
+cdef int put_select(Buf* out, int database) except -1
+# One argument: a key of a database; as it is, for NO_DATABASE.
+cdef int put_key(Buf* out, int database, const char* key, size_t n) noexcept nogil

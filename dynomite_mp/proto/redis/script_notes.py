@@ -1,0 +1,118 @@
+"""A script that tells what it did: text around the user's, and what to make of its reply.
+
+    noting(text)    the user's script as a function, in which `redis` notes each call that succeeds, and its reply
+    its reply       [notes, result], or [notes, error, line]: what was written before an error counts too
+
+The user's text keeps its line numbers, and sees none of the names that are used around it. Numbers are noted as the
+text that the datastore made of them, which differs between versions.
+
+What it is not: it does not know which calls write, nor what replicas get for them (units).
+"""
+
+import hashlib
+import re
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.proto.redis.commands import COMMANDS
+from dynomite_mp.proto.redis.replies import elements_of, encode_reply, is_error, text_of
+
+READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "read")
+QUOTED: Final = re.compile(rb"""(?<=['"])\w+(?=['"])""")
+TAIL_CALL: Final = re.compile(rb"return\s+(redis|server)\.call")
+CACHED_BYTES: Final = 64 * 1024
+
+BEFORE: Final = b"local redis, server local body = function(...) "
+# Reads that the text names are passed over here, as their replies may be large. error() with a level says the line.
+AFTER: Final = b"\n" + b" ".join(
+    b"""
+end
+local real, notes, reads = _G.redis, {}, {%b}
+local function noting(call) return function(...)
+  local r = call(...)
+  if not reads[(...) or 0] and not (type(r) == 'table' and r.err) then
+    local a = {...}
+    for i = 1, #a do if type(a[i]) == 'number' then a[i] = real.call('echo', a[i]) end end
+    notes[#notes + 1] = cmsgpack.pack(a, r)
+  end
+  return r
+end end
+redis = setmetatable({call = noting(real.call), pcall = noting(real.pcall)}, {__index = real})
+server = redis
+local line = 0
+local ok, r = xpcall(body, function(e)
+  for level = 3, 8 do
+    local at = tonumber(select(2, pcall(error, '', level)):match(':(%%d+):'))
+    if at and at <= %d then line = at break end
+  end
+  return type(e) == 'table' and e.err or 'ERR ' .. tostring(e)
+end)
+if ok then return {table.concat(notes), r} end
+return {table.concat(notes), tostring(r), line}
+""".split()
+)
+
+
+class Call(NamedTuple):
+    """One that has succeeded."""
+
+    words: list[bytes]
+    reply: bytes
+
+
+def name_of(text: bytes) -> bytes:
+    """By which EVALSHA knows a script."""
+    return hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()
+
+
+def noting(text: bytes) -> bytes:
+    return _noting(text) if len(text) <= CACHED_BYTES else _noting.__wrapped__(text)
+
+
+@lru_cache(256)
+def _noting(text: bytes) -> bytes:
+    begin = text.find(b"\n") + 1 if text.startswith(b"#!") else 0
+    reads = b",".join(sorted({b"%b=1" % word for word in QUOTED.findall(text) if word.lower() in READS}))
+    return text[:begin] + BEFORE + text[begin:] + AFTER % (reads, len(text.splitlines()))
+
+
+def opened(text: bytes, reply: bytes, protocol: int) -> tuple[bytes, list[Call]]:
+    """The reply that the user's script would have had by itself, and its calls."""
+    if is_error(reply):  # it has not begun, or was killed before it wrote
+        return reply.replace(name_of(noting(text)), name_of(text)), []
+    notes, *result = elements_of(reply)
+    calls = list(_calls(text_of(notes)))
+    if len(result) < 2:
+        return result[0] if result else encode_reply(None, protocol), calls
+    message = text_of(result[0]).replace(b"\r", b" ").replace(b"\n", b" ")
+    line = int(result[1][1:]) or _line_of_tail_call(text)
+    return b"-%b script: %b, on @user_script:%d.\r\n" % (message, name_of(text), line), calls
+
+
+def _line_of_tail_call(text: bytes) -> int:
+    """Lua keeps no line of `return redis.call(...)`; of several the first is named."""
+    found = TAIL_CALL.search(text)
+    return 1 + text.count(b"\n", 0, found.start() if found else 0)
+
+
+def _calls(notes: bytes) -> Iterator[Call]:
+    if notes:
+        values = msgpack.Unpacker(raw=True, strict_map_key=False, read_size=len(notes), max_buffer_size=len(notes))
+        values.feed(notes)
+        for words in values:
+            yield Call(words, _reply_of(next(values)))
+
+
+def _reply_of(value: Any) -> bytes:
+    """A reply as Lua has it, as far as effects depend on it."""
+    if isinstance(value, list):
+        return b"*%d\r\n%b" % (len(value), b"".join(map(_reply_of, value)))
+    if isinstance(value, dict):  # a status; with setresp(3) a double, a set or a map
+        ((kind, inner),) = value.items()
+        if kind == b"ok":
+            return b"+%b\r\n" % inner
+        return _reply_of(list(inner) if isinstance(inner, dict | list) else str(inner).encode())
+    return encode_reply(None if value is False else int(value) if isinstance(value, float) else value, 2)

@@ -1,0 +1,116 @@
+"""Units: commands that a datastore executes with nothing between them, as one request between nodes.
+
+    DYNO:UNIT  numkeys key.. how watch request..    to the keys' lead; each request is an argument, as a datastore
+                                                    takes it
+    DYNO:APPLY numkeys key.. request..              what a unit or a script has written, for the other replicas
+
+The keys name the database (proto.key_names). A replica has all of a unit's writes or none, under one id.
+What it is not: it sends nothing (workers.io.commands.transactions, execution).
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.proto.redis import blocking, effects, expiry
+from dynomite_mp.proto.redis.commands import Command, command_of
+from dynomite_mp.proto.redis.databases import addressed, named
+from dynomite_mp.proto.redis.framer import frame_keys, frame_requests
+from dynomite_mp.proto.redis.replies import array_of, elements_of, is_error
+from dynomite_mp.proto.redis.requests import request
+
+# How a unit is executed
+TOGETHER: Final = b"exec"  # between MULTI and EXEC, if nothing has changed that its watch looks at
+SINGLE: Final = b"one"
+WATCH: Final = b"watch"  # its requests begin or widen the watch
+UNWATCH: Final = b"unwatch"
+
+MESSAGES: Final = frozenset({"publish", "spublish"})
+
+
+def unit(keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watch: bytes = b"") -> bytes:
+    return request(b"DYNO:UNIT", len(keys), *keys, how, watch, *requests)
+
+
+def words_of(frame: bytes) -> list[bytes]:
+    return frame_requests(frame)[0][0].args
+
+
+def by_key(row: Command, words: Sequence[bytes]) -> list[bytes]:
+    """A request for each of its keys; none where it cannot be cut."""
+    step = 2 if row.split == "pairs" else 1
+    if row.split == "none" or (len(words) - 1) % step:
+        return []
+    return [request(words[0], *words[at : at + step]) for at in range(1, len(words), step)]
+
+
+def joined(row: Command, replies: Sequence[bytes]) -> bytes:
+    """Of the replies to those."""
+    if len(replies) == 1 or row.merge == "ok" or any(map(is_error, replies)):
+        return next(filter(is_error, replies), replies[0])
+    if row.merge == "sum":
+        return b":%d\r\n" % sum(int(reply[1:]) for reply in replies)
+    return array_of([elements_of(reply)[0] for reply in replies])
+
+
+@dataclass(slots=True)
+class Done:
+    """What a unit or a script has done."""
+
+    reply: bytes
+    database: int = 0
+    keys: dict[bytes, None] = field(default_factory=dict)
+    """Of its writes, as nodes call them."""
+    writes: list[bytes] = field(default_factory=list)
+    """That make an equal datastore equal again."""
+    messages: list[Sequence[bytes]] = field(default_factory=list)
+    """Requests that publish."""
+    _selected: int | None = None
+    _is_plain: bool = True  # each write is one that nodes take by itself
+
+    def note(self, words: Sequence[bytes], reply: bytes, now_ms: int) -> None:
+        """One of its commands."""
+        row = command_of(words)
+        if is_error(reply) and not (row and row.resp3_shape == "script" and not reply.startswith(b"-NOSCRIPT")):
+            return
+        if row is None:  # of a module, or newer than the table: it may have written
+            self._add(request(*words))
+        elif row.name in MESSAGES:
+            self.messages.append(words)
+        elif row.name == "select":
+            self.select(int(words[1]))
+        elif row.name in blocking.POPS:
+            if reply not in blocking.NOTHING:
+                self.note(*blocking.POPS[row.name](words).as_attempt(reply), now_ms)
+        elif row.access == "write":
+            self._wrote(row, expiry.absolute(request(*words), now_ms), reply)
+
+    @property
+    def selected(self) -> int:
+        return self.database if self._selected is None else self._selected
+
+    def select(self, database: int) -> None:
+        if database != self.selected:
+            self._selected = database
+            self._add(request(b"SELECT", database))
+
+    def _add(self, write: bytes) -> None:
+        self.writes.append(write)
+        self._is_plain = False
+
+    def _wrote(self, row: Command, asked: bytes, reply: bytes) -> None:
+        if row.routing != "normal" or row.replicate == "effect:keys" or row.name in ("mset", "pfadd"):
+            self._add(asked)  # from equal keys it makes equal ones
+        elif effect := effects.effect(asked, reply):
+            self.writes += [asked] if effect is asked else [frame.raw for frame in frame_requests(effect)[0]]
+            self._is_plain = self._is_plain and row.key_spec == "1:1:1"
+        else:
+            return
+        for key in frame_keys(asked).keys:
+            self.keys[named(self.selected, key)] = None
+
+    def effect(self, keys: Sequence[bytes]) -> bytes:
+        """For the other replicas, by the way of these keys."""
+        if self._is_plain and len(self.writes) == 1 and list(self.keys) == keys:
+            return addressed(self.writes[0], self.database)
+        return request(b"DYNO:APPLY", len(keys), *keys, *self.writes)

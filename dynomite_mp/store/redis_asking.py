@@ -1,0 +1,85 @@
+"""What all questions to a Redis are made of, and how they reach its databases."""
+
+import itertools
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+import hiredis
+
+from dynomite_mp.proto.redis.databases import NAME_MARK, anchor, named, unaddressed
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.store.question import (
+    DatastoreLoading,
+    DatastoreUnreachable,
+    Question,
+    Refused,
+    Requests,
+)
+
+MARK: Final = b"dynomite-mp: keys on their way"
+"""Tells a database in which keys gather from a user's, should the process that filled it have been killed."""
+DATABASE: Final = re.compile(rb"^db(\d+):keys=(\d+)", re.MULTILINE)
+
+Words = Sequence[bytes | str | int]
+Asked = Question[list[Any]]
+
+
+def ask_all(commands: Sequence[Words]) -> Asked:
+    """The replies to commands that leave together, refusals among them."""
+    if not commands:
+        return []
+    return (yield Requests([request(*words) for words in commands], len(commands)))
+
+
+def ask_one(*words: bytes | str | int) -> Question[Any]:
+    """The reply to one that must not be refused."""
+    (reply,) = yield from ask_all([words])
+    if isinstance(reply, hiredis.ReplyError):
+        problem = DatastoreLoading if str(reply).startswith("LOADING") else DatastoreUnreachable
+        raise problem(f"{words[0]!r}: {reply}")
+    return reply
+
+
+def told_of(replies: Sequence[Any]) -> Any:
+    """The reply to what a client has asked in its own words."""
+    if isinstance(replies[0], hiredis.ReplyError):
+        raise Refused(str(replies[0]))
+    return replies[0]
+
+
+def ask_info(section: str) -> Question[dict[bytes, bytes]]:
+    text: bytes = yield from ask_one("INFO", section)
+    return {name: value for name, _, value in (line.partition(b":") for line in text.split(b"\r\n"))}
+
+
+def ask_at(place: int, commands: bytes, count: int) -> Asked:
+    """Replies of another database, between those to the two SELECT."""
+    return (yield Requests((request("SELECT", place), commands, request("SELECT", 0)), count + 2))
+
+
+def within(database: int, *words: bytes | str | int) -> Words:
+    """A command without a key, for one database."""
+    return ("DYNO:IN", anchor(database), *words) if database else words
+
+
+def other_sizes(databases: int) -> Question[dict[int, int]]:
+    """Of those from 1 on that are served and have keys."""
+    text = (yield from ask_one("INFO", "keyspace")) if databases > 1 else b""
+    sizes = {int(number): int(keys) for number, keys in DATABASE.findall(text) if 0 < int(number) < databases}
+    marks = yield from ask_all([("EXISTS", named(number, MARK)) for number in sizes])
+    return {number: size for (number, size), mark in zip(sizes.items(), marks, strict=True) if mark != 1}
+
+
+def directly(asked: Requests) -> Asked:
+    """The replies to what is asked as nodes ask each other, on a connection to the datastore itself."""
+    if asked.replies != len(asked.payloads) or NAME_MARK not in b"".join(asked.payloads):
+        return (yield asked)
+    replies: list[Any] = []
+    for database, run in itertools.groupby(map(unaddressed, asked.payloads), lambda one: one[0]):
+        payloads = [payload for _, payload in run]
+        selected, *found, back = yield from ask_at(database, b"".join(payloads), len(payloads))
+        if selected != b"OK" or back != b"OK":
+            raise DatastoreUnreachable(f"database {database} cannot be selected: {selected}, {back}")
+        replies += found
+    return replies

@@ -1,0 +1,235 @@
+"""Clients that wait for an element. Nothing blocks in a datastore: they try, and try again when the key has changed.
+
+    client --attempt for each key--> the keys' leads       nothing there: it joins a line for each key
+    line --DYNO:AWAIT key--> a replica, which says what the key holds, and tells this node of its next write
+    told --> the first of the line tries, then the next, until one finds nothing
+
+An attempt is an ordinary pop, so an element goes to one client. A slow look finds what nobody has told: after a loss
+of that replica, or a write that passed no node.
+Invariants: one attempt at a time for a client; its wait ends only between two attempts; what is found for one that has
+gone is put back.
+"""
+
+import asyncio
+import itertools
+import logging
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from dynomite_mp.errors import Fate, ProtocolError
+from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.redis.blocking import FORMS, NOTHING, Blocking
+from dynomite_mp.proto.redis.databases import named
+from dynomite_mp.proto.redis.refusals import fate
+from dynomite_mp.proto.redis.replies import elements_of, error_line, is_error, no_array, text_of
+from dynomite_mp.proto.redis.requests import integer_of, request
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
+
+log = logging.getLogger("dynomite_mp.io")
+
+LOOKS: Final = 50  # a second, or more where a round of all keys would take longer than
+ROUND_S: Final = 20
+
+
+@dataclass(slots=True, eq=False)
+class Waiter:
+    session: Session
+    form: Blocking
+    reply: asyncio.Future[bytes]
+    is_trying: bool = False
+    instead: bytes | None = None
+    """Its reply, unless the attempt that is under way finds something; empty: it is closed."""
+    passed: list[bytes] = field(default_factory=list)
+    """Lines whose turn came during that attempt."""
+
+    def end(self, instead: bytes) -> None:
+        self.instead = instead
+        if not self.is_trying and not self.reply.done():
+            self.reply.set_result(instead)
+
+
+@dataclass(slots=True)
+class Line:
+    """Those who wait for one key, in the order in which they came."""
+
+    key: bytes
+    waiters: dict[Waiter, None] = field(default_factory=dict)
+    is_served: bool = False
+    is_stirred: bool = False
+    has_changed: bool = False
+
+
+class BlockedClients:
+    """Of one io worker."""
+
+    def __init__(self, reach: Reach) -> None:
+        self._reach = reach
+        self._lines: dict[bytes, Line] = {}  # by what nodes call the key; the one to be looked at next comes first
+        self._waiters: dict[int, Waiter] = {}
+        self._is_draining = False
+        reach.hearing.handlers |= {"changed": partial(self._stir, has_changed=True), "unblock": self._unblock}
+        reach.hearing.handlers["look"] = self.look_again
+        self.handlers: Handlers = {name: partial(self._begin, name) for name in FORMS}
+        self.handlers["client|unblock"] = lambda _, words: Later(self._unblock_any(words))
+
+    def leave(self, session: Session) -> None:
+        session.is_leaving = True
+        if session.id in self._waiters:
+            self._waiters[session.id].end(b"")
+            self._reach.conversations.make_way()
+
+    def drain(self) -> None:
+        """They are closed, as by a Redis that ends."""
+        self._is_draining = True
+        for waiter in self._waiters.values():
+            waiter.end(b"")
+
+    def look_again(self) -> None:
+        for name in list(itertools.islice(self._lines, max(LOOKS, len(self._lines) // ROUND_S))):
+            self._lines[name] = self._lines.pop(name)
+            self._stir(name)
+
+    # ---- one client
+
+    def _begin(self, name: str, session: Session, words: list[bytes]) -> Verdict:
+        try:
+            form = FORMS[name](words)
+        except ProtocolError as refusal:
+            return b"-%b\r\n" % refusal.detail.encode()
+        return None if form is None else Later(self._serve(session, form))
+
+    async def _serve(self, session: Session, form: Blocking) -> bytes:
+        reply = await (self._read(session, form) if form.ids else self._pop(session, form))
+        if reply in NOTHING:
+            reply = b"" if session.is_leaving or self._is_draining else await self._wait(session, form)
+        if session.is_leaving and reply and reply not in NOTHING and not is_error(reply):
+            reply = await self._put_back(session, form, reply)
+        if not reply:
+            session.close()
+        return reply
+
+    async def _put_back(self, session: Session, form: Blocking, reply: bytes) -> bytes:
+        words = form.taking_back(reply)
+        if words and is_error(said := await self._reach.ask(session, *words)):
+            log.error("what was taken from %.200r for a client that has gone may be lost: %r", words[1], said)
+        return b"" if words else reply
+
+    async def _pop(self, session: Session, form: Blocking) -> bytes:
+        for key in form.keys:
+            found = await self._reach.ask(session, *form.attempt(key))
+            if found not in NOTHING:
+                return found if is_error(found) else form.answer(key, found)
+        return no_array(session.protocol)
+
+    async def _read(self, session: Session, form: Blocking) -> bytes:
+        """Of all streams at once; `$` is where each ends now."""
+        for key, place in form.ids.items():
+            if place == b"$" and not form.is_of_group:
+                last = await self._reach.ask(session, b"XREVRANGE", key, b"+", b"-", b"COUNT", 1)
+                if is_error(last):
+                    return last
+                form.ids[key] = b"0" if last in NOTHING else text_of(elements_of(elements_of(last)[0])[0])
+        reply = await self._reach.ask(session, *form.attempt(*form.keys))
+        if reply != error_line("keys_span_nodes"):
+            return reply
+        replies = await asyncio.gather(*(self._reach.ask(session, *form.attempt(key)) for key in form.ids))
+        found = [one for one in replies if one not in NOTHING and not is_error(one)]
+        if not found:  # an error is told when no entries are lost over it
+            return next(filter(is_error, replies), replies[0])
+        return b"%b%d\r\n%b" % (found[0][:1], len(found), b"".join(one.partition(b"\n")[2] for one in found))
+
+    async def _wait(self, session: Session, form: Blocking) -> bytes:
+        loop = self._reach.loop
+        waiter = self._waiters[session.id] = Waiter(session, form, loop.create_future())
+        timer = loop.call_later(form.timeout_s, waiter.end, no_array(session.protocol)) if form.timeout_s else None
+        names = {named(session.database, key): key for key in form.keys}
+        for name, key in names.items():
+            self._lines.setdefault(name, Line(key)).waiters[waiter] = None
+            self._stir(name)
+        session.is_blocked = True
+        try:
+            return await waiter.reply
+        finally:
+            session.is_blocked = False
+            del self._waiters[session.id]
+            if timer is not None:
+                timer.cancel()
+            for name in names:
+                del self._lines[name].waiters[waiter]
+                if not self._lines[name].waiters:
+                    del self._lines[name]
+
+    async def _unblock_any(self, words: list[bytes]) -> bytes:
+        how = b" ".join(words[3:]).lower()
+        if how not in (b"", b"timeout", b"error"):
+            return b"-ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR\r\n"
+        if (number := integer_of(words[2])) is None:
+            return error_line("not_an_integer")
+        return b":%d\r\n" % sum(await self._reach.hearing.ask(OWN_NODE, "unblock", number, how == b"error"))
+
+    def _unblock(self, number: int, with_error: bool) -> bool:
+        if waiter := self._waiters.get(number):
+            error = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"
+            waiter.end(error if with_error else no_array(waiter.session.protocol))
+        return waiter is not None
+
+    # ---- one line
+
+    def _stir(self, name: bytes, *, has_changed: bool = False) -> None:
+        if line := self._lines.get(name):
+            line.is_stirred = True
+            line.has_changed |= has_changed
+            if not line.is_served:
+                line.is_served = True
+                self._reach.spawn(self._serve_line(name, line))
+
+    async def _serve_line(self, name: bytes, line: Line) -> None:
+        try:
+            while line.is_stirred:
+                has_changed, line.has_changed, line.is_stirred = line.has_changed, False, False
+                if has_changed:
+                    await self._take_turns(name, line, None)
+                if any(not waiter.reply.done() for waiter in line.waiters):
+                    await self._take_turns(name, line, await self._look(name))
+        finally:
+            line.is_served = False
+
+    async def _look(self, name: bytes) -> bytes | None:
+        """The kind of the key's value; None: nobody says."""
+        if self._reach.conversations.has_older_nodes:  # they tell nobody: the slow look is all there is
+            asked = request(b"TYPE", name)
+        else:
+            asked = request(b"DYNO:AWAIT", name, self._reach.hearing.place)
+        kind = await self._reach.send(None, asked)
+        return None if is_error(kind) else kind[1:-2]
+
+    async def _take_turns(self, name: bytes, line: Line, kind: bytes | None) -> None:
+        in_vain = set()
+        for waiter in list(line.waiters):
+            form = waiter.form
+            if waiter.reply.done() or form.rivals(line.key) in in_vain:
+                continue
+            if waiter.is_trying:
+                waiter.passed.append(name)
+            elif (kind in (None, form.kind) or form.is_of_group) and not await self._try(waiter, line.key, kind):
+                in_vain.add(form.rivals(line.key))
+
+    async def _try(self, waiter: Waiter, key: bytes, kind: bytes | None) -> bool:
+        """Whether the attempt has given it its reply."""
+        waiter.is_trying = True
+        found = await self._reach.ask(waiter.session, *waiter.form.attempt(key))
+        waiter.is_trying = False
+        while waiter.passed:
+            self._stir(waiter.passed.pop())
+        # A key of another kind is waited for. Of a move it may be the target, once a look has shown a list.
+        is_of_other_kind = found.startswith(b"-WRONGTYPE") and not (
+            waiter.form.is_of_group or (waiter.form.is_move and kind)
+        )
+        if found in NOTHING or is_of_other_kind or fate(found) & (Fate.UNDONE | Fate.AWAY):
+            if waiter.instead is not None:
+                waiter.end(waiter.instead)
+            return False
+        waiter.end(found if is_error(found) else waiter.form.answer(key, found))
+        return True

@@ -1,0 +1,155 @@
+"""Publish and subscribe: each io worker knows its own subscribers, and hears every message of the cluster.
+
+    PUBLISH --hearing--> every io worker: to its subscribers --> how many they were, summed
+
+No datastore takes part, and nodes keep nothing of each other's subscribers: a subscription holds from its reply on.
+Invariants: messages of one client keep their order; a subscriber that leaves UNREAD_BYTES unread is closed.
+"""
+
+import asyncio
+import logging
+import re
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from dynomite_mp.proto.dnode.questions import ALL_NODES
+from dynomite_mp.proto.redis import patterns
+from dynomite_mp.proto.redis.replies import Reply, encode_reply
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+
+log = logging.getLogger("dynomite_mp.io")
+
+CHANNEL, PATTERN, SHARD = KINDS = ("", "p", "s")
+UNREAD_BYTES: Final = 32 << 20  # as client-output-buffer-limit of Redis
+PATTERN_BYTES: Final = 16384  # a longer one would hold up other clients while it is compiled
+LONG_PATTERN: Final = b"-ERR dynomite-mp: the pattern has more than %d bytes; use a shorter one\r\n" % PATTERN_BYTES
+
+
+class Channels:
+    """The subscribers of one io worker."""
+
+    def __init__(self, reach: Reach) -> None:
+        self._reach = reach
+        self._subscribers: dict[str, dict[bytes, dict[Session, None]]] = {kind: {} for kind in KINDS}
+        self._patterns: dict[bytes, re.Pattern[bytes]] = {}
+        reach.hearing.handlers |= {"message": self._deliver, "channels": self._names, "subscribers": self._counts}
+        self.handlers: Handlers = {
+            **{f"{kind}subscribe": partial(self._subscribe, kind) for kind in KINDS},
+            **{f"{kind}unsubscribe": partial(self._unsubscribe, kind) for kind in KINDS},
+            **dict.fromkeys(("publish", "spublish"), lambda _, words: Later(self._receivers(words), may_overlap=True)),
+            "pubsub|channels": lambda _, words: Later(self._all_names(CHANNEL, words)),
+            "pubsub|shardchannels": lambda _, words: Later(self._all_names(SHARD, words)),
+            "pubsub|numpat": lambda _, words: Later(self._all_names(PATTERN, words)),
+            "pubsub|numsub": lambda _, words: Later(self._all_counts(CHANNEL, words[2:])),
+            "pubsub|shardnumsub": lambda _, words: Later(self._all_counts(SHARD, words[2:])),
+        }
+
+    @property
+    def has_subscribers(self) -> bool:
+        return any(self._subscribers.values())
+
+    def publish(self, words: Sequence[bytes]) -> asyncio.Future[list[int]]:
+        kind = SHARD if words[0].lower() == b"spublish" else CHANNEL
+        return self._reach.hearing.ask(ALL_NODES, "message", kind, words[1], words[2])
+
+    def to_subscriber(self, session: Session, name: str, words: list[bytes]) -> bytes:
+        """What a command answers in RESP2, where replies look like messages; empty: what it always does."""
+        if session.protocol == 3 or name.endswith("subscribe") or name in ("quit", "reset"):
+            return b""
+        if name == "ping":
+            return encode_reply([b"pong", b"".join(words[1:])], 2) if len(words) < 3 else b""
+        return (
+            b"-ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in "
+            b"this context\r\n" % name.encode()
+        )
+
+    def forget(self, session: Session) -> None:
+        for kind in list(session.subscriptions):
+            self._unsubscribe(kind, session, [])
+
+    def _subscribe(self, kind: str, session: Session, words: list[bytes]) -> bytes:
+        if kind == PATTERN and max(map(len, words)) > PATTERN_BYTES:
+            return LONG_PATTERN
+        replies = []
+        for name in words[1:] if session.conn is not None else ():  # it may have gone during its EXEC
+            session.subscriptions.setdefault(kind, {})[name] = None
+            self._subscribers[kind].setdefault(name, {})[session] = None
+            if kind == PATTERN and name not in self._patterns:
+                self._patterns[name] = patterns.compiled(name)
+            replies.append(_confirmation(session, kind, "subscribe", name))
+        return b"".join(replies)
+
+    def _unsubscribe(self, kind: str, session: Session, words: list[bytes]) -> bytes:
+        own = session.subscriptions.get(kind, {})
+        replies = []
+        for name in words[1:] or list(own):
+            if name in own:
+                del own[name], self._subscribers[kind][name][session]
+                if not self._subscribers[kind][name]:
+                    del self._subscribers[kind][name]
+                    if kind == PATTERN:
+                        del self._patterns[name]
+            replies.append(_confirmation(session, kind, "unsubscribe", name))
+        if not own:
+            session.subscriptions.pop(kind, None)
+        return b"".join(replies) or _confirmation(session, kind, "unsubscribe", None)
+
+    # ---- of all io workers
+
+    async def _receivers(self, words: list[bytes]) -> bytes:
+        return b":%d\r\n" % sum(await self.publish(words))
+
+    async def _all_names(self, kind: str, words: list[bytes]) -> bytes:
+        if len(words) > 3:
+            return b"-ERR unknown subcommand or wrong number of arguments for '%b'. Try PUBSUB HELP.\r\n" % words[1]
+        if len(words[-1]) > PATTERN_BYTES:
+            return LONG_PATTERN
+        found = await self._reach.hearing.ask(ALL_NODES, "channels", kind, words[2] if len(words) > 2 else b"*")
+        names = sorted({name for names in found for name in names})
+        return encode_reply(len(names) if kind == PATTERN else names, 2)
+
+    async def _all_counts(self, kind: str, names: list[bytes]) -> bytes:
+        found = await self._reach.hearing.ask(ALL_NODES, "subscribers", kind, names)
+        rows = zip(names, *found, strict=True)
+        return encode_reply([one for name, *counts in rows for one in (name, sum(counts))], 2)
+
+    # ---- of this one
+
+    def _names(self, kind: str, pattern: bytes) -> list[bytes]:
+        return list(filter(patterns.compiled(pattern).fullmatch, self._subscribers[kind]))
+
+    def _counts(self, kind: str, names: list[bytes]) -> list[int]:
+        return [len(self._subscribers[kind].get(name, ())) for name in names]
+
+    def _deliver(self, kind: str, channel: bytes, message: bytes) -> int:
+        count = self._push(kind, channel, message)
+        if kind == CHANNEL:
+            matching = [name for name, pattern in self._patterns.items() if pattern.fullmatch(channel)]
+            count += sum(self._push(PATTERN, name, channel, message) for name in matching)
+        return count
+
+    def _push(self, kind: str, name: bytes, *rest: bytes) -> int:
+        sessions = list(self._subscribers[kind].get(name, ()))
+        forms: dict[int, bytes] = {}
+        for session in sessions:
+            assert session.conn is not None
+            if session.conn.unread_bytes > UNREAD_BYTES:
+                log.warning("%s closed: a subscriber with more than %d bytes unread", session.address, UNREAD_BYTES)
+                session.close()
+                continue
+            if session.protocol not in forms:
+                forms[session.protocol] = _message(session, f"{kind}message", name, *rest)
+            self._reach.conversations.push(session.conn, forms[session.protocol])
+        return len(sessions)
+
+
+def _confirmation(session: Session, kind: str, what: str, name: bytes | None) -> bytes:
+    count = sum(len(names) for other, names in session.subscriptions.items() if (other == SHARD) == (kind == SHARD))
+    return _message(session, kind + what, name, count)
+
+
+def _message(session: Session, *parts: Reply) -> bytes:
+    array = encode_reply(parts, session.protocol)
+    return b">" + array[1:] if session.protocol == 3 else array

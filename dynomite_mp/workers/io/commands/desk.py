@@ -1,0 +1,153 @@
+"""Where a client's request goes when it does not simply go to the owner of its key: one table of handlers, by name.
+
+    attend: not logged in? -> no reply wanted? -> subscribed? -> within MULTI? -> handlers[name] -> watching?
+
+What it is not: it carries out no command; the modules beside it do. A GET of a client that is in none of these states
+does not come here (path.conversations).
+"""
+
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from dynomite_mp.config.reading import Config
+from dynomite_mp.proto.command_lookup import row_fields
+from dynomite_mp.proto.redis.commands import COMMAND_IDS, COMMANDS, Command
+from dynomite_mp.proto.redis.replies import error_line
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands.blocking import BlockedClients
+from dynomite_mp.workers.io.commands.channels import Channels
+from dynomite_mp.workers.io.commands.clients import Clients
+from dynomite_mp.workers.io.commands.connection import Session, Sessions
+from dynomite_mp.workers.io.commands.execution import Execution
+from dynomite_mp.workers.io.commands.functions import Functions
+from dynomite_mp.workers.io.commands.key_events import KeyEvents, sets_flags
+from dynomite_mp.workers.io.commands.keyspace import Keyspace
+from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.scripts import Scripts
+from dynomite_mp.workers.io.commands.transactions import Transactions
+from dynomite_mp.workers.io.commands.watches import Watches
+from dynomite_mp.workers.io.hearing import Hearing
+from dynomite_mp.workers.io.path.request_path import RequestPath
+
+BEFORE_LOGIN: Final = frozenset({"auth", "hello", "quit", "reset"})
+NEVER_QUEUED: Final = frozenset({"multi", "exec", "discard", "watch", "quit", "reset"})
+FOR_TESTS: Final = frozenset(
+    {"config|set", "config|resetstat", "debug", "pfdebug", "pfselftest", "save", "bgsave", "bgrewriteaof"}
+)
+"""Passed on with `admin_commands`."""
+
+
+class Desk:
+    """One an io worker; it makes itself known to the path and to the sessions."""
+
+    def __init__(
+        self, path: RequestPath, sessions: Sessions, hearing: Hearing, config: Config, store: DatastoreAddress | None
+    ) -> None:
+        self.reach = reach = Reach(path.conversations, hearing, config)
+        self._sessions = sessions
+        self._channels = Channels(reach)
+        self._blocked = BlockedClients(reach)
+        self._execution = Execution(reach, self._channels, Watches(reach, path, store))
+        self._events = KeyEvents(reach, store)
+        self.functions = Functions(reach)
+        scripts = Scripts(reach, self.functions)
+        self._transactions = Transactions(reach, sessions, scripts, self._reply_to)
+        self._handlers: Handlers = {
+            **self._channels.handlers,
+            **self._blocked.handlers,
+            **self.functions.handlers,
+            **scripts.handlers,
+            **self._transactions.handlers,
+            **Keyspace(reach, sessions).handlers,
+            **Clients(reach, sessions).handlers,
+            **dict.fromkeys(FOR_TESTS, self._administer),
+            "reset": self._reset,
+        }
+        sessions.on_leaving, sessions.on_closed = self._blocked.leave, self._closed
+        path.conversations.desk = self
+        path.forms.connect(self._execution)
+
+    def attend(self, session: Session, command_id: int, words: list[bytes]) -> Verdict:
+        row = COMMANDS[command_id - 1]
+        if not session.is_logged_in and row.name not in BEFORE_LOGIN:
+            return error_line("no_auth")
+        if session.unanswered and row.name not in ("client|reply", "reset"):
+            return Later(self._without_reply(session, row, words))
+        return self._judge(session, row, words)
+
+    def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
+        async def run() -> None:
+            try:
+                give(await task)
+            except Exception:
+                give(error_line("internal"))
+                raise
+
+        self.reach.spawn(run())
+
+    def tick(self) -> None:
+        """Once a second."""
+        self._blocked.look_again()
+        self._execution.forget_old()
+        self._events.tick()
+        self.functions.tick()
+
+    def drain(self) -> None:
+        self._blocked.drain()
+
+    def _judge(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
+        if row.tested_by == "between_nodes":
+            session.note_refusal()
+            return b"-ERR unknown command '%b'\r\n" % words[0]
+        if row.refusal and not (row.name in FOR_TESTS and (self.reach.config.admin_commands or sets_flags(words))):
+            session.note_refusal()
+            return None
+        if session.subscriptions and (reply := self._channels.to_subscriber(session, row.name, words)):
+            return reply
+        if session.queued and row.name not in NEVER_QUEUED:
+            return self._transactions.queue(session.queued, row, words)
+        verdict = self._handlers[row.name](session, words) if row.name in self._handlers else None
+        if session.is_watching and row.access == "read" and row.key_spec != "none":
+            if verdict is None:
+                return Later(self._transactions.read(session, row, words))
+            if isinstance(verdict, Instead):
+                return Later(self.reach.at_lead(session, verdict.request))
+        return verdict
+
+    async def _reply_to(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        """As if the client asked now."""
+        verdict = self._judge(session, row, words)
+        if isinstance(verdict, bytes):
+            return verdict
+        if isinstance(verdict, Later):
+            return await verdict.task
+        if isinstance(verdict, Instead):
+            return await self.reach.send(session, verdict.request, session.database)
+        if row.refusal:
+            return error_line(row.refusal)
+        if row.routing == "answered" and row.session != "desk":
+            fields: Any = row_fields(COMMAND_IDS[row.name])
+            return self._sessions.answer(session, fields["local_code"], words)
+        return await self.reach.ask(session, *words)
+
+    async def _without_reply(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        session.unanswered -= 1
+        reply = await self._reply_to(session, row, words)
+        return reply if row.name.endswith("subscribe") else b""  # those are messages
+
+    def _administer(self, session: Session, words: list[bytes]) -> Verdict:
+        if sets_flags(words):
+            return Later(self._events.set_flags(session, words))
+        if self.reach.is_alone or session.database or words[0].lower() == b"pfdebug":
+            return Later(self.reach.at_lead(session, request(*words)))
+        return Instead(request(*words))
+
+    def _reset(self, session: Session, _words: list[bytes]) -> None:
+        """The session itself answers, at once."""
+        self._channels.forget(session)
+        self._transactions.forget(session)
+
+    def _closed(self, session: Session) -> None:
+        self._blocked.leave(session)
+        self._reset(session, [])

@@ -1,0 +1,201 @@
+"""Units and scripts at the node whose datastore executes them: what that is sent, and what they have done.
+
+    plan(request) --> Plan: parts, gate, request --path.store_forms--> datastore --> finish(reply) --> units.Done
+
+Here is also who wants to hear of the next write of a key, for clients that wait (blocking).
+A lone io worker with nobody who waits or subscribes needs no notes, and leaves scripts as they are.
+"""
+
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from dynomite_mp.errors import Fate
+from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.redis import script_notes, units
+from dynomite_mp.proto.redis.commands import COMMANDS
+from dynomite_mp.proto.redis.databases import named
+from dynomite_mp.proto.redis.refusals import fate
+from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.units import Done
+from dynomite_mp.workers.io.commands.channels import Channels
+from dynomite_mp.workers.io.commands.reach import Reach
+from dynomite_mp.workers.io.commands.watches import Watches
+
+MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
+DISCARD: Final = b"DISCARD".ljust(len(EXEC) - 2) + b"\r\n"  # as typed by hand, to fit into the place of EXEC
+BECAUSE: Final = b"-EXECABORT Transaction discarded because of: "
+AWAITED_S: Final = 60.0  # who still waits has looked again by then
+
+Opener = Callable[[bytes], None]
+
+
+class Plan(NamedTuple):
+    """What a datastore is sent for one request."""
+
+    request: bytes
+    finish: Callable[[bytes, bytes | None], Done]
+    """Of its reply, and the first refusal among those to the parts."""
+    parts: Sequence[bytes] = ()
+    """They go before it."""
+    gate: Callable[[Opener], None] | None = None
+    """Called when the parts are answered; the request waits until it is let through, or replaced."""
+
+
+class Execution:
+    """Of one io worker."""
+
+    def __init__(self, reach: Reach, channels: Channels, watches: Watches) -> None:
+        self._reach = reach
+        self._channels = channels
+        self._watches = watches
+        self.awaited: dict[bytes, dict[str, float]] = {}  # key -> places of nodes, and when each has asked
+        reach.hearing.handlers["written"] = self.changed
+
+    def plan(self, command_id: int, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan | None:
+        """None: as it is. `is_once`: no other replica executes the same request."""
+        name = COMMANDS[command_id - 1].name
+        if name == "eval":
+            return self._single(words, database, protocol) if is_once and self._needs_notes() else None
+        if name == "dyno:await":
+            self.awaited.setdefault(named(database, words[1]), {})[words[2].decode()] = self._reach.loop.time()
+            return Plan(request(b"TYPE", words[1]), _as_it_is)
+        if name == "dyno:apply":
+            return Plan(EXEC, _applied, [MULTI, *words[2 + int(words[1]) :]])
+        if name == "dyno:unit":
+            return self._unit(words[2 + int(words[1]) :], database, protocol, is_once)
+        return None
+
+    def refusal(self, row: str) -> Plan:
+        return _answer(error_line(row))
+
+    def strayed(self, done: Done, key: bytes) -> None:
+        if not (self._reach.config.stray_script_keys or is_error(done.reply)):
+            done.reply = error_line("stray_key", key)
+
+    def publish(self, messages: Sequence[Sequence[bytes]]) -> None:
+        for words in messages:
+            self._channels.publish(words)
+
+    def changed(self, key: bytes) -> None:
+        for place in self.awaited.pop(key, ()):
+            self._reach.hearing.ask(place, "changed", key)
+
+    def changed_elsewhere(self, key: bytes) -> None:
+        """One that another io worker serves."""
+        self._reach.hearing.ask(OWN_NODE, "written", key)
+
+    def forget_old(self) -> None:
+        oldest_s = self._reach.loop.time() - AWAITED_S
+        for key in [key for key, places in self.awaited.items() if max(places.values()) < oldest_s]:
+            del self.awaited[key]
+        self._watches.forget_old()
+
+    def _needs_notes(self) -> bool:
+        reach = self._reach
+        if reach.is_alone and reach.config.io_workers == 1:
+            return bool(self.awaited) or self._channels.has_subscribers
+        return not reach.conversations.has_older_nodes
+
+    def _unit(self, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan:
+        how, watch, *requests = words
+        is_noted = is_once and (self._needs_notes() or not self._reach.is_alone)
+        if how == units.WATCH:
+            return self._watch(watch, database, requests) if is_once else self.refusal("no_watch")
+        if how == units.SINGLE:
+            (asked,) = requests
+            return self._single(units.words_of(asked), database, protocol) if is_noted else Plan(asked, _as_it_is)
+        watching = self._watches.requests_of(watch) if watch else []
+        if how == units.UNWATCH or (watch and not watching):
+            self._watches.end(watch)
+            return _answer(no_array(protocol))
+        commands = [units.words_of(one) for one in requests] if is_noted else []
+        for place, command in enumerate(commands):
+            if _is_script(command):
+                requests[place] = _noting(command)
+
+        def gate(let_through: Opener) -> None:
+            self._watches.end(watch, lambda is_same: let_through(b"" if is_same else DISCARD))
+
+        finish = partial(_executed, commands, database, protocol)
+        return Plan(EXEC, finish, [*watching, MULTI, *requests], gate if watch else None)
+
+    def _single(self, words: list[bytes], database: int, protocol: int) -> Plan:
+        def finish(reply: bytes, _refusal: bytes | None) -> Done:
+            done = Done(reply, database)
+            done.reply = _noted(done, words, reply, protocol)
+            return done
+
+        return Plan(_noting(words) if _is_script(words) else request(*words), finish)
+
+    def _watch(self, watch: bytes, database: int, requests: list[bytes]) -> Plan:
+        """It begins behind the writes that came before it, and is answered when the datastore watches."""
+        done = Done(b"")
+
+        def replied(let_through: Opener, reply: bytes) -> None:
+            done.reply = reply
+            let_through(b"")
+
+        def gate(let_through: Opener) -> None:
+            self._watches.begin(watch, database, requests, partial(replied, let_through))
+
+        return Plan(PING, lambda *_: done, [PING], gate)
+
+
+def _answer(reply: bytes) -> Plan:
+    return Plan(PING, lambda *_: Done(reply))
+
+
+def _as_it_is(reply: bytes, _refusal: bytes | None) -> Done:
+    return Done(reply)
+
+
+def _is_script(words: list[bytes]) -> bool:
+    return words[0].lower() == b"eval"
+
+
+def _noting(words: list[bytes]) -> bytes:
+    return request(b"EVAL", script_notes.noting(words[1]), *words[2:])
+
+
+def _noted(done: Done, words: list[bytes], reply: bytes, protocol: int) -> bytes:
+    """The reply of one command for the client."""
+    now_ms = int(time.time() * 1000)
+    if not _is_script(words):
+        done.note(words, reply, now_ms)
+        return reply
+    reply, calls = script_notes.opened(words[1], reply, protocol)
+    selected = done.selected
+    for call in calls:
+        done.note(call.words, call.reply, now_ms)
+    done.select(selected)  # what a script selects ends with it
+    return reply
+
+
+def _why_not(reply: bytes, refusal: bytes | None) -> bytes:
+    """Of a transaction that was not executed. Nodes go by the datastore's own words where it may take it later."""
+    why = refusal or reply.replace(BECAUSE, b"-", 1)
+    return why if fate(why) & Fate.UNDONE else BECAUSE + why[1:]
+
+
+def _executed(commands: list[list[bytes]], database: int, protocol: int, reply: bytes, refusal: bytes | None) -> Done:
+    if is_error(reply):
+        return Done(_why_not(reply, refusal))
+    if reply == OK_LINE or reply in NULLS:
+        return Done(no_array(protocol))
+    done = Done(reply, database)
+    if commands:
+        replies = zip(commands, elements_of(reply), strict=True)
+        done.reply = array_of([_noted(done, words, one, protocol) for words, one in replies])
+    return done
+
+
+def _applied(reply: bytes, refusal: bytes | None) -> Done:
+    """None of them has failed at the lead: an error here means that the keys differ. The others were executed, so it
+    must not say that nothing was."""
+    if is_error(reply):
+        return Done(_why_not(reply, refusal))
+    failed = next(filter(is_error, elements_of(reply)), None) if b"\n-" in reply else None
+    return Done(OK_LINE if failed is None else b"-ERR within a unit: " + failed[1:])

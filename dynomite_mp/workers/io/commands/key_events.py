@@ -1,0 +1,97 @@
+"""Keyspace events: each node listens to its datastore, and tells its datacenter of the keys that it leads.
+
+    CONFIG SET notify-keyspace-events --standing--> every datastore --events--> its node --the lead's--> channels
+
+So a subscriber has each event once, but for those of the moment in which a lead changes. Nobody listens while no client
+has set the flags through a node.
+"""
+
+import asyncio
+import logging
+import re
+from typing import Final
+
+from dynomite_mp.proto.dnode.questions import OWN_DATACENTER
+from dynomite_mp.proto.redis.databases import named
+from dynomite_mp.proto.redis.replies import is_error
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands.channels import CHANNEL
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.reach import Reach
+from dynomite_mp.workers.io.commands.standing import Standing
+from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
+
+log = logging.getLogger("dynomite_mp.io")
+
+FLAGS: Final = b"notify-keyspace-events"
+EVENT: Final = re.compile(rb"__key(space|event)@(\d|1[0-5])__:(.*)", re.DOTALL)
+AGAIN_S: Final = 1.0
+
+
+def sets_flags(words: list[bytes]) -> bool:
+    return len(words) == 4 and [word.lower() for word in words[:3]] == [b"config", b"set", FLAGS]
+
+
+class KeyEvents:
+    def __init__(self, reach: Reach, store: DatastoreAddress | None) -> None:
+        self._reach = reach
+        self._store = store
+        self._flags = Standing(reach, "key_events", self._apply)
+        self._listener: asyncio.Task[None] | None = None
+        self._has_begun = asyncio.Event()
+        self.tick = self._flags.tick
+
+    async def set_flags(self, session: Session, words: list[bytes]) -> bytes:
+        reply = await self._reach.ask(session, *words)
+        if not is_error(reply):
+            await self._flags.tell({FLAGS: words[3]})
+            if self._listener is not None:
+                await self._has_begun.wait()
+        return reply
+
+    def _apply(self, _name: bytes, flags: bytes) -> None:
+        self._reach.send(None, request(b"CONFIG", b"SET", FLAGS, flags))
+        if self._listener is None and self._store is not None:
+            self._listener = self._reach.spawn(self._keep_listening(self._store))
+
+    async def _keep_listening(self, store: DatastoreAddress) -> None:
+        said = ""
+        while True:
+            try:
+                await self._listen(store)
+            except (OSError, DatastoreUnreachable) as problem:
+                if str(problem) != said:
+                    log.warning("keyspace events of the datastore are missed: %s; trying again", problem)
+                said = str(problem)
+            self._has_begun.set()
+            await asyncio.sleep(AGAIN_S)
+
+    async def _listen(self, store: DatastoreAddress) -> None:
+        dialect = DIALECTS[self._reach.config.data_store]
+        reader, writer = await open_store(store, dialect)
+        try:
+            flags = self._flags.values.get(FLAGS, b"")
+            writer.write(request(b"CONFIG", b"SET", FLAGS, flags) + request(b"PSUBSCRIBE", b"__key*@*__:*"))
+            parser = dialect.replies()
+            while data := await reader.read(READ_BYTES):
+                self._has_begun.set()
+                parser.feed(data)
+                told = []
+                while (said := parser.gets()) is not False:
+                    if isinstance(said, Exception):
+                        raise DatastoreUnreachable(str(said))
+                    if said[0] == b"pmessage" and self._is_led(*said[2:]):
+                        told.append(self._reach.hearing.ask(OWN_DATACENTER, "message", CHANNEL, *said[2:]))
+                await asyncio.gather(*told)  # what comes faster than that waits in the datastore
+            raise DatastoreUnreachable("it has closed the connection")
+        finally:
+            writer.close()
+
+    def _is_led(self, channel: bytes, message: bytes) -> bool:
+        event = EVENT.fullmatch(channel)
+        if event is None:
+            return False
+        return self._reach.conversations.leads(named(int(event[2]), event[3] if event[1] == b"space" else message))

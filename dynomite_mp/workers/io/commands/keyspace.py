@@ -1,0 +1,127 @@
+"""Commands about all keys of a database, or about two databases.
+
+A lone node's datastore answers them itself. In a cluster the replication process asks a rack (replication.all_nodes);
+what writes is made of ordinary writes, so that a replica that is away misses none.
+"""
+
+import asyncio
+from functools import partial
+from typing import Final
+
+from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.workers.io.commands.connection import Session, Sessions
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
+
+ANSWER_S: Final = 12.0  # a datastore may be busy, and listen again only after seconds
+REMOVED_AT_ONCE: Final = b"500"
+READS: Final = {"dbsize": "count", "keys": "keys", "randomkey": "any_key", "scan": "page"}
+
+
+class Keyspace:
+    def __init__(self, reach: Reach, sessions: Sessions) -> None:
+        self._reach = reach
+        self._sessions = sessions
+        self.handlers: Handlers = {
+            **{name: partial(self._read, word) for name, word in READS.items()},
+            **dict.fromkeys(("flushdb", "flushall"), lambda session, words: Later(self._flush(session, words))),
+            **dict.fromkeys(("sort", "sort_ro"), self._sort),
+            "script|kill": lambda *_: Later(self._ask_all("end_script", 2, 0, [])),
+            "function|kill": lambda *_: Later(self._ask_all("end_script", 2, 0, [b"function"])),
+            "swapdb": self._swap,
+            "move": lambda session, words: Later(self._carry(session, words, words[1], words[2])),
+            "copy": self._copy,
+        }
+
+    async def _ask_all(self, word: str, protocol: int, database: int, options: list[bytes]) -> bytes:
+        if database and self._reach.conversations.has_older_nodes:
+            return error_line("older_nodes")
+        reply: asyncio.Future[bytes] = self._reach.loop.create_future()
+        self._reach.hearing.call((word, protocol, database, options), ANSWER_S, reply.set_result)
+        return await reply or error_line("call_lost")
+
+    def _read(self, word: str, session: Session, words: list[bytes]) -> Verdict:
+        reach = self._reach
+        if reach.is_alone:
+            return Later(reach.at_lead(session, request(*words))) if session.database else None
+        if reach.has_one_owner and word != "page" and not session.database and reach.conversations.is_whole():
+            return Later(self._here(session, words))  # a cursor has to be one that other nodes understand
+        return Later(self._ask_all(word, session.protocol, session.database, words[1:]))
+
+    async def _here(self, session: Session, words: list[bytes]) -> bytes:
+        return await self._reach.ask(session, *words)
+
+    async def _alone(self, session: Session, words: list[bytes]) -> bytes:
+        """A write whose keys nobody is told of."""
+        reply = await self._reach.at_lead(session, request(*words))
+        self._reach.hearing.ask(OWN_NODE, "look")
+        return reply
+
+    async def _flush(self, session: Session, words: list[bytes]) -> bytes:
+        if self._reach.is_alone:
+            return await self._alone(session, words)
+        if b" ".join(words[1:]).lower() not in (b"", b"sync", b"async"):
+            return error_line("syntax_error")
+        if words[0].lower() == b"flushdb":
+            return await self._clear(session, session.database)
+        databases = await self._ask_all("databases", 2, 0, [])
+        if is_error(databases):
+            return databases
+        replies = [await self._clear(session, int(one[1:])) for one in elements_of(databases)]
+        return next(filter(is_error, replies), OK_LINE)
+
+    async def _clear(self, session: Session, database: int) -> bytes:
+        cursor = b""
+        while cursor != b"0":
+            page = await self._ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
+            if is_error(page):
+                return page
+            after, found = elements_of(page)
+            cursor, keys = text_of(after), [text_of(key) for key in elements_of(found)]
+            if keys and is_error(reply := await self._reach.send(session, request(b"UNLINK", *keys), database)):
+                return reply
+        return OK_LINE
+
+    def _sort(self, session: Session, words: list[bytes]) -> Verdict:
+        """BY and GET read any key."""
+        asked = request(*words)
+        if frame_keys(asked).refusal and (session.database or self._reach.has_one_owner):
+            return Later(self._reach.at_lead(session, asked))
+        return None
+
+    def _swap(self, session: Session, words: list[bytes]) -> Verdict:
+        if not self._reach.is_alone:
+            return error_line("swap_in_cluster")
+        if any(word.isdigit() and not isinstance(self._sessions.database_of(word), int) for word in words[1:]):
+            return error_line("no_such_database")
+        return Later(self._alone(session, words))
+
+    def _copy(self, session: Session, words: list[bytes]) -> Verdict:
+        options = [word for word in map(bytes.lower, words[3:]) if word != b"replace"]
+        if not options:
+            return None
+        if len(options) % 2 or set(options[::2]) != {b"db"}:
+            return error_line("syntax_error")
+        return Later(self._carry(session, words, words[2], options[-1]))
+
+    async def _carry(self, session: Session, words: list[bytes], target: bytes, where: bytes) -> bytes:
+        """MOVE and COPY to another database: read, written there, and then removed. Not as one unit."""
+        reach, source = self._reach, words[1]
+        database = self._sessions.database_of(where)
+        if not isinstance(database, int):
+            return encode_reply(database, 2)
+        if reach.is_alone:
+            return await self._alone(session, words)
+        if (database, target) == (session.database, source):
+            return b"-ERR source and destination objects are the same\r\n"
+        value, left = await asyncio.gather(reach.ask(session, b"DUMP", source), reach.ask(session, b"PTTL", source))
+        if is_error(value) or is_error(left) or value in NULLS or int(left[1:]) in (0, -2):
+            return next(filter(is_error, (value, left)), b":0\r\n")
+        replace = {b"replace"}.intersection(map(bytes.lower, words[3:]))
+        restore = request(b"RESTORE", target, max(int(left[1:]), 0), text_of(value), *replace)
+        reply = await reach.send(session, restore, database)
+        if not is_error(reply) and words[0].lower() == b"move":
+            reply = await reach.ask(session, b"DEL", source)
+        return b":0\r\n" if reply.startswith(b"-BUSYKEY") else reply if is_error(reply) else b":1\r\n"

@@ -1,0 +1,96 @@
+"""What the parts of the desk say of a request, and what they can reach: keys, other io workers, the cluster's shape."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, NamedTuple, TypeVar
+
+from dynomite_mp.cluster.places import place_of
+from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.config.reading import Config
+from dynomite_mp.proto.redis import units
+from dynomite_mp.proto.redis.databases import anchor, named
+from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.replies import error_line
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.hearing import Hearing
+from dynomite_mp.workers.io.path.conversations import Conversations
+
+log = logging.getLogger("dynomite_mp.io")
+
+T = TypeVar("T")
+
+
+class Instead(NamedTuple):
+    """Goes its way in the place of the client's request."""
+
+    request: bytes
+
+
+class Later(NamedTuple):
+    """Finds the reply."""
+
+    task: Coroutine[Any, Any, bytes]
+    may_overlap: bool = False
+    """With others of its kind, and with the client's next requests."""
+
+
+Verdict = bytes | Instead | Later | None
+"""The reply, or one of the above, or None: as the table of commands says. Only who gives the reply itself may have
+changed anything by then: a request that has to wait is judged again."""
+Handlers = dict[str, Callable[[Session, list[bytes]], Verdict]]
+
+
+class Reach:
+    """One an io worker."""
+
+    def __init__(self, conversations: Conversations, hearing: Hearing, config: Config) -> None:
+        self.conversations = conversations
+        self.hearing = hearing
+        self.config = config
+        self.loop = asyncio.get_running_loop()
+        self.is_alone = True
+        self.has_one_owner = True  # in every rack
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def swap(self, topology: Topology) -> None:
+        sizes = [len(rack.nodes) for dc in topology.datacenters for rack in dc.racks]
+        self.is_alone = self.hearing.is_alone = sum(sizes) == 1
+        self.has_one_owner = max(sizes) == 1
+        self.hearing.place = place_of(topology.local)
+
+    def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
+        """With that client's protocol and levels."""
+        future: asyncio.Future[bytes] = self.loop.create_future()
+        self.conversations.ask(asked, database, session, future)
+        return future
+
+    def ask(self, session: Session, *words: bytes | str | int) -> asyncio.Future[bytes]:
+        """The same, in its database."""
+        return self.send(session, request(*words), session.database)
+
+    async def send_unit(
+        self, session: Session, keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watch: bytes = b""
+    ) -> bytes:
+        """A lone datastore has all keys, whichever io worker asks it."""
+        if self.conversations.has_older_nodes:
+            return error_line("older_nodes")
+        return await self.send(session, units.unit(keys[:1] if self.is_alone else keys, how, requests, watch))
+
+    async def at_lead(self, session: Session, asked: bytes) -> bytes:
+        """As it is, in the datastore of its keys' lead; without keys, in that of its database."""
+        keys = [named(session.database, key) for key in frame_keys(asked).keys] or [anchor(session.database)]
+        return await self.send_unit(session, keys, units.SINGLE, [asked])
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = self.loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._ended)
+        self.conversations.make_way()
+        return task
+
+    def _ended(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and task.exception():
+            log.error("what was done for a client has failed", exc_info=task.exception())

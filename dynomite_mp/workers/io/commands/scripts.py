@@ -1,0 +1,105 @@
+"""Scripts by their names. A script travels as its text, so the node that runs it never lacks it.
+
+    EVALSHA --> the text, from this io worker, or else from any other of the cluster --> EVAL, to its keys' lead
+
+Texts are kept in memory, as a Redis keeps them; those used longest ago make room.
+What it is not: what a script has written finds execution.
+"""
+
+from collections import OrderedDict
+from typing import Final
+
+from dynomite_mp.proto.dnode.questions import ALL_NODES
+from dynomite_mp.proto.redis.replies import encode_reply, is_error
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.script_notes import name_of
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.functions import Functions
+from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
+
+KEPT_BYTES: Final = 64 << 20
+ENTRY_BYTES: Final = 300  # beside its text
+WITH_TEXT: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
+
+
+class Scripts:
+    """Those that one io worker knows."""
+
+    def __init__(self, reach: Reach, functions: Functions) -> None:
+        self._functions = functions
+        self._reach = reach
+        self._texts: OrderedDict[bytes, bytes] = OrderedDict()
+        self._size_bytes = 0
+        reach.hearing.handlers |= {"script": self._texts.get, "keep_script": self.keep, "no_scripts": self._forget}
+        self.handlers: Handlers = {
+            **dict.fromkeys(("eval", "eval_ro"), self._by_text),
+            **dict.fromkeys(("evalsha", "evalsha_ro"), self._by_name),
+            **dict.fromkeys(("fcall", "fcall_ro"), self._call),
+            "script|load": lambda session, words: Later(self._everywhere(session, words, "keep_script", words[2])),
+            "script|flush": lambda session, words: Later(self._everywhere(session, words, "no_scripts")),
+            "script|exists": lambda _, words: Later(self._exist(words[2:])),
+        }
+
+    def keep(self, text: bytes) -> None:
+        name = name_of(text)
+        if name not in self._texts:
+            while self._size_bytes > KEPT_BYTES:
+                self._size_bytes -= len(self._texts.popitem(last=False)[1]) + ENTRY_BYTES
+            self._texts[name] = text
+            self._size_bytes += len(text) + ENTRY_BYTES
+
+    async def with_text(self, words: list[bytes]) -> list[bytes]:
+        """Any request; one that names a script which no node knows is left to the datastore."""
+        command = WITH_TEXT.get(words[0].lower())
+        text = await self._text_of(words[1].lower()) if command else None
+        return words if command is None or text is None else [command, text, *words[2:]]
+
+    async def _text_of(self, name: bytes) -> bytes | None:
+        if name not in self._texts:
+            for text in (await self._reach.hearing.ask(ALL_NODES, "script", name))[:1]:
+                self.keep(text)
+        return self._texts.get(name)
+
+    def _forget(self) -> None:
+        self._texts.clear()
+        self._size_bytes = 0
+
+    def _by_text(self, session: Session, words: list[bytes]) -> Verdict:
+        self.keep(words[1])
+        return self._run(session, words)
+
+    def _call(self, session: Session, words: list[bytes]) -> Verdict:
+        self._functions.on_call()
+        return self._run(session, words)
+
+    def _by_name(self, session: Session, words: list[bytes]) -> Verdict:
+        name = words[1].lower()
+        if name not in self._texts:
+            return Later(self._find_and_run(session, words))
+        self._texts.move_to_end(name)
+        words = [WITH_TEXT[words[0].lower()], self._texts[name], *words[2:]]
+        return self._run(session, words) or Instead(request(*words))
+
+    async def _find_and_run(self, session: Session, words: list[bytes]) -> bytes:
+        words = await self.with_text(words)
+        later = self._run(session, words)
+        return await (later.task if later else self._reach.ask(session, *words))
+
+    def _run(self, session: Session, words: list[bytes]) -> Later | None:
+        """As a unit where its keys do not say the way: it has none, or a lone node's io workers share them out."""
+        reach = self._reach
+        if words[2] == b"0":
+            is_unit = bool(session.database) or not (reach.is_alone or reach.conversations.has_older_nodes)
+        else:
+            is_unit = reach.is_alone and reach.config.io_workers > 1 and words[2] != b"1"
+        return Later(reach.at_lead(session, request(*words))) if is_unit else None
+
+    async def _everywhere(self, session: Session, words: list[bytes], verb: str, *args: bytes) -> bytes:
+        """The datastores judge it, and have it for clients of older nodes."""
+        reply = await self._reach.ask(session, *words)
+        if not is_error(reply):
+            await self._reach.hearing.ask(ALL_NODES, verb, *args)
+        return reply
+
+    async def _exist(self, names: list[bytes]) -> bytes:
+        return encode_reply([int(await self._text_of(name.lower()) is not None) for name in names], 2)

@@ -1,0 +1,255 @@
+"""MULTI, EXEC and WATCH at the client's node: commands are queued here, and leave as one unit (proto.redis.units).
+
+    queued commands --+--> those for a datastore: a unit for each owner, of which there is one unless they may be split
+                      +--> the others (PUBLISH, PING, CLIENT ..): here, afterwards, in their order
+
+A watch is kept by the keys' lead (watches). While a client watches, it reads there too: its own rack may still lack a
+write that came before the watch.
+"""
+
+import asyncio
+import secrets
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp import enums
+from dynomite_mp.proto.redis import expiry, units
+from dynomite_mp.proto.redis.commands import Command
+from dynomite_mp.proto.redis.databases import anchor, named
+from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.workers.io.commands.connection import Queued, Session, Sessions
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.scripts import Scripts
+
+WORD_BYTES: Final = 48  # beside its own
+OF_DATABASE: Final = frozenset({"dbsize", "keys", "randomkey"})
+OF_ALL_KEYS: Final = frozenset({"flushdb", "flushall", "move", "swapdb", "copy"})
+"""Writes that may be left to the node: they cannot keep their place among those of a unit then."""
+
+Owner = tuple[int, int]
+Place = tuple[int, int]
+"""Of a command in its transaction, and of a piece in a command that is cut by key."""
+NOBODYS: Final = (-1, 0)
+
+
+@dataclass(slots=True)
+class Part:
+    """What one owner has of a transaction; `database` is that of its first key."""
+
+    database: int
+    keys: dict[bytes, None] = field(default_factory=dict)
+    commands: list[tuple[Place, int, bytes]] = field(default_factory=list)
+    """With the database of each."""
+    watch_id: bytes = b""
+    watched: int = 0
+    """Times: a lead that has not seen them all has not watched throughout."""
+
+    @property
+    def first_key(self) -> list[bytes]:
+        return [next(iter(self.keys))]
+
+    @property
+    def watch(self) -> bytes:
+        return b"%b:%d" % (self.watch_id, self.watched) if self.watched else b""
+
+
+class Transactions:
+    """`reply_to` carries out a command as if the client asked now."""
+
+    def __init__(
+        self,
+        reach: Reach,
+        sessions: Sessions,
+        scripts: Scripts,
+        reply_to: Callable[[Session, Command, list[bytes]], Awaitable[bytes]],
+    ) -> None:
+        self._reach = reach
+        self._sessions = sessions
+        self._scripts = scripts
+        self._reply_to = reply_to
+        self._watched: dict[Session, dict[Owner, Part]] = {}
+        self.handlers: Handlers = {
+            "multi": self._multi,
+            "exec": self._exec,
+            "discard": lambda session, _: self.forget(session) if session.queued else b"-ERR DISCARD without MULTI\r\n",
+            "watch": lambda session, words: Later(self._watch(session, words[1:])),
+            "unwatch": lambda session, _: self.forget(session),
+        }
+
+    def queue(self, queued: Queued, row: Command, words: list[bytes]) -> bytes:
+        queued.size_bytes += sum(map(len, words)) + WORD_BYTES * len(words)
+        if queued.size_bytes > self._reach.config.client_hard_limit_bytes:
+            queued.is_spoilt = True
+            queued.commands.clear()
+            return error_line("transaction_too_large")
+        queued.commands.append((row, words))
+        return b"+QUEUED\r\n"
+
+    def forget(self, session: Session) -> bytes:
+        self._let_go(session, self._take_watches(session))
+        return OK_LINE
+
+    async def read(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        """For a client that watches."""
+        reply = await self._reach.at_lead(session, request(*words))
+        if reply != error_line("keys_span_nodes") or row.split == "none":
+            return reply
+        pieces = (self._reach.at_lead(session, piece) for piece in units.by_key(row, words))
+        return units.joined(row, await asyncio.gather(*pieces))
+
+    # ---- watching
+
+    def _owner_of(self, database: int, name: bytes) -> Owner:
+        return (0, 0) if self._reach.is_alone else (database, self._reach.conversations.group_of(name))
+
+    async def _watch(self, session: Session, keys: list[bytes]) -> bytes:
+        if session.queued:
+            return b"-ERR WATCH inside MULTI is not allowed\r\n"
+        database = session.database
+        by_owner: dict[Owner, list[bytes]] = {}
+        for key in keys:
+            by_owner.setdefault(self._owner_of(database, named(database, key)), []).append(key)
+        parts = self._watched.setdefault(session, {})
+        session.is_watching = True
+        asked = []
+        for owner, own in by_owner.items():
+            part = parts.setdefault(owner, Part(database, watch_id=secrets.token_hex(8).encode()))
+            part.keys |= dict.fromkeys(named(database, key) for key in own)
+            part.watched += 1
+            requests = _in_turn(part.database, [(NOBODYS, database, request(b"WATCH", *own))])[1]
+            asked.append(self._reach.send_unit(session, part.first_key, units.WATCH, requests, part.watch))
+        replies = await asyncio.gather(*asked)
+        if session.conn is None:
+            self.forget(session)
+        return next(filter(is_error, replies), OK_LINE)
+
+    def _take_watches(self, session: Session) -> dict[Owner, Part]:
+        session.queued, session.is_watching = None, False
+        return self._watched.pop(session, {})
+
+    def _let_go(self, session: Session, parts: dict[Owner, Part]) -> None:
+        for part in parts.values():
+            if part.watched:
+                self._reach.spawn(self._reach.send_unit(session, part.first_key, units.UNWATCH, (), part.watch))
+
+    # ---- executing
+
+    def _multi(self, session: Session, _words: list[bytes]) -> bytes:
+        if session.queued:
+            return b"-ERR MULTI calls can not be nested\r\n"
+        session.queued = Queued()
+        return OK_LINE
+
+    def _exec(self, session: Session, _words: list[bytes]) -> Verdict:
+        if session.queued is None:
+            return b"-ERR EXEC without MULTI\r\n"
+        if session.queued.is_spoilt:
+            self.forget(session)
+            return error_line("transaction_aborted")
+        return Later(self._execute(session, session.queued))
+
+    async def _execute(self, session: Session, queued: Queued) -> bytes:
+        if session.queued is not queued:  # the client has gone, and its watches with it
+            return b""
+        parts = self._take_watches(session)
+        replies: dict[Place, bytes] = {}
+        refusal = await self._share_out(session, queued, parts) or await self._send_all(session, parts, replies)
+        self._let_go(session, parts)
+        if refusal:
+            return no_array(session.protocol) if refusal in NULLS else refusal
+        pieces: dict[int, list[bytes]] = {}
+        for (place, _), reply in sorted(replies.items()):
+            pieces.setdefault(place, []).append(reply)
+        return array_of(
+            [
+                units.joined(row, pieces[place]) if place in pieces else await self._reply_to(session, row, words)
+                for place, (row, words) in enumerate(queued.commands)
+            ]
+        )
+
+    async def _share_out(self, session: Session, queued: Queued, parts: dict[Owner, Part]) -> bytes:
+        """Each command for a datastore to its owner's part; why that cannot be, or nothing."""
+        database, now_ms = session.database, int(time.time() * 1000)
+        of_all_keys = b""
+        for place, (row, words) in enumerate(queued.commands):
+            if row.name == "select" and isinstance(chosen := self._sessions.database_of(words[1]), int):
+                database = chosen
+            elif row.name in ("eval", "script|load"):
+                self._scripts.keep(words[1 if row.name == "eval" else 2])
+            asked = request(*await self._scripts.with_text(words))
+            names = self._names_of(row, asked, database)
+            if names is None:
+                of_all_keys = of_all_keys or (words[0] if row.name in OF_ALL_KEYS else b"")
+                continue
+            pieces = [(names, asked if self._reach.is_alone else expiry.absolute(asked, now_ms))]
+            if len({self._owner_of(database, name) for name in names}) > 1:
+                if not (each := units.by_key(row, words)):
+                    return error_line("transaction_spans_nodes")
+                pieces = [([name], piece) for name, piece in zip(names, each, strict=True)]
+            for number, (own, piece) in enumerate(pieces):
+                part = parts.setdefault(self._owner_of(database, own[0]), Part(database))
+                part.keys |= dict.fromkeys(own)
+                part.commands.append(((place, number), database, piece))
+        if of_all_keys and parts:
+            return error_line("transaction_of_all_keys", of_all_keys)
+        if len(parts) > 1 and self._reach.config.transactions is not enums.Transactions.SPLIT:
+            return error_line("transaction_spans_nodes")
+        return b""
+
+    def _names_of(self, row: Command, asked: bytes, database: int) -> list[bytes] | None:
+        """The keys that say which datastore executes a command; None: the node does, or refuses it."""
+        reach = self._reach
+        if row.access == "none" and not (row.refusal and reach.is_alone and reach.config.admin_commands):
+            return None
+        found = frame_keys(asked)
+        names = [named(database, key) for key in found.keys]
+        has_all = bool(database) or reach.has_one_owner
+        if reach.is_alone or (has_all and row.name in OF_DATABASE) or row.resp3_shape == "script":
+            return names or [anchor(database)]
+        if row.name == "move" or (row.name == "copy" and b"db" in map(bytes.lower, units.words_of(asked)[3:])):
+            return None
+        return None if found.refusal == "sort_by_other_keys" and not has_all else names or None
+
+    async def _send_all(self, session: Session, parts: dict[Owner, Part], replies: dict[Place, bytes]) -> bytes:
+        """The first part decides, behind a look at the watches of the others; its refusal, or nothing."""
+        if not parts:
+            return b""
+        first, *others = parts.values()
+        for part in others:
+            if part.watched and (refusal := await self._send(session, part, [], replies)):
+                return refusal
+        if refusal := await self._send(session, first, first.commands, replies):
+            return refusal
+        others = [part for part in others if part.commands]
+        refusals = await asyncio.gather(*(self._send(session, part, part.commands, replies) for part in others))
+        for part, refusal in zip(others, refusals, strict=True):
+            replies |= {place: refusal for place, _, _ in part.commands if refusal}
+        return b""
+
+    async def _send(
+        self, session: Session, part: Part, commands: list[tuple[Place, int, bytes]], replies: dict[Place, bytes]
+    ) -> bytes:
+        places, requests = _in_turn(part.database, commands)
+        watch, part.watched = part.watch, 0
+        reply = await self._reach.send_unit(session, list(part.keys), units.TOGETHER, requests, watch)
+        if reply in NULLS or is_error(reply):
+            return reply
+        replies.update(zip(places, elements_of(reply), strict=True))
+        return b""
+
+
+def _in_turn(first: int, commands: list[tuple[Place, int, bytes]]) -> tuple[list[Place], list[bytes]]:
+    """Places and requests, each in its database, and the first one selected again at the end."""
+    found: list[tuple[Place, bytes]] = []
+    selected = first
+    for place, database, asked in (*commands, (NOBODYS, first, b"")):
+        if database != selected:
+            selected = database
+            found.append((NOBODYS, request(b"SELECT", database)))
+        if asked:
+            found.append((place, asked))
+    return [place for place, _ in found], [asked for _, asked in found]

@@ -1,0 +1,169 @@
+"""WATCH at the keys' lead: the datastore itself watches, on a connection that is lent to the client until its EXEC.
+
+    lent connection     WATCH k ................................ MULTI, EXEC: has k changed?
+    shared connection                  WATCH k, MULTI, commands  | gate |  EXEC, or DISCARD
+
+The two watches overlap, so nothing is missed, be it an expiry or a script's write. The commands run on the shared
+connection, since replicas get writes in its order.
+Invariant: a watch that is lost, too old or has made room counts as one that has seen a change.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.proto.redis.replies import error_line, is_error
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands.reach import Reach
+from dynomite_mp.workers.io.path.datastore_conn import DatastoreConn
+from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.links import dialling
+from dynomite_mp.workers.links.hooks import GROUP_BASIC
+
+log = logging.getLogger("dynomite_mp.io")
+
+WATCHES_MOST: Final = 4096
+WATCH_S: Final = 600.0  # the client's node may have gone without a word
+SPARE_S: Final = 10.0
+ANSWER_S: Final = 1.0
+
+Replied = Callable[[bytes], object]
+
+
+class LentConnection:
+    """To the own datastore; it is not made again."""
+
+    def __init__(self, reach: Reach, path: RequestPath, store: DatastoreAddress) -> None:
+        self._clock = reach.loop.time
+        self._conn: DatastoreConn | None = None
+        self._unsent: list[bytes] | None = []
+        self._awaited: deque[Replied | None] = deque()
+        self._refusal = b""
+        self.is_lost = False
+        self.asked_s = self._clock()
+        self.database = 0
+        if login := DIALECTS[reach.config.data_store].login(store.user, store.password):
+            self.ask([login], None)
+        reach.spawn(self._connect(reach, path, store))
+
+    @property
+    def is_overdue(self) -> bool:
+        return bool(self._awaited) and self._clock() > self.asked_s + ANSWER_S
+
+    def ask(self, requests: Sequence[bytes], replied: Replied | None) -> None:
+        """Who is told gets the last reply, or an error."""
+        self.asked_s = self._clock()
+        self._awaited += [*[None] * (len(requests) - 1), replied]
+        if self.is_lost:
+            self.close()
+        elif self._unsent is not None:
+            self._unsent += requests
+        elif self._conn is not None:
+            for one in requests:
+                self._conn.send_handshake(one)
+
+    def close(self) -> None:
+        self.is_lost = True
+        conn, self._conn = self._conn, None
+        if conn is not None:
+            conn.close()
+        while self._awaited:
+            if replied := self._awaited.popleft():
+                replied(self._refusal or error_line("no_lead"))
+
+    async def _connect(self, reach: Reach, path: RequestPath, store: DatastoreAddress) -> None:
+        try:
+            sock = await dialling.dial(reach.loop, store.address)
+        except OSError as failure:
+            log.warning("no connection to the datastore for a WATCH: %s", failure)
+            self.close()
+            return
+        self._conn = DatastoreConn(path, self, GROUP_BASIC, 0)
+        self._conn.open(sock)
+        if self.is_lost:
+            self.close()
+
+    def on_connected(self, conn: DatastoreConn) -> None:
+        unsent, self._unsent = self._unsent or [], None
+        for one in unsent:
+            conn.send_handshake(one)
+
+    def on_handshake(self, conn: DatastoreConn, reply: bytes) -> None:
+        if is_error(reply):
+            self._refusal = reply
+            conn.close()
+        elif replied := self._awaited.popleft():
+            replied(reply)
+
+    def on_lost(self, conn: DatastoreConn, error: int) -> None:
+        self.close()
+
+
+@dataclass(slots=True, eq=False)
+class Watch:
+    connection: LentConnection
+    requests: list[bytes] = field(default_factory=list)
+    times: int = 0
+
+
+class Watches:
+    """Those that one io worker keeps; each is named `id:times that the client has said WATCH`."""
+
+    def __init__(self, reach: Reach, path: RequestPath, store: DatastoreAddress | None) -> None:
+        self._reach = reach
+        self._path = path
+        self._store = store
+        self._watches: dict[bytes, Watch] = {}
+        self._spare: list[LentConnection] = []
+        self._open: set[LentConnection] = set()
+
+    def begin(self, name: bytes, database: int, requests: Sequence[bytes], replied: Replied) -> None:
+        number = name.partition(b":")[0]
+        if number not in self._watches:
+            if len(self._watches) >= WATCHES_MOST:
+                self.end(next(iter(self._watches)))
+            self._watches[number] = Watch(self._lend(database))
+        watch = self._watches[number]
+        watch.requests += requests
+        watch.times += 1
+        watch.connection.ask(requests, replied)
+
+    def requests_of(self, name: bytes) -> list[bytes]:
+        """That watch the same; none, if it has not been kept here from its begin."""
+        number, _, times = name.partition(b":")
+        watch = self._watches.get(number)
+        return watch.requests if watch and watch.times == int(times) else []
+
+    def end(self, name: bytes, told: Callable[[bool], object] = bool) -> None:
+        """`told` whether nothing has changed."""
+        watch = self._watches.pop(name.partition(b":")[0], None)
+        if watch is None:
+            told(False)
+            return
+        watch.connection.ask([request(b"MULTI"), request(b"EXEC")], lambda reply: told(reply == b"*0\r\n"))
+        self._spare.append(watch.connection)
+
+    def forget_old(self) -> None:
+        now_s = self._reach.loop.time()
+        spare = set(self._spare)
+        for connection in self._open:
+            if connection.is_overdue or now_s > connection.asked_s + (SPARE_S if connection in spare else WATCH_S):
+                connection.close()
+        self._open = {connection for connection in self._open if not connection.is_lost}
+        self._spare = [connection for connection in self._spare if not connection.is_lost]
+        self._watches = {name: watch for name, watch in self._watches.items() if not watch.connection.is_lost}
+
+    def _lend(self, database: int) -> LentConnection:
+        assert self._store is not None  # the request has come as far as a connection to it
+        while self._spare and self._spare[-1].is_lost:
+            self._spare.pop()
+        connection = self._spare.pop() if self._spare else LentConnection(self._reach, self._path, self._store)
+        self._open.add(connection)
+        if connection.database != database:
+            connection.database = database
+            connection.ask([request(b"SELECT", database)], None)
+        return connection

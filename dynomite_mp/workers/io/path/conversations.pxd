@@ -1,0 +1,57 @@
+# The face of conversations.pyx: requests of clients that do not simply go to the owner of their key.
+
+cimport cython
+from libc.stdint cimport uint64_t
+
+from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.workers.io.path.client_conn cimport ClientConn
+from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.owners cimport Owners
+from dynomite_mp.workers.io.path.source_conn cimport SourceConn
+from dynomite_mp.workers.io.path.staleness cimport Staleness
+from dynomite_mp.workers.io.path.steps cimport Steps
+from dynomite_mp.workers.links.hooks cimport DataPath
+from dynomite_mp.workers.links.request cimport Request
+
+
+@cython.final
+cdef class Conversations:
+    cdef DataPath path
+    cdef const Protocol* protocol
+    cdef Steps steps
+    cdef Owners owners
+    cdef Answers answers
+    cdef Staleness staleness
+    cdef Buf addressed
+    cdef set askers                 # whose requests are under way
+    cdef uint64_t busy_turn         # up to this turn tasks may wait for the event loop
+    cdef public object desk
+    cdef public bint has_older_nodes
+
+    cdef int handle(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
+    cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1
+    cdef int answer(self, ClientConn client, bytes reply) except -1
+    cdef int send_bytes(self, SourceConn source, bytes request, int database) except -1
+    cdef int send(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
+                  int database) except -1
+    cdef int follow(self, ClientConn client) except -1
+    cpdef object session_of(self, ClientConn client)
+    cpdef int make_way(self) except -1
+
+
+@cython.final
+cdef class Asker(SourceConn):
+    cdef Conversations conversations
+    cdef bytes request
+    cdef int database
+    cdef object future
+
+
+@cython.final
+cdef class OwedReply:
+    cdef Conversations conversations
+    cdef ClientConn client
+    cdef Request* request

@@ -1,0 +1,40 @@
+from asyncio import Future
+from typing import final
+
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.desk import Desk
+from dynomite_mp.workers.io.path.client_conn import ClientConn
+from dynomite_mp.workers.io.path.source_conn import SourceConn
+
+@final
+class Conversations:
+    """Requests of clients that do not simply go to the owner of their key."""
+
+    desk: Desk | None
+    has_older_nodes: bool
+    """Some know no units and no databases."""
+
+    def session_of(self, client: ClientConn) -> Session: ...
+    def open_sessions(self) -> list[Session]:
+        """Of all clients, also of those that needed none."""
+    def make_way(self) -> int:
+        """Something waits in the event loop."""
+    def ask(self, request: bytes, database: int, session: Session | None, future: Future[bytes]) -> None:
+        """With that client's protocol and levels; the future gets the reply."""
+    def push(self, client: ClientConn, message: bytes) -> None:
+        """Behind the replies that it is owed."""
+    def group_of(self, key: bytes) -> int:
+        """Equal for keys that have the same owners everywhere, and the same io worker."""
+    def leads(self, key: bytes) -> bool:
+        """Of a key that this node has."""
+    @property
+    def is_first_worker(self) -> bool: ...
+    def is_whole(self) -> bool:
+        """Whether this node's datastore may be read, and lacks nothing of its keys."""
+
+@final
+class Asker(SourceConn): ...
+
+@final
+class OwedReply:
+    def give(self, reply: bytes) -> None: ...

@@ -1,0 +1,224 @@
+"""Requests of clients that do not simply go to the owner of their key: the door between the path and the desk.
+
+    handle --> commands.desk.attend --> None       as the table says: refused, answered by the session, or on its way
+                                        bytes      the reply
+                                        Instead    another request goes in its place
+                                        Later      a task finds the reply, by requests of its own: ask
+
+What it is not: it knows no command.
+Invariants: a task begins when the client's earlier requests are answered, and its later ones begin when the task has
+ended, unless it may overlap; turns do not linger while tasks may wait for the event loop.
+"""
+
+from libc.stdint cimport uint16_t, uint32_t
+
+from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.proto.command_lookup cimport (
+    ACCESS_WRITE, KEYS_NONE, LOCAL_DESK, LOCAL_HELLO, LOCAL_PING, LOCAL_RESET, ROUTING_ANSWERED, ROUTING_REFUSED,
+    SESSION_DESK,
+)
+from dynomite_mp.proto.frames cimport FRAME_OK, request_scan_reset
+from dynomite_mp.workers.io.path.placing cimport LEVEL_SHIFT
+from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, PAUSE_AWAITED, TAKEN
+from dynomite_mp.workers.links.request cimport REQUEST_WAITING, queue_len, queue_push, request_new, request_release
+
+from dynomite_mp.enums import NodeState
+from dynomite_mp.errors import WIRE_ERRORS
+
+cdef enum:
+    BUSY_TURNS = 8                  # more than the longest chain of callbacks between a reply and the next request
+    OVERLAP_MOST = 256              # tasks of one client
+
+cdef uint16_t E_OLDER_NODES = WIRE_ERRORS["older_nodes"].code
+cdef uint16_t E_TOO_LARGE = WIRE_ERRORS["value_too_large"].code
+
+
+cdef class Conversations:
+    def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers, Staleness staleness):
+        self.path = path
+        self.protocol = path.protocol
+        self.steps = steps
+        self.owners = owners
+        self.answers = answers
+        self.staleness = staleness
+        self.askers = set()
+        buf_init(&self.addressed)
+
+    def __dealloc__(self):
+        buf_free(&self.addressed)
+
+    cdef int handle(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1:
+        cdef int taken
+        if row.routing == ROUTING_REFUSED and self.protocol.error_closes(row.refuse_code):
+            return self.path.protocol_error(client, row.refuse_code)
+        if row.local_code in (LOCAL_HELLO, LOCAL_RESET) and queue_len(&client.queue):
+            return self.answers.hold(client, 0, False)  # replies awaited belong to the old protocol
+        if self.desk is not None and (
+                client.is_attended or row.session == SESSION_DESK or row.routing == ROUTING_REFUSED):
+            verdict = self.desk.attend(self.session_of(client), row.id, self.protocol.arguments(p, scan))
+            if verdict is not None:
+                taken = self.take_verdict(client, verdict, scan.pos)
+                if taken != HOLD and row.local_code == LOCAL_DESK:
+                    self.path.slab.count_command(row.id)
+                return taken
+        if row.routing == ROUTING_REFUSED:
+            return self.answers.refuse(client, row.refuse_code)
+        if row.routing != ROUTING_ANSWERED or row.local_code > LOCAL_DESK:
+            return self.send(client, p, scan, row, client.database)
+        if row.local_code == LOCAL_PING and scan.argc == 1:
+            self.path.slab.add(self.path.cells.local_requests, 1)
+            return self.answers.answer(client, self.protocol.pong, self.protocol.pong_len)
+        return self.answer(client, self.path.sessions.answer(
+            self.session_of(client), row.local_code, self.protocol.arguments(p, scan)))
+
+    cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1:
+        cdef OwedReply owed
+        if isinstance(verdict, bytes):
+            return self.answer(client, verdict)
+        if hasattr(verdict, "request"):
+            return self.send_bytes(client, verdict.request, client.database)
+        if queue_len(&client.queue) and not (
+                verdict.may_overlap and client.overlap_tail == client.queue.tail
+                and queue_len(&client.queue) < OVERLAP_MOST and client.in_flight_bytes < self.path.client_soft_bytes):
+            verdict.task.close()
+            return self.answers.hold(client, 0, False)
+        owed = OwedReply.__new__(OwedReply)
+        owed.conversations, owed.client, owed.request = self, client, request_new()
+        if owed.request == NULL or queue_push(&client.queue, owed.request) < 0:
+            raise MemoryError
+        owed.request.client = <void*>client
+        owed.request.refs = 2
+        owed.request.size = size
+        client.in_flight_bytes += size
+        if verdict.may_overlap:
+            client.overlap_tail = client.queue.tail
+        else:
+            client.pause_bits |= PAUSE_AWAITED
+            client.resume()                         # it may have been held
+        self.desk.start(verdict.task, owed.give)
+        return TAKEN
+
+    cdef int answer(self, ClientConn client, bytes reply) except -1:
+        self.path.slab.add(self.path.cells.local_requests, 1)
+        self.answers.answer(client, reply, len(reply))
+        self.follow(client)
+        return TAKEN
+
+    cdef int send_bytes(self, SourceConn source, bytes request, int database) except -1:
+        cdef RequestScan scan
+        cdef const CommandRow* row
+        request_scan_reset(&scan)
+        if self.protocol.next_request(request, len(request), &scan) != FRAME_OK:
+            return self.answers.refuse(source, E_TOO_LARGE)
+        buf_clear(&self.answers.scratch)
+        row = self.protocol.row_of(request, &scan, &self.answers.scratch)
+        if row == NULL:
+            return self.answers.answer_scratch(source)
+        return self.send(source, request, &scan, row, database)
+
+    cdef int send(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
+                  int database) except -1:
+        cdef RequestScan addressed
+        cdef uint32_t level = source.write_level if row.access == ACCESS_WRITE else source.read_level
+        if database and row.key_kind != KEYS_NONE:
+            if self.has_older_nodes:
+                return self.answers.refuse(source, E_OLDER_NODES)
+            buf_clear(&self.addressed)
+            self.protocol.in_database(p, scan, row, database, &self.addressed)
+            p, scan = buf_ptr(&self.addressed), &addressed
+            request_scan_reset(scan)
+            if self.protocol.next_request(p, buf_len(&self.addressed), scan) != FRAME_OK:
+                return self.answers.refuse(source, E_TOO_LARGE)
+        return self.steps.forward(source, p, scan, row, source.group | level << LEVEL_SHIFT)
+
+    cdef int follow(self, ClientConn client) except -1:
+        """What the path needs of a session stands in the connection."""
+        session = client.session
+        client.group = GROUP_TYPED if session.protocol == 3 else GROUP_BASIC
+        client.read_level = session.read_consistency
+        client.write_level = session.write_consistency
+        client.database = session.database
+        client.is_attended = session.is_attended
+        if session.is_closing:
+            client.finish()
+        return 0
+
+    cpdef object session_of(self, ClientConn client):
+        if client.session is None:
+            client.session = self.path.sessions.open(client.address, client.read_level, client.write_level, client)
+            self.follow(client)
+        return client.session
+
+    def open_sessions(self):
+        return [self.session_of(conn) for conn in self.path.connections() if isinstance(conn, ClientConn)]
+
+    cpdef int make_way(self) except -1:
+        self.busy_turn = self.path.turns + BUSY_TURNS
+        return 0
+
+    def ask(self, bytes request, int database, session, future):
+        cdef Asker asker = Asker.__new__(Asker)
+        asker.path = asker.poll = self.path
+        asker.conversations, asker.request, asker.database, asker.future = self, request, database, future
+        asker.is_inner = asker.frames_replies = True    # so each reply passes emit
+        if session is not None:
+            asker.group = GROUP_TYPED if session.protocol == 3 else GROUP_BASIC
+            asker.read_level, asker.write_level = session.read_consistency, session.write_consistency
+        self.askers.add(asker)
+        self.answers.hold(asker, 0, False)          # it begins in a turn, which looks at the clock first
+        self.make_way()
+        self.path.want_turn()
+
+    def push(self, ClientConn client, bytes message):
+        if client.fd >= 0:
+            self.answers.answer(client, message, len(message))
+
+    def group_of(self, bytes key):
+        cdef uint32_t token = 0
+        self.owners.token(key, len(key), &token)
+        return self.owners.table.signature(token, True) * self.owners.shard_count + self.owners.shard_of(token)
+
+    def leads(self, bytes key):
+        cdef uint32_t token = 0
+        self.owners.token(key, len(key), &token)
+        return self.staleness.leads.may_lead(token)
+
+    @property
+    def is_first_worker(self):
+        return self.owners.shard_index == 0
+
+    def is_whole(self):
+        return self.owners.node_state == NodeState.NORMAL and not (
+            self.staleness.is_catching_up or self.staleness.is_store_closed)
+
+
+cdef class Asker(SourceConn):
+    """The source of one request of a task."""
+
+    cdef int feed(self) except -1:
+        return self.conversations.send_bytes(self, self.request, self.database)
+
+    cdef int emit(self, Request* request, const char* p, size_t n) except -1:
+        self.poll.graveyard.append(self)            # whoever delivers holds no reference
+        self.conversations.askers.discard(self)
+        if not self.future.done():
+            self.future.set_result(p[:n])
+        return self.conversations.make_way()
+
+
+cdef class OwedReply:
+    """The place of a task's reply among those of its client."""
+
+    def __dealloc__(self):
+        if self.request != NULL:
+            request_release(self.request)
+
+    def give(self, bytes reply):
+        if self.request.state != REQUEST_WAITING:   # the client has gone
+            return
+        self.conversations.path.read_clock()
+        self.client.deliver(self.request, reply, len(reply))
+        self.conversations.follow(self.client)
+        if self.client.is_finishing and not self.client.is_half_closed:
+            buf_clear(&self.client.inbuf)           # nothing behind its last word counts
+        self.client.clear_pause(PAUSE_AWAITED)

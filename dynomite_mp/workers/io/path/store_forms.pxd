@@ -1,0 +1,64 @@
+# The face of store_forms.pyx: requests that the datastore gets in another form than nodes do.
+
+cimport cython
+from libc.stdint cimport uint32_t
+
+from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.proto.key_names cimport may_name_database
+from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
+from dynomite_mp.workers.io.path.owners cimport Owners
+from dynomite_mp.workers.io.path.stamps cimport Stamps
+from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
+from dynomite_mp.workers.links.hooks cimport DataPath
+from dynomite_mp.workers.links.request cimport Request, Slot
+
+
+@cython.final
+cdef class Recast:
+    cdef bytes request              # as nodes know it
+    cdef object plan                # None: it has only lost the name of its database
+    cdef uint32_t token
+    cdef bint is_led                # other replicas are to get its effect from here
+
+
+@cython.final
+cdef class StoreForms:
+    cdef DataPath path
+    cdef const Protocol* protocol
+    cdef Owners owners
+    cdef Stamps stamps
+    cdef UnsureKeys unsure
+    cdef Buf bare
+    cdef Buf select
+    cdef object execution
+    cdef dict awaited               # keys at whose next write somebody wants to be told
+    cdef object done                # of the led request whose reply is at hand, until its effect is taken
+    cdef list written               # and its keys, as far as they travel with it
+    cdef dict messages              # address of a request -> what it has published, until all racks have its effect
+
+    cdef inline Slot* enqueue(self, DatastoreConn conn, Request* request, const CommandRow* row,
+                              const char* p, size_t n) except? NULL:
+        if conn.database or row.is_planned or may_name_database(request.token):
+            return self.recast(conn, request, row, p, n)
+        return conn.enqueue(NULL, 0, p, n)
+
+    cdef Slot* recast(self, DatastoreConn conn, Request* request, const CommandRow* row,
+                      const char* p, size_t n) except? NULL
+    cdef bytes finish(self, DatastoreConn conn, Recast recast, const char* p, size_t n)
+    cdef bytes take_effect(self, Request* request, const char* p, size_t n)
+    cdef int give_up(self) except -1
+    cdef int is_everywhere(self, Request* request) except -1
+    cdef int wrote(self, const char* p, size_t n) except -1
+    cdef list keys_of(self, const char* p, size_t n)
+
+
+cdef inline void as_asked(const Slot* slot, const char** p, size_t* n) noexcept:
+    # From the first of a slot's bytes in the output, to its request as nodes know it.
+    if slot.recast == NULL:
+        p[0] += slot.head_len
+        n[0] = slot.size - slot.head_len
+    else:
+        p[0] = (<Recast>slot.recast).request
+        n[0] = len((<Recast>slot.recast).request)

@@ -1,0 +1,171 @@
+"""Requests that the datastore gets in another form than nodes do: those of other databases, units, and scripts.
+
+    request --enqueue--> [select its database] [parts of its plan ...] [gate] the last part: its slot, with the request
+    reply   --finish---> the reply for whoever asked;  the keys that it wrote: who awaits them is told
+            --take_effect (a lead), or give_up
+
+What it is not: it knows no command; what a unit or a script becomes, and what it did, says commands.execution.
+Invariant: an effect names only keys that have the owners and the io worker of its request, since a replica would wait
+for ever for the mending of a key that is not its own.
+"""
+
+from cpython.ref cimport Py_INCREF
+from libc.stdint cimport int64_t, uint32_t, uint64_t
+
+from dynomite_mp.cluster.replicas.refused_writes cimport leave_out, take_in
+from dynomite_mp.cluster.replicas.write_table cimport key_hash
+from dynomite_mp.cluster.route cimport PLAN_LEAD
+from dynomite_mp.ipc.message_codec cimport COPY_DISORDERED
+from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
+from dynomite_mp.workers.links.request cimport SLOT_PART, SLOT_SELECT
+
+from dynomite_mp.ipc.messages import REASON_DOUBT
+
+
+cdef class Recast:
+    """What a slot keeps of its request where the bytes in the output are others."""
+
+
+cdef class StoreForms:
+    def __cinit__(self, DataPath path, Owners owners, Stamps stamps, UnsureKeys unsure):
+        self.path = path
+        self.protocol = path.protocol
+        self.owners = owners
+        self.stamps = stamps
+        self.unsure = unsure
+        self.awaited = {}
+        self.messages = {}
+        buf_init(&self.bare)
+        buf_init(&self.select)
+
+    def __dealloc__(self):
+        buf_free(&self.bare)
+        buf_free(&self.select)
+
+    def connect(self, execution):
+        self.execution = execution
+        self.awaited = execution.awaited
+
+    cdef Slot* recast(self, DatastoreConn conn, Request* request, const CommandRow* row,
+                      const char* p, size_t n) except? NULL:
+        cdef Recast recast = Recast.__new__(Recast)
+        cdef RequestScan scan
+        cdef Slot* slot
+        cdef bytes part
+        cdef int database
+        buf_clear(&self.bare)
+        database = self.protocol.without_database(p, n, &self.bare)
+        recast.request, recast.token = p[:n], request.token
+        recast.is_led = request.mode == PLAN_LEAD and not request.is_foreign
+        p, n = buf_ptr(&self.bare), buf_len(&self.bare)
+        if database and not conn.has_databases:
+            database, recast.plan = 0, self.execution.refusal("few_databases")
+        elif row.is_planned and self.execution is not None:
+            request_scan_reset(&scan)
+            self.protocol.next_request(p, n, &scan)
+            recast.plan = self.execution.plan(row.id, self.protocol.arguments(p, &scan), database, 2 + request.group,
+                                              recast.is_led or not self.stamps.is_stamping)
+        if database != conn.database:
+            buf_clear(&self.select)
+            self.protocol.put_select(&self.select, database)
+            enqueue_part(conn, buf_ptr(&self.select), buf_len(&self.select)).kind = SLOT_SELECT
+            conn.database = database
+        if recast.plan is not None:
+            for part in recast.plan.parts:
+                enqueue_part(conn, part, len(part)).kind = SLOT_PART
+            if recast.plan.gate is not None:
+                conn.shut_gate(recast.plan.gate)
+            part = recast.plan.request
+            p, n = part, len(part)
+        slot = enqueue_part(conn, p, n)
+        Py_INCREF(recast)
+        slot.recast = <void*>recast
+        return slot
+
+    cdef bytes finish(self, DatastoreConn conn, Recast recast, const char* p, size_t n):
+        """The reply to a request that had a plan."""
+        cdef uint64_t owners = self.owners.table.signature(recast.token, True)
+        cdef uint32_t token = 0
+        cdef bytes key
+        cdef list written = []
+        refusal, conn.refusal = conn.refusal, None
+        done = recast.plan.finish(p[:n], refusal)
+        for key in done.keys:
+            self.owners.token(key, len(key), &token)
+            if self.owners.table.signature(token, True) != owners:
+                self.execution.strayed(done, key)
+            elif self.owners.shard_of(token) == self.owners.shard_index:
+                written.append(key)
+                if key in self.awaited:
+                    self.execution.changed(key)
+            else:
+                self.execution.changed_elsewhere(key)
+                if recast.is_led:                   # another io worker's writes of it may reach replicas in any order
+                    self.unsure.mend_key(token, key, REASON_DOUBT)
+        if recast.is_led:
+            self.done, self.written = done, written
+        elif done.messages:
+            self.execution.publish(done.messages)
+        return done.reply
+
+    cdef bytes take_effect(self, Request* request, const char* p, size_t n):
+        """What the other replicas are sent; empty: nothing. This node knows it by the same keys as they will."""
+        cdef list declared = self.keys_of(p, n)
+        cdef bytes key
+        done, self.done = self.done, None
+        keys = dict.fromkeys(declared[:1] + self.written if done.writes else ())    # the first one says the way
+        if done.messages:
+            self.messages[<size_t>request] = done.messages
+        for key in declared if request.stamp else ():
+            if key not in keys:
+                leave_out(self.stamps.recent, key_hash(key, len(key)), &request.id)
+        for key in keys.keys() - declared if request.stamp else ():
+            take_in(self.stamps.recent, self.stamps.begin_write(key, len(key), True), &request.id, request.stamp)
+        return done.effect(list(keys)) if done.writes else b""
+
+    cdef int give_up(self) except -1:
+        """It has written too late for the others to be told."""
+        cdef uint32_t token = 0
+        cdef bytes key
+        self.done = None
+        for key in self.written:
+            self.owners.token(key, len(key), &token)
+            self.unsure.mend_key(token, key, COPY_DISORDERED if self.owners.table.racks > 1 else REASON_DOUBT)
+        return 0
+
+    cdef int is_everywhere(self, Request* request) except -1:
+        """All racks have its effect: who hears of it now finds what it wrote."""
+        if <size_t>request in self.messages:
+            self.execution.publish(self.messages.pop(<size_t>request))
+        return 0
+
+    cdef int wrote(self, const char* p, size_t n) except -1:
+        """The datastore has executed this write."""
+        for key in self.keys_of(p, n):
+            if key in self.awaited:
+                self.execution.changed(key)
+        return 0
+
+    cdef list keys_of(self, const char* p, size_t n):
+        cdef RequestScan scan
+        cdef KeyWalk walk
+        cdef Span key
+        cdef int64_t index
+        cdef const CommandRow* row = NULL
+        cdef list keys = []
+        request_scan_reset(&scan)
+        if self.protocol.next_request(p, n, &scan) == FRAME_OK:
+            row = self.protocol.row_of(p, &scan, NULL)
+        if row != NULL and self.protocol.walk_keys(&walk, p, &scan, row) > 0:
+            while self.protocol.walk_key(&walk, &key, &index):
+                keys.append(p[key.off:key.off + key.len])
+        return keys
+
+
+cdef Slot* enqueue_part(DatastoreConn conn, const char* p, size_t n) except NULL:
+    cdef Slot* slot = conn.enqueue(NULL, 0, p, n)
+    if slot == NULL:
+        conn.close_now(0)                           # requests of others would become part of half a unit
+        raise MemoryError
+    return slot

@@ -1,0 +1,30 @@
+"""An asyncio stream to the own datastore, for what is no client's request."""
+
+import asyncio
+from typing import Final
+
+from dynomite_mp.store.dialect import Dialect
+from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.workers.base import DatastoreAddress
+
+READ_BYTES: Final = 256 * 1024
+
+
+async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """A connection, logged in."""
+    where = address.address
+    if where.path:
+        reader, writer = await asyncio.open_unix_connection(where.path, limit=READ_BYTES)
+    else:
+        reader, writer = await asyncio.open_connection(where.host, where.port, limit=READ_BYTES)
+    if login := dialect.login(address.user, address.password):
+        try:
+            writer.write(login)
+            reply = await reader.readline()
+            if not reply or dialect.refusal(reply):
+                why = dialect.refusal(reply) or "closed the connection"
+                raise DatastoreUnreachable(f"datastore at {where}: {why}", "see datastore_user and datastore_password")
+        except BaseException:
+            writer.close()
+            raise
+    return reader, writer

@@ -1,0 +1,113 @@
+"""Carries what an io worker tells others (workers.io.hearing), and brings their answers.
+
+    io worker --PEER_CALL--> tell --+--NEWS--> the other io workers of this node --PEER_CALL--> heard
+                                    +--DYNO HEAR--> one io worker of each other node, which tells the rest there
+
+What it is not: it does not look into news, and keeps none for a node that is away.
+Invariants: news of one io worker reach each other one in their order, at most once; a node that has not answered
+within ANSWER_S is not waited for until it does.
+"""
+
+import asyncio
+import itertools
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.cluster.places import place_of
+from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.errors import ProtocolError
+from dynomite_mp.proto.dnode import questions
+from dynomite_mp.workers.replication.calls import NEWS, CallError, PeerCalls
+
+log = logging.getLogger("dynomite_mp.replication")
+
+ANSWER_S: Final = 1.0
+WAITING_BYTES: Final = 64 << 20  # for one node
+
+
+@dataclass(slots=True)
+class Way:
+    """To one node."""
+
+    address: str
+    waiting: list[tuple[bytes, asyncio.Future[bytes]]] = field(default_factory=list)
+    waiting_bytes: int = 0
+    sender: asyncio.Task[None] | None = None
+    is_late: bool = False
+    is_losing: bool = False
+
+
+class Relay:
+    """`to_worker(index, number, news)` reaches an io worker of this node."""
+
+    def __init__(self, calls: PeerCalls, workers: int, to_worker: Callable[[int, int, bytes], object]) -> None:
+        self._calls = calls
+        self._workers = workers
+        self._to_worker = to_worker
+        self._ways: dict[str, list[Way]] = {}  # by whom news are for
+        self._numbers = itertools.count(1)
+        self._asked: dict[int, asyncio.Future[bytes]] = {}
+
+    def swap(self, topology: Topology) -> None:
+        known = {way.address: way for way in self._ways.get(questions.ALL_NODES, ())}
+        self._ways = {}
+        for node in topology.nodes():
+            if not node.is_local:
+                way = known.get(node.address) or Way(node.address)
+                near = [questions.OWN_DATACENTER] if node.dc == topology.local.dc else []
+                for whom in (place_of(node), questions.ALL_NODES, *near):
+                    self._ways.setdefault(whom, []).append(way)
+
+    async def tell(self, sender: int, whom: str, news: bytes) -> bytes:
+        """The answers that have come in time, one behind the other."""
+        loop = asyncio.get_running_loop()
+        near: dict[int, asyncio.Future[bytes]] = {}
+        if whom in questions.WITH_OWN_NODE:
+            for worker in set(range(self._workers)) - {sender}:
+                number = next(self._numbers)
+                near[number] = self._asked[number] = loop.create_future()
+                self._to_worker(worker, number, news)
+        frame = questions.hear(news)
+        far = {self._queue(way, frame): way for way in self._ways.get(whom, ())}
+        if awaited := [*near.values(), *(answer for answer, way in far.items() if not way.is_late)]:
+            for late in (await asyncio.wait(awaited, timeout=ANSWER_S))[1] & far.keys():
+                far[late].is_late = True
+        for number in near:
+            self._asked.pop(number, None)
+        return b"".join(answer.result() for answer in (*near.values(), *far) if answer.done())
+
+    def heard(self, number: int, answer: bytes) -> None:
+        if number in self._asked:
+            self._asked.pop(number).set_result(answer)
+
+    def _queue(self, way: Way, frame: bytes) -> asyncio.Future[bytes]:
+        answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        if way.waiting_bytes > WAITING_BYTES:
+            self._lose(way, "it does not take them as fast as they come")
+            answer.set_result(b"")
+            return answer
+        way.waiting.append((frame, answer))
+        way.waiting_bytes += len(frame)
+        if way.sender is None or way.sender.done():
+            way.sender = asyncio.create_task(self._send(way))
+        return answer
+
+    async def _send(self, way: Way) -> None:
+        while way.waiting:
+            batch, way.waiting, way.waiting_bytes = way.waiting, [], 0
+            try:
+                replies = await self._calls.ask_many(way.address, [frame for frame, _ in batch], kind=NEWS)
+                answers = [questions.call_answered(reply) for reply, _ in replies]
+                way.is_late = way.is_losing = False
+            except (CallError, ProtocolError) as problem:
+                self._lose(way, str(problem))
+                answers = [b""] * len(batch)
+            for (_, future), answer in zip(batch, answers, strict=True):
+                future.set_result(answer)
+
+    def _lose(self, way: Way, why: str) -> None:
+        if not way.is_losing:
+            log.warning("subscribers at %s may miss messages: %.200s", way.address, why)
+        way.is_losing = way.is_late = True
