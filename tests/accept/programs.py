@@ -24,7 +24,7 @@ from tests.load.bare_store import die_with_parent
 TOPIC = "programs"
 TITLE = "Celery, RQ, BullMQ and others do each job once"
 FOLDER = Path(__file__).parents[2] / ".venv" / "programs"
-PACKAGES = ("celery", "redis", "rq", "huey", "dramatiq", "django-redis", "cachelib", "pottery", "channels_redis")
+PACKAGES = "celery packaging redis rq huey dramatiq django-redis cachelib pottery channels_redis"
 RACKS = {"r1": "oo", "r2": "oo", "r3": "oo"}
 LAYOUTS = {"1": {"dc1": {"r1": "o"}}, "3x2": {"dc1": RACKS}, "2x3x2": {"dc1": RACKS, "dc2": RACKS}}
 WORKERS = {"celery": 2, "rq": 2, "huey": 2, "dramatiq": 2, "bullmq": 2, "channels": 1, "caches": 0}
@@ -34,7 +34,7 @@ JOB_S, START_S = 0.1, 60
 def install() -> None:
     if not (FOLDER / "bin" / "celery").exists():
         subprocess.run([sys.executable, "-m", "venv", FOLDER], check=True)
-        subprocess.run([FOLDER / "bin" / "pip", "install", "--quiet", *PACKAGES], check=True)
+        subprocess.run([FOLDER / "bin" / "pip", "install", "--quiet", *PACKAGES.split()], check=True)
     if shutil.which("npm") and not (FOLDER / "node_modules").exists():
         subprocess.run(["npm", "install", "--silent", "--prefix", FOLDER, "bullmq", "ioredis"], check=True)
 

@@ -23,6 +23,7 @@ from dynomite_mp.proto.redis.replies import elements_of, encode_reply, is_error,
 READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "read")
 QUOTED: Final = re.compile(rb"""(?<=['"])\w+(?=['"])""")
 TAIL_CALL: Final = re.compile(rb"return\s+(redis|server)\.call")
+WAY_AROUND: Final = re.compile(rb"\b(_G|[gs]etfenv|loadstring)\b|(?<![\w.:])load\(")
 CACHED_BYTES: Final = 64 * 1024
 
 BEFORE: Final = b"local redis, server local body = function(...) "
@@ -35,7 +36,10 @@ local function noting(call) return function(...)
   local r = call(...)
   if not reads[(...) or 0] and not (type(r) == 'table' and r.err) then
     local a = {...}
-    for i = 1, #a do if type(a[i]) == 'number' then a[i] = real.call('echo', a[i]) end end
+    for i, v in ipairs(a) do if type(v) == 'number' then
+      local said = real.pcall('echo', v)
+      a[i] = type(said) == 'string' and said or ('%%.17g'):format(v)
+    end end
     notes[#notes + 1] = cmsgpack.pack(a, r)
   end
   return r
@@ -69,11 +73,14 @@ def name_of(text: bytes) -> bytes:
 
 
 def noting(text: bytes) -> bytes:
+    """Empty for one that may reach the datastore by another name than `redis`: each replica has to run it."""
     return _noting(text) if len(text) <= CACHED_BYTES else _noting.__wrapped__(text)
 
 
 @lru_cache(256)
 def _noting(text: bytes) -> bytes:
+    if WAY_AROUND.search(text):
+        return b""
     begin = text.find(b"\n") + 1 if text.startswith(b"#!") else 0
     reads = b",".join(sorted({b"%b=1" % word for word in QUOTED.findall(text) if word.lower() in READS}))
     return text[:begin] + BEFORE + text[begin:] + AFTER % (reads, len(text.splitlines()))
