@@ -258,6 +258,7 @@ _LATER: tuple[Row, ...] = (
         "transaction_too_large",
         "-ERR dynomite-mp: the transaction is larger than client_hard_limit_bytes; raise that or send less at a time",
     ),
+    ("port_of_nodes", "-ERR dynomite-mp: this is the port of dyn_listen, for nodes; connect to that of listen"),
 )
 
 

@@ -83,7 +83,7 @@ def _peer(member: MemberRow, row: PeerRow) -> PeerStatus:
         connected=row.links_up > 0,
         links=row.links,
         links_up=row.links_up,
-        is_silent=row.is_silent,
+        is_silent=row.is_mute,
         is_resting=row.is_resting,
         in_flight=row.in_flight,
         waiting_bytes=row.waiting_bytes,

@@ -58,12 +58,20 @@ def _io_reason(worker: ProcessFigures, now_ns: int) -> str | None:
 
 
 def ready(node: NodeFigures, now_ns: int) -> Verdict:
-    """Ready while one io worker can serve; the reasons name those that cannot, even then."""
+    """Ready while one io worker can serve, and the node reaches another or has all keys; reasons are given even
+    then."""
     workers = node.all(Role.IO)
     if not workers:
         return Verdict(False, ("no io worker runs",))
     reasons = tuple(reason for worker in workers if (reason := _io_reason(worker, now_ns)))
-    return Verdict(len(reasons) < len(workers), reasons)
+    is_good = len(reasons) < len(workers)
+    peers = node.cluster.peers
+    if not peers or any(peer.links_up and peer.state != NodeState.DOWN for peer in peers):
+        return Verdict(is_good, reasons)
+    racks = {(member.dc, member.rack) for member in node.cluster.members if not member.is_local}
+    has_all = not any(member.is_local and (member.dc, member.rack) in racks for member in node.cluster.members)
+    what = "this one serves all keys alone" if has_all else "keys that they own are not served"
+    return Verdict(is_good and has_all, (*reasons, f"none of the other {len(peers)} nodes can be reached; {what}"))
 
 
 def node_state(node: NodeFigures) -> NodeState:

@@ -274,8 +274,6 @@ def find_more(rows: tuple[ProcessRow, ...], node: NodeFigures, peers: tuple[Peer
         for reason in ready(node, time.monotonic_ns()).reasons
         if not any(reason.startswith(name + " ") for name in known)
     ]
-    if peers and not any(peer.connected for peer in peers):
-        found.append(f"none of the other {len(peers)} nodes can be reached; keys that they own are not served")
     return found + misplaced(peers)
 
 

@@ -62,6 +62,13 @@ class PeerRow:
     """Bytes of these requests."""
     times_up: int = 0
     last_error: str = ""
+    state: int = int(NodeState.UNKNOWN)
+    """As it says when it is asked, if that is not the usual; DOWN: it says nothing."""
+
+    @property
+    def is_mute(self) -> bool:
+        """Connected, for all that this node can see, and not heard."""
+        return self.is_silent or (self.links_up > 0 and self.state == NodeState.DOWN)
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +183,9 @@ def _rows(kind: type[RowT], plain: Iterable[Sequence[Any]]) -> tuple[RowT, ...]:
 
 
 def seen_state(said: NodeState, peer: PeerRow | None) -> NodeState:
-    """State of another node: what gossip says; of one that does not gossip, what the connections to it say."""
+    """State of another node: what gossip says; of one that does not gossip, what it says, or its connections."""
+    if said in (NodeState.UNKNOWN, NodeState.NORMAL) and peer and peer.links_up and peer.state != NodeState.UNKNOWN:
+        return NodeState(peer.state)
     if said is not NodeState.UNKNOWN or peer is None:
         return said
     if peer.links_up:
@@ -225,4 +234,5 @@ def _together(one: PeerRow, other: PeerRow) -> PeerRow:
         waiting_bytes=one.waiting_bytes + other.waiting_bytes,
         times_up=one.times_up + other.times_up,
         last_error=one.last_error or other.last_error,
+        state=one.state if one.state != NodeState.UNKNOWN else other.state,
     )

@@ -101,7 +101,7 @@ def ordinary_load(node: Node, seconds: float) -> None:
 
 def bad_requests(node: Node) -> None:
     """What is answered with an error."""
-    for data in (b"*1\r\n$x\r\n", b"NOSUCH a\r\n", b"GET\r\n", b"MULTI\r\n", b"SET w 1\r\nLPUSH w 1\r\n"):
+    for data in (b"*1\r\n$x\r\n", b"NOSUCH a\r\n", b"GET\r\n", b"MONITOR\r\n", b"SET w 1\r\nLPUSH w 1\r\n"):
         send(node, data)
 
 

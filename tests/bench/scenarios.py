@@ -75,6 +75,7 @@ def together(name: str, *lines: str, keyspace: int = KEYSPACE) -> Load:
 TOGETHER_LOADS = (
     together("LPUSH with RPOP", "LPUSH queue:__rand_int__ job", "RPOP queue:__rand_int__", keyspace=20),
     together("EVAL", """EVAL "return redis.call('INCR', KEYS[1])" 1 script:__rand_int__"""),
+    together("LPUSH with BLPOP", "LPUSH jobs job", "BLPOP jobs 0.1"),
     together("SET NX", "SET lock:__rand_int__ owner NX", keyspace=10**9),
     together("INCR", "INCR counter:__rand_int__"),
 )

@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -51,3 +52,18 @@ def test_one_client_is_told_that_it_was_the_one(cluster: Cluster, before: tuple[
     assert [sorted(replies) for replies in zip(*told, strict=True)] == [[0, 0, 1]] * RACES
     cluster.wait_quiet()
     assert not cluster.replica_problems()
+
+
+def test_fractions_add_up_alike_in_every_rack(cluster: Cluster) -> None:
+    def run(place: int) -> None:
+        step = (0.1, 1e15, 1 / 3)[place]
+        with cluster.nodes[place].connect() as client:
+            client.call("dyno_config:conn_consistency", "DC_ONE")
+            for number in range(RACES):
+                client.call(*(("INCRBYFLOAT", f"mixed:{number}", "0.5") if place else ("INCR", f"mixed:{number}")))
+                assert float(client.call("ZINCRBY", "scores", str(step), "m")) > 0
+                assert float(client.call("HINCRBYFLOAT", "fields", "f", str(step))) > 0
+
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(run, range(3)))
+    cluster.wait_equal()

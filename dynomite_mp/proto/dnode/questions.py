@@ -1,6 +1,6 @@
 """What nodes of ours ask each other beside the requests of clients: DYNO, a word, and what goes with it.
 
-    call, hear, about_key, about_place -------> a request; it starts with OURS_ONLY
+    call, hear, about_key, _place, _state ----> a request; it starts with OURS_ONLY
     the answer  <--call_answered, answer_of-- the reply to a call
                 <--key_answered-------------- the reply about a key
 
@@ -49,6 +49,11 @@ def call_answered(reply: bytes) -> bytes:
 def about_place() -> bytes:
     """Where is the node in the ring, by its own account? Answered as a call is."""
     return request(b"DYNO", b"PLACE", b"?")
+
+
+def about_state() -> bytes:
+    """Which enums.NodeState has it been told to be in? The same."""
+    return request(b"DYNO", b"STATE", b"?")
 
 
 def about_key(key: bytes) -> bytes:

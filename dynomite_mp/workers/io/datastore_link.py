@@ -105,11 +105,11 @@ class DatastoreLink:
         self._conn.open(sock)
 
     def _retry(self, why: str) -> None:
+        if self._is_closed:
+            return
         if why != self.last_error:
             log.warning("datastore at %s: %s; trying again", self._address.address, why)
             self.last_error = why
-        if self._is_closed:
-            return
         if self.is_unsupported:
             self._timer = self._loop.call_later(UPGRADE_AGAIN_S, self.start)
             return

@@ -17,6 +17,7 @@ from dynomite_mp.workers.links.peer_cipher import NodeKey
 log = logging.getLogger("dynomite_mp.io")
 
 ACCEPT_PAUSE_S = 0.1
+REPORT_S = 60.0
 
 
 class Doors:
@@ -28,6 +29,7 @@ class Doors:
         self._key = key
         self._index = index
         self._listeners: list[Listener] = []
+        self._reported_s = -math.inf
         self.config = config
 
     def open_to_clients(self, sock: socket.socket) -> None:
@@ -56,8 +58,12 @@ class Doors:
     def _on_exhausted(self) -> None:
         """No file descriptor left: the listener rests, the clients that are there are served."""
         self._gauges.count("accept_pauses")
+        loop = asyncio.get_running_loop()
+        if loop.time() > self._reported_s + REPORT_S:
+            self._reported_s = loop.time()
+            log.error("no file descriptor is left, so new connections wait; raise `ulimit -n` or LimitNOFILE=")
         for listener in self._listeners:
-            asyncio.get_running_loop().call_later(ACCEPT_PAUSE_S, listener.restart)
+            loop.call_later(ACCEPT_PAUSE_S, listener.restart)
 
 
 def _share(limit: int, index: int, workers: int) -> float:

@@ -134,6 +134,7 @@ class IoWorker(Worker):
         self._path.leads.set_on_doubt(self.proxies.replication.lead_doubt)
         self._path.holds.set_on_applied(self._applied_keys.add)
         self._path.questions.connect(self._on_call, self.context.boot << CALL_ID_BITS)
+        self._set_state(NodeState.NORMAL)
         self._path.set_gossip_text(lambda _address, text: self.proxies.gossip.gossip_text(text))
 
     def _set_identity(self) -> None:
@@ -300,13 +301,17 @@ class IoWorker(Worker):
         if key == "timeout_factor":
             self._timeout_factor = int(value)
         elif key == "node_state":
-            self._path.fanout.set_node_state(NodeState[str(value).upper()])
+            self._set_state(NodeState[str(value).upper()])
         elif key in SETTINGS:
             self.config = replace(self.config, **{key: told(key, value)})
         else:
             self._mesh.take_order(key, str(value))
             return
         self._configure(self.config)
+
+    def _set_state(self, state: NodeState) -> None:
+        self._path.fanout.set_node_state(state)
+        self._path.questions.state = answer_of(b"%d" % state)
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:
         """Who is where, whole; the data path and its links change over in one step."""

@@ -256,13 +256,13 @@ class PeerCalls:
         return list(self._nodes)
 
     def is_up(self, address: str) -> bool:
-        """Whether a connection to the node stands now."""
-        return any(link.is_up for (other, _kind), link in self._links.items() if other == address)
+        """Whether a connection for calls or requests stands now."""
+        return any(link.is_up for (other, kind), link in self._links.items() if other == address and kind != NEWS)
 
-    def hurry(self, address: str) -> None:
-        """The node has just said something: a connection to it that is waited for is tried now."""
-        for (other, _kind), link in self._links.items():
-            if other == address:
+    def hurry(self, address: str, only: int | None = None) -> None:
+        """A connection to the node that is waited for is tried now, as when it has just said something."""
+        for (other, kind), link in self._links.items():
+            if other == address and only in (None, kind):
                 link.hurry()
 
     # ---- answering

@@ -60,6 +60,7 @@ from dynomite_mp.workers.replication.log_sync import log_sync_of
 from dynomite_mp.workers.replication.relay import Relay
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 from dynomite_mp.workers.replication.repair.unfinished_keys import UnfinishedKeys
+from dynomite_mp.workers.replication.roll_call import RollCall
 from dynomite_mp.workers.replication.store_client import StoreClient
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -128,8 +129,7 @@ class ReplicationWorker(Worker):
         self._arrivals = Arrivals(self.calls, self._reached_ms)
         self._far_c: set[str] = set()  # addresses of C nodes of other datacenters, since they were connected last
         self._store = StoreClient(context.datastore, context.dialect)
-        self._all_nodes = self._for_clients()
-        self._relay = Relay(self.calls, config.io_workers, lambda worker, *news: self.proxies.io(worker).news(*news))
+        self._meet_all_nodes()
         self._place = KnownPlace(self.calls, has_gossip=config.enable_gossip, most_ms=config.catch_up_max_ms)
         self.returning = self._way_back()
         self.repairs = Repairs(context, self.calls, self.copies, self.hints, self.warm_up.is_whole)
@@ -137,8 +137,10 @@ class ReplicationWorker(Worker):
         self._unfinished = UnfinishedKeys(journals, lambda: chain(self.copies.left(), self.repairs.doubted))
         self._answers: set[asyncio.Task[None]] = set()
 
-    def _for_clients(self) -> AllNodes:
-        return AllNodes(
+    def _meet_all_nodes(self) -> None:
+        self._roll_call = RollCall(self.calls)
+        self._relay = Relay(self.calls, self.config.io_workers, lambda index, *news: self.proxies.io(index).news(*news))
+        self._all_nodes = AllNodes(
             self.calls,
             lambda: StoreClient(self.context.datastore, self.context.dialect),
             lambda: self.returning.is_returning,
@@ -226,6 +228,7 @@ class ReplicationWorker(Worker):
             self._lending.close()
         self._store.close()
         self._all_nodes.close()
+        self._roll_call.close()
         self._leadership.close()
         self._arrivals.close()
         for sync in self._syncs:
@@ -253,7 +256,9 @@ class ReplicationWorker(Worker):
         for name, value in self._path.figures().items():
             self.slab.set_gauge(name, value)
         self.repairs.tick()
+        self._roll_call.tick()
         links, hints, repairs = peer_rows(self._mesh.links), self.hints.rows(), self.repairs.rows()
+        links += self._roll_call.rows()
         self.slab.post(encode(Bulletin((), links, lag_rows(lags), hints=hints, repairs=repairs)))
 
     def _watch_overflow(self) -> None:
@@ -367,6 +372,7 @@ class ReplicationWorker(Worker):
 
     def _swap(self, topology: Topology) -> None:
         self._all_nodes.swap(topology)
+        self._roll_call.swap(topology)
         self._relay.swap(topology)
         self._mesh.swap(topology)
         self.calls.swap(topology)

@@ -40,6 +40,8 @@ cdef class PeerInConn(SourceConn):
     cdef int open_secret(self, const char* p, size_t n) except -3
     cdef bint is_extension(self, const char* data) noexcept
     cdef int serve(self, const char* p, size_t n) except -1
+    cdef bint is_client(self) noexcept
+    cdef int send_away(self) except -1
     cdef int read_head(self) except -3
     cdef void next_frame(self) noexcept
     cdef int open_batch(self) except -3

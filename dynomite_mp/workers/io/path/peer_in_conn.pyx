@@ -40,6 +40,8 @@ from dynomite_mp.workers.links.request cimport (
 )
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn, detach_all
 
+from dynomite_mp.errors import WIRE_ERRORS
+
 cdef extern from "<sys/epoll.h>" nogil:
     enum:
         EPOLLET
@@ -80,6 +82,8 @@ cdef class PeerInConn(SourceConn):
         cdef int framed
         cdef const char* p = NULL
         cdef size_t n = 0
+        if self.bytes_in == buf_len(&self.inbuf) and self.is_client():
+            return self.send_away()
         while self.pause_bits == 0 and buf_len(&self.inbuf):
             framed = WHOLE if self.has_head else self.read_head()
             if framed == WHOLE:
@@ -105,6 +109,15 @@ cdef class PeerInConn(SourceConn):
         if self.inbuf.cap > KEEP_BYTES:
             buf_shrink_idle(&self.inbuf, 0)
         return 0
+
+    cdef bint is_client(self) noexcept:
+        """By its first byte: a node begins with the head of a frame, for which this one would be searched for ever."""
+        return buf_len(&self.inbuf) > 0 and buf_ptr(&self.inbuf)[0] not in b" $"
+
+    cdef int send_away(self) except -1:
+        buf_consume(&self.inbuf, buf_len(&self.inbuf))
+        self.path.protocol.append_error(&self.outbuf, WIRE_ERRORS["port_of_nodes"].code)
+        return self.finish()
 
     cdef int read_head(self) except -3:
         """Of the next frame: WHOLE, MORE, BROKEN."""

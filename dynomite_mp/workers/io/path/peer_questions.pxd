@@ -23,6 +23,7 @@ cdef class PeerQuestions:
     cdef dict calls                 # call id -> (SourceConn, frame id, until ns)
     cdef uint64_t next_call
     cdef public bytes place         # the answer to where this node is in the ring
+    cdef public bytes state         # and to which state it is in
 
     cdef int serve(self, PeerInConn peer, const char* p, RequestScan* scan) except -1
     cdef int pass_on(self, PeerInConn source, whom, const char* p, RequestScan* scan) except -1

@@ -6,6 +6,7 @@ class PeerQuestions:
     """What other nodes ask of this node itself."""
 
     on_hear: Callable[[int, str, bytes], bool] | None
+    state: bytes
     place: bytes
     """The whole reply to where this node is in the ring."""
 

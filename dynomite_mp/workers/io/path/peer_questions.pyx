@@ -50,6 +50,8 @@ cdef class PeerQuestions:
             return self.answers.answer(peer, self.protocol.ok, self.protocol.ok_len)
         if arg_is(p, &scan.args[1], b"place") and self.place is not None:
             return self.answers.answer(peer, self.place, len(self.place))
+        if arg_is(p, &scan.args[1], b"state") and self.state is not None:
+            return self.answers.answer(peer, self.state, len(self.state))
         self.answers.refuse_begin()
         self.protocol.append_unknown(&self.answers.scratch, p, scan)
         return self.answers.answer_scratch(peer)
