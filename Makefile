@@ -62,6 +62,7 @@ build/.built: $(VENV)/.installed $(NATIVE) setup.py
 
 .PHONY: build
 build: build/.built ## virtual environment, dependencies and compiled modules
+	@$(PY) -m compileall -q dynomite_mp  # else, with PYTHONDONTWRITEBYTECODE, each node that starts does it again
 
 # ---- use -------------------------------------------------------------------------------------------------------------
 

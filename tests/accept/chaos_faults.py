@@ -116,6 +116,10 @@ class HintDisks:
     def fill(self, nodes: Iterable[Node]) -> None:
         for node in nodes:
             with contextlib.suppress(OSError), open(hint_folder(node) / "filler", "wb", buffering=0) as filler:
+                room = os.fstatvfs(filler.fileno())
+                with contextlib.suppress(OSError):  # the quick way, if the node has left as much
+                    os.posix_fallocate(filler.fileno(), 0, room.f_bavail * room.f_frsize - (4 << 20))
+                filler.seek(0, os.SEEK_END)
                 while True:
                     filler.write(bytes(1 << 20))
 

@@ -27,6 +27,7 @@ from libc.string cimport memset
 
 from dynomite_mp.cluster.route cimport PLAN_LEAD, PLAN_LOCAL, PLAN_ONE_WRITE
 from dynomite_mp.ipc.message_codec cimport COPY_FORGOTTEN
+from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_append, buf_len, buf_ptr
 from dynomite_mp.proto.dnode.header cimport EXTENSION_LOCAL_ONLY
 from dynomite_mp.proto.command_lookup cimport KEYS_NONE, CommandRow, command_row
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span
@@ -375,7 +376,26 @@ cdef class KeyHolds:
 
 
 cdef bytes answer_of(value):
-    """Numbers and sequences of them, as nodes answer each other."""
-    if isinstance(value, int):
-        return b":%d\r\n" % value
-    return b"*%d\r\n" % len(value) + b"".join([answer_of(one) for one in value])
+    """Numbers and sequences of them, as nodes answer each other: thousands for a busy key, while clients wait."""
+    cdef ByteBuffer out = ByteBuffer()
+    put_answer(&out.buf, value)
+    return buf_ptr(&out.buf)[:buf_len(&out.buf)]
+
+
+cdef int put_answer(Buf* out, value) except -1:
+    cdef char[24] line
+    cdef int at = 22
+    cdef bint is_number = isinstance(value, int)
+    cdef uint64_t number = <uint64_t>value if is_number else <uint64_t>len(value)
+    line[22], line[23] = c"\r", c"\n"
+    while number or at == 22:
+        at -= 1
+        line[at] = <char>(c"0" + number % 10)
+        number //= 10
+    line[at - 1] = c":" if is_number else c"*"
+    if buf_append(out, line + at - 1, 25 - at) < 0:
+        raise MemoryError
+    if not is_number:
+        for one in value:
+            put_answer(out, one)
+    return 0

@@ -36,8 +36,9 @@ from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.store.dialect import Dialect
 from dynomite_mp.workers.replication.calls import CallError, PeerCalls
 from dynomite_mp.workers.replication.key_copies.lacking_keys import LackingKeys
-from dynomite_mp.workers.replication.key_copies.offers import PLAIN, KeyOffers, Terms
+from dynomite_mp.workers.replication.key_copies.offers import ASK_MS, PLAIN, KeyOffers, Terms
 from dynomite_mp.workers.replication.key_copies.order import KeyOrder
+from dynomite_mp.workers.replication.key_copies.portion import Portion
 from dynomite_mp.workers.replication.key_copies.retries import LaterLooks
 from dynomite_mp.workers.replication.key_copies.values import KeyValue
 
@@ -105,6 +106,7 @@ class KeyCopies:
         self._ids = itertools.count(1)
         self._batches: dict[int, _Batch] = {}
         self._room = asyncio.Semaphore(BATCHES)
+        self._portion = Portion(BATCH, ASK_MS / 1000)
         self._under_way: dict[bytes, asyncio.Future[str]] = {}
         self._next: dict[bytes, asyncio.Future[str]] = {}  # wanted, not yet begun
         self._by_order: tuple[set[bytes], set[bytes]] = (set(), set())  # of _next and _under_way: for no other reason
@@ -264,10 +266,16 @@ class KeyCopies:
             try_s = WHOLE_S if all(self._loses_nothing(key) for key in batch) else TRY_S
             end_s = asyncio.get_running_loop().time() + try_s
             while (time_s := asyncio.get_running_loop().time()) < end_s:
+                tried = failed = left[: self._portion.size]
                 try:
-                    left, why = await self._attempt(left, is_last=time_s > end_s - try_s / 2)
+                    failed, why = await self._attempt(tried, is_last=time_s > end_s - try_s / 2)
                 except (CallError, TimeoutError) as problem:
                     why = str(problem) or "an io worker does not answer"
+                took_s, has_copied = asyncio.get_running_loop().time() - time_s, len(failed) < len(tried)
+                self._portion.note(took_s, has_copied)
+                if has_copied and len(tried) < len(left):
+                    end_s += took_s + RETRY_S  # the others have not had their time
+                left = left[len(tried) :] + failed
                 untaken += [key for key in left if self._terms.get(key, PLAIN).refusals >= REFUSALS_MOST]
                 left = [key for key in left if key not in untaken]
                 if not left:

@@ -336,3 +336,20 @@ async def test_what_it_takes_later_is_tried_for_longer(monkeypatch: pytest.Monke
     holder.refuses = {b"RESTORE": b"-OOM command not allowed\r\n"}
     assert await copies.on_call([b"k"], (), "other") == [b"k"]
     assert len(holder.commands) > subject.REFUSALS_MOST
+
+
+async def test_a_source_that_is_too_slow_for_a_batch_is_asked_for_less(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(subject, "ASK_MS", 0)  # every attempt is late
+    monkeypatch.setattr(subject, "RETRY_S", 0)
+    copies, holder, source = made(OUT_OF_ORDER)
+    in_time = source.ask_many
+
+    async def ask_many(address: str, payloads: Sequence[bytes], **more: object) -> Any:
+        if len(payloads) > 20:
+            raise CallError("no answer in time")
+        return await in_time(address, payloads, **more)
+
+    monkeypatch.setattr(source, "ask_many", ask_many)
+    keys = [b"%d" % number for number in range(200)]
+    await copies.copy(keys)
+    assert sorted(holder.applied) == sorted(keys)
