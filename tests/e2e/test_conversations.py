@@ -65,6 +65,10 @@ def block(client, observer, *words):
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_replies_are_those_of_a_bare_datastore(cluster, connect, protocol):
     with BareStore() as bare:
+        with Resp(bare.host, bare.port) as theirs:
+            info = theirs.call("INFO", "server")
+        if b"redis_version:7." not in info or b"valkey_version:" in info:
+            pytest.skip("a node words its own errors as Redis 7 does")
         for number, paragraph in enumerate(PARAGRAPHS):
             ours = connect(number)
             with Resp(bare.host, bare.port) as theirs:

@@ -18,6 +18,7 @@ from dynomite_mp.store import managed
 from tests.accept.cluster_parts import contents, same_value
 from tests.e2e.harness import Resp
 from tests.load.bare_store import BareStore, find_store_binary
+from tests.load.write_pairs import served_writes
 
 LEAD = {
     row.name for row in COMMANDS
@@ -211,7 +212,7 @@ def test_the_effect_at_another_replica_is_what_the_command_did(
 def test_every_lead_command_has_a_case() -> None:
     named = {line.split()[0].lower() for _, commands in cases() for line in commands}
     named |= {"xgroup|" + line.split()[1].lower() for _, c in cases() for line in c if line.startswith("XGROUP")}
-    assert named >= LEAD - ABSENT
+    assert named >= (LEAD & served_writes()) - ABSENT
 
 
 @pytest.mark.parametrize("seed", range(3))

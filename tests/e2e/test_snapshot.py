@@ -12,7 +12,9 @@ import pytest
 from dynomite_mp.config.reading import Address
 from dynomite_mp.errors import StoreError
 from dynomite_mp.proto.redis.snapshot import Snapshot
-from dynomite_mp.store.redis import MARK, Redis, RedisReplication
+from dynomite_mp.store.redis import Redis
+from dynomite_mp.store.redis_asking import MARK
+from dynomite_mp.store.redis_replication import RedisReplication
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.replication.calls import CallError
 from dynomite_mp.workers.replication.catch_up.snapshot_copy import SnapshotCopy

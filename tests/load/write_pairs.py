@@ -68,8 +68,9 @@ def written_ways() -> list[Way]:
 
 
 def served_writes() -> set[str]:
-    """Names of the write commands of single keys that a node does not refuse."""
-    return {row.name for row in COMMANDS if row.access == "write" and row.refusal is None and row.key_spec != "none"}
+    """Names of the write commands that go from a client to the owners of their keys."""
+    rows = (row for row in COMMANDS if row.routing == "normal" and row.tested_by != "between_nodes")
+    return {row.name for row in rows if row.access == "write"}
 
 
 def unwritten() -> set[str]:

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from dynomite_mp.enums import Role
+from dynomite_mp.enums import NodeState, Role
 from dynomite_mp.ipc import bulletin, layout, wiring
 from dynomite_mp.ipc.bulletin import Bulletin, HintRow, LagRow, MemberRow, PeerRow
 from dynomite_mp.ipc.counters import SlabWriter, process_record_bytes, read_bulletin
@@ -144,7 +144,8 @@ def test_a_board_holds_a_cluster_of_a_hundred_nodes() -> None:
 
 
 def test_columns_of_another_version() -> None:
-    newer = {"peers": [["h", 1, 2, 1, "ours", False, False, 0, 0, 0, "", "new"]], "new": [[1]], "left_out": 0}
+    row = ["h", 1, 2, 1, "ours", False, False, 0, 0, 0, "", int(NodeState.UNKNOWN), "new"]
+    newer = {"peers": [row], "new": [[1]], "left_out": 0}
     older = {"peers": [["h", 1, 2]]}
     assert bulletin.decode(msgpack.packb(newer)).peers == (PeerRow("h", 1, 2, 1, "ours"),)
     assert bulletin.decode(msgpack.packb(older)).peers == (PeerRow("h", 1, 2),)

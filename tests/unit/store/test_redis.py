@@ -390,3 +390,16 @@ def test_one_that_makes_room_for_new_keys_evicts(redis: Redis, link: Link) -> No
         link.call("CONFIG", "SET", "maxmemory-policy", policy)
         link.call("CONFIG", "SET", "maxmemory", limit)
         assert link.ask(redis.evicts()) == evicts
+
+
+def test_keys_of_all_served_databases_are_counted_and_none_is_left_to_a_snapshot(link: Link) -> None:
+    for database in (3, 9, 0):
+        link.call("SELECT", database)
+        link.call("SET", "k", "v")
+    assert link.ask(Redis(4).sizes()) == {0: 1, 3: 1} and link.ask(Redis(1).count()) == 1
+    with pytest.raises(StoreError, match="other databases"):
+        link.ask(RedisReplication(4).open_aside())
+    offer = b"+FULLRESYNC id 1\r\n$100\r\nREDIS0010\xfe\x03\x00\x01k\x01v"
+    assert RedisReplication(4).snapshot(lambda _key: False).feed(offer) == ([], b"")
+    with pytest.raises(StoreError, match="database 3"):
+        RedisReplication(4).snapshot(lambda _key: True).feed(offer)
