@@ -33,7 +33,9 @@ def test_replicas_get_all_databases():
         keys = [cluster.key_of(node) for node in (first, second)]
         with first.connect(30) as client:
             unit = [(b"MULTI",), (b"MSET", keys[0], 1, keys[1], 2), (b"INCR", keys[1]), (b"MGET", *keys), (b"EXEC",)]
-            assert many(client, [(b"WATCH", *keys), *unit])[-1] == [b"OK", 3, [b"1", b"3"]]
+            # A watch ends with its lead, and new nodes are still taking theirs.
+            executed = wait_for(lambda: many(client, [(b"WATCH", *keys), *unit])[-1], 20, "leads that stay")
+            assert executed == [b"OK", 3, [b"1", b"3"]]
             assert many(client, [(b"WATCH", *keys), (b"INCR", keys[1]), *unit])[-1] is None
 
         write(first)

@@ -5,6 +5,7 @@ Short forms of the acceptance scripts of one node; the loads check every reply t
 
 import contextlib
 import os
+import re
 import signal
 from collections.abc import Iterator, Sequence
 
@@ -108,11 +109,17 @@ def test_reads_go_on_while_an_io_worker_stands_still(nodes: Nodes) -> None:
         for key in keys:
             serving.send("SET", f"new {key}", key)
             serving.send("GET", f"new {key}")
+            serving.send("GET", f"later {key}")
+            serving.send("SET", f"later {key}", key)
         other = next(filter(is_served, [client for client in clients if client is not serving]))
         assert [other.call("GET", key) for key in keys] == [key.encode() for key in keys]
+        with node.store() as store:
+            gets = re.search(rb"cmdstat_get:calls=(\d+)", store.call("INFO", "commandstats"))
+            assert gets and int(gets[1]) == len(keys) + len(store.call("KEYS", "* k?"))  # none without its write
     finally:
         victim.resume()
-    assert [serving.reply() for _ in keys * 2] == [reply for key in keys for reply in (b"OK", key.encode())]
+    for key in keys:
+        assert [serving.reply() for _ in range(4)] == [b"OK", key.encode(), None, b"OK"]
 
 
 def is_served(client: Resp) -> bool:

@@ -94,6 +94,22 @@ def test_a_killed_node_loses_nothing_that_it_has_answered(cluster: Cluster) -> N
     assert {(len(found[name]), found[name].count(b"b")) for name in names} == {(4, 3)}
 
 
+def test_a_read_is_not_asked_there_ahead_of_a_write_that_waits_here(cluster: Cluster) -> None:
+    west, east, far_west, _ = cluster.nodes
+    key = cluster.key_of(east)
+    assert west.call("SET", key, 1) == b"OK"
+    wait_for(lambda: are_equal(cluster), 10, "the datacenters to be equal")
+    far_west.stop()
+    assert west.call("SET", cluster.key_of(west), 2) == west.call("SET", key, 2) == b"OK"  # the first holds up both
+    east.stop()
+    with west.connect(10) as client:
+        assert client.call("GET", key) != b"1"
+        far_west.start()
+        wait_for(lambda: client.call("GET", key) == b"2", 20, "the write to be there")
+    east.start()
+    wait_for(lambda: are_equal(cluster), 20, "the datacenters to be equal")
+
+
 def test_the_other_datacenter_is_away_as_well(cluster: Cluster) -> None:
     """Then a node serves what it has. It counts from that when nobody has come who may have more."""
     west, east, *others = cluster.nodes

@@ -12,6 +12,7 @@ cdef class Mend:
     cdef bint is_wanted
     cdef bint is_compared
     cdef bint is_lacking
+    cdef int doubts                 # times that it was due while its lead was in doubt of it
 
 
 cdef class KeyMends:
@@ -27,6 +28,7 @@ cdef class KeyMends:
     cpdef uint64_t racks(self, bytes key) except? 0
     cpdef list due(self, int64_t now_ns, Py_ssize_t most)
     cpdef int unasked(self, bytes key) except -1
+    cpdef bint doubted(self, bytes key) except -1
     cpdef bint is_vain(self, bytes key) except -1
     cpdef bint lacks(self, bytes key) except -1
     cpdef int copied(self, bytes key) except -1

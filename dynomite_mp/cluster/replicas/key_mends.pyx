@@ -31,6 +31,7 @@ SLOT_NS: Final = 1 << 20
 cdef enum:
     SLOT_SHIFT = 20
     VAIN = 8                        # times
+    DOUBTS = 4
     BYTE_NS = 200
     NO_SLOT = -1
 
@@ -128,6 +129,13 @@ cdef class KeyMends:
             mend.in_vain = max(0, mend.in_vain - 1)
             mend.rest_ns = min(mend.rest_ns, MOST_REST)
         return 0
+
+    cpdef bint doubted(self, bytes key) except -1:
+        """This node may not publish it yet. True, once: it has waited so long that perhaps nobody is clearing that."""
+        cdef Mend mend = <Mend>self.mends[key]
+        self.unasked(key)
+        mend.doubts += 1
+        return mend.doubts == DOUBTS
 
     cpdef bint is_vain(self, bytes key) except -1:
         """Whether it was asked for often, for seconds, and has not come as it was wanted."""

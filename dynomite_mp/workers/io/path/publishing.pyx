@@ -50,6 +50,7 @@ from dynomite_mp.workers.links.request cimport REQUEST_ANSWERED, Request, reques
 from dynomite_mp.workers.links.target_conn cimport oldest_asked
 
 from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.ipc import messages
 
 cdef enum:
     KEYS_UNDER_WAY = 1024           # published, or asked for, at the same time: behind what clients have sent
@@ -57,6 +58,7 @@ cdef enum:
     RESENT_NS = 100000000
     CHORES_NS = 1000000             # so often, when nothing has asked for them
 
+cdef int REASON_DOUBT = messages.REASON_DOUBT
 cdef uint64_t ALL_RACKS = ~<uint64_t>0
 cdef unsigned short E_NOT_LEAD = WIRE_ERRORS["not_lead"].code
 cdef unsigned short E_UNKNOWN = WIRE_ERRORS["outcome_unknown"].code
@@ -207,7 +209,8 @@ cdef class Publishing:
                 return 0
             if self.stamps.recent is not None and is_in_doubt(
                     self.stamps.recent, key_hash(key, len(key)), self.path.now_ns):
-                self.unsure.mends.unasked(key)
+                if self.unsure.mends.doubted(key):  # the table doubts more writes than the journal has keys
+                    self.unsure.mend_key(token, key, REASON_DOUBT)
                 return 0
         if racks == <uint64_t>1 << self.owners.table.my_rack and not self.leads.may_lead(token):
             row = command_row(self.protocol.publish_here)

@@ -295,23 +295,25 @@ cdef class ShardLink:
         return self.take(self.id_high | self.waiting.head)
 
     cdef list overdue_reads(self, uint64_t now_ns, uint64_t silence_ns):
-        """(id, bytes) of each read that has waited for so long, while that worker has answered nothing. Not of those
-        behind a write of the same key: they are to find it."""
-        cdef uint64_t at = self.waiting.head
+        """(id, bytes) of each read that has waited for so long, while that worker has answered nothing. Not where it
+        has a write of the same key: an earlier one is to be found, a later one is not, and it may go on at any time."""
+        cdef uint64_t at
         cdef size_t offset = 0
         cdef Slot* slot
         cdef list found = []
         cdef set written = set()
         if self.heard_ns + silence_ns > now_ns:
             return found
+        for at in range(self.waiting.head, self.waiting.tail):
+            slot = slots_at(&self.waiting, at)
+            if slot.kind == WRITE_WIDE:
+                return found
+            if slot.kind == WRITE_ONE:
+                written.add(slot.bucket)
+        at = self.waiting.head
         while at < self.waiting.tail and slots_at(&self.waiting, at).queued_ns + silence_ns <= now_ns:
             slot = slots_at(&self.waiting, at)
-            if slot.asked != NULL and slot.kind == WRITE_WIDE:
-                break
-            if slot.asked != NULL and slot.kind == WRITE_ONE:
-                written.add(slot.bucket)
-            elif slot.asked != NULL and slot.size and not (
-                    written if slot.kind == READ_WIDE else slot.bucket in written):
+            if slot.asked != NULL and slot.size and not (written if slot.kind == READ_WIDE else slot.bucket in written):
                 found.append((self.id_high | at, buf_ptr(&self.reads)[offset:offset + slot.size]))
             offset += slot.size
             at += 1

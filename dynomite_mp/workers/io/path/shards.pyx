@@ -21,6 +21,7 @@ from dynomite_mp.workers.io.path.placing cimport Place
 from dynomite_mp.workers.io.path.shard_link cimport (
     IS_BEHIND, OFFER_FAILED, OFFER_FULL, SHARD_NOTHING, SHARD_TOOK_REPLY, SHARD_TOOK_REQUEST, ShardLink,
 )
+from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.write_order cimport order_bucket
@@ -139,6 +140,7 @@ cdef class Shards:
         """What another io worker should have read by now."""
         cdef ShardLink link
         cdef Request* request
+        cdef void* client
         cdef bytes data
         for link in self.answers.shards:
             if link is None:
@@ -146,6 +148,9 @@ cdef class Shards:
             for number, data in link.overdue_reads(self.path.now_ns, self.owners.peer_silence_ns):
                 request = link.take(number)
                 self.path.in_flight -= 1
+                client = request.client if request.parent == NULL else request.parent.client
+                if client != NULL:
+                    (<SourceConn>client).wait_for_all()
                 if request.state == REQUEST_WAITING and self.steps.begin_anew(
                         request, command_row(request.command), data, len(data)) == HOLD:
                     self.answers.fail(request, E_SHARD_LOST)

@@ -125,6 +125,11 @@ cdef class SourceConn(Conn):
         self.has_wide_lead = has_several or (self.has_wide_lead and self.lead_tail > self.queue.head)
         self.lead_tail = self.queue.tail
 
+    cdef void wait_for_all(self) noexcept:
+        """One of its requests has left the usual way: what it asks next must not overtake that."""
+        self.has_wide_lead = True
+        self.lead_run = self.lead_tail = self.queue.tail
+
     cdef int finish(self) except -1:
         """Read no more; close when everything is answered and sent."""
         self.is_finishing = self.is_parting = True

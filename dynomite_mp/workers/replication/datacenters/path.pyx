@@ -285,6 +285,10 @@ cdef class WanPath(DataPath):
         cdef PeerOutConn conn
         cdef Slot* slot
         cdef Awaited* sent
+        if not is_write and dc.queue.holds_back(record.token):
+            self.pump(dc)
+            if dc.queue.holds_back(record.token):
+                return False                        # the read would overtake a write that this node has answered
         for rack in dc.racks:
             conn = self.conn_of(rack, record.token)
             if conn is None or (is_write and conn.version_seen < DNODE_VERSION_PLACES):
@@ -341,6 +345,7 @@ cdef class WanPath(DataPath):
         elif is_next and self.send(dc, record, queue.tail, 0) == SENT:
             queue.sent(start, end)
         else:
+            queue.note_unsent(record.token, end)
             self.keep_ticking()
         return 0
 

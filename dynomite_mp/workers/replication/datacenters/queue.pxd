@@ -31,6 +31,7 @@ cdef class WanQueue:
     cdef set kept_sent              # entries of these that are under way
     cdef set lost_tokens            # of these: what else is written there goes behind them,
     cdef set behind                 # which are these entries
+    cdef uint64_t* unsent           # by token, & (WINDOW - 1): the end of the last record that had to wait in the log
     cdef uint64_t lost_not_before_ns
     cdef set asked                  # positions of records that went to every rack already (DC_EACH_SAFE_QUORUM)
     cdef list ahead                 # records read from the log, to be sent next; the first is at ahead_at
@@ -39,6 +40,13 @@ cdef class WanQueue:
     cdef inline bint is_live(self):
         # Whether the next record may be sent from memory: all before it have been sent.
         return self.next_start == self.log.end and self.ahead is None
+
+    cdef inline void note_unsent(self, uint32_t token, uint64_t end) noexcept:
+        self.unsent[token & (WINDOW - 1)] = end
+
+    cdef inline bint holds_back(self, uint32_t token):
+        # Whether a write of this token may still have to be sent.
+        return self.unsent[token & (WINDOW - 1)] > self.next_start or token in self.lost_tokens
 
     cdef inline bint has_room(self):
         return self.tail - self.head < WINDOW

@@ -34,7 +34,8 @@ cdef uint64_t FIRST_KEPT = <uint64_t>1 << 63
 cdef class WanQueue:
     def __cinit__(self):
         self.entries = <WanEntry*>calloc(WINDOW, sizeof(WanEntry))
-        if self.entries == NULL:
+        self.unsent = <uint64_t*>calloc(WINDOW, sizeof(uint64_t))
+        if self.entries == NULL or self.unsent == NULL:
             raise MemoryError
 
     def __init__(self, name, HintLog log):
@@ -54,6 +55,7 @@ cdef class WanQueue:
 
     def __dealloc__(self):
         free(self.entries)
+        free(self.unsent)
 
     cdef uint64_t sent(self, uint64_t start, uint64_t end) noexcept:
         """An entry for a record that is under way now; there has to be room."""

@@ -145,3 +145,10 @@ def test_what_is_done_leaves_nothing() -> None:
     assert mends.want(b"k", 7, 10 * MS)
     assert mends.due(10 * MS, 10) == [(b"k", 7)]
     assert mends.wanted_count == 1
+
+
+def test_a_key_that_stays_in_doubt_is_to_be_compared_once_within_a_second() -> None:
+    mends = KeyMends()
+    mends.want(b"k", 1, 0)
+    times_ms = [ms for ms in range(30_000) if mends.due(ms * 1_000_000, 1) and mends.doubted(b"k")]
+    assert len(times_ms) == 1 and 0 < times_ms[0] < 1000
