@@ -174,10 +174,10 @@ _REFUSED: tuple[Row, ...] = (
     ),
     ("datastore_administration", "administration of a datastore is not passed on; send it to the datastore itself"),
     ("one_database", "nodes do not copy between databases for each other; send the command to the client port"),
-    ("replicas_by_level", "replicas are waited for by consistency level; use dyno_config:conn_consistency"),
+    ("replicas_by_level", "replicas are waited for by consistency level; send dyno_config:conn_consistency DC_QUORUM"),
     (
         "sort_by_other_keys",
-        "BY and GET of SORT read keys that may be on other nodes; sort without them or in the client",
+        "BY and GET of SORT read keys that may be on other nodes; sort without them, or use a database from 1 up",
     ),
     ("memcache_not_spoken", "the command belongs to another protocol; check data_store:"),
 )
@@ -259,6 +259,8 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: the transaction is larger than client_hard_limit_bytes; raise that or send less at a time",
     ),
     ("port_of_nodes", "-ERR dynomite-mp: this is the port of dyn_listen, for nodes; connect to that of listen"),
+    ("no_tracking", "-ERR dynomite-mp: clients are not told when keys change; switch client-side caching off"),
+    ("users_by_file", "-ERR dynomite-mp: users come from each node's aclfile; edit that and send ACL LOAD"),
 )
 
 

@@ -226,6 +226,14 @@ class Config:
         "clients", read.read_text, None,
         "Password that clients have to give with AUTH or HELLO. The ports of dyn_listen and stats_listen do not ask for"
         " it.", default_doc="none", example="secret", secret=True)
+    aclfile: Path | None = setting(
+        "clients", read.read_path, None,
+        "Users and their rights, as Redis writes them: `user NAME RULES` a line. ACL LOAD reads it again.",
+        default_doc="none", example="/etc/dynomite-mp/users.acl")
+    acl_unchecked_scripts: bool = setting(
+        "clients", read.read_bool, "false",
+        "Whether users who may not do everything may run scripts. Only the keys that a script declares are checked,"
+        " not what it calls.", live="workers")
     transactions: Transactions = setting(
         "clients", read.choice(Transactions), "whole",
         "MULTI with keys of several owners: whole (it is refused) or split (each owner's part is one unit).")

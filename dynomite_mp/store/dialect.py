@@ -172,6 +172,9 @@ class Dialect(Protocol):
     def sizes(self) -> Question[dict[int, int]]:
         """Keys by database; empty ones may be left out."""
 
+    def tallies(self) -> Question[dict[int, tuple[int, int, int]]]:
+        """By database: its keys, those of them that expire, and the milliseconds that these have left together."""
+
     def matching(self, database: int, options: Sequence[bytes]) -> Question[list[bytes]]:
         """Keys, by a client's pattern. Refused."""
 

@@ -126,6 +126,11 @@ class Redis:
     def sizes(self) -> Question[dict[int, int]]:
         return {0: int((yield from ask_one("DBSIZE"))), **(yield from other_sizes(self._databases))}
 
+    def tallies(self) -> Question[dict[int, tuple[int, int, int]]]:
+        text = yield from ask_one("INFO", "keyspace")
+        rows = (map(int, row) for row in re.findall(rb"db(\d+):keys=(\d+),expires=(\d+),avg_ttl=(\d+)", text))
+        return {number: (keys, expiring, expiring * mean_ms) for number, keys, expiring, mean_ms in rows}
+
     def matching(self, database: int, options: Sequence[bytes]) -> Question[list[bytes]]:
         found: list[bytes] = told_of((yield from ask_all([within(database, "KEYS", *options)])))
         return found

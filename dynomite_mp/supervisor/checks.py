@@ -13,12 +13,14 @@ from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import DataStore, SecureServerOption
 from dynomite_mp.errors import StoreError
 from dynomite_mp.node.paths import NodePaths
+from dynomite_mp.node.user_file import read_users
 from dynomite_mp.store import managed
 
 
 def check(config: Config, environ: Mapping[str, str] = os.environ) -> None:
     """Returns when the node can start as far as its configuration and this machine's programs go."""
     configured_topology(config)
+    read_users(config)
     if config.secure_server_option is not SecureServerOption.NONE:
         from dynomite_mp.workers.links.peer_cipher import node_key  # memory that the supervisor else has no use for
 

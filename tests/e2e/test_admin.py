@@ -68,7 +68,7 @@ def load(node: Node) -> None:
             client.call("GET", f"k{i}")
         client.call("PING")
         client.call("LPUSH", "k1", "wrong type")
-        client.call("MONITOR")
+        client.call("SYNC")
 
 
 def test_every_figure_moves_under_load(node: Node) -> None:

@@ -1,6 +1,7 @@
 """Transactions, scripts, databases, blocking commands and channels, with clients at all nodes of a cluster."""
 
 import contextlib
+import re
 import shlex
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -184,3 +185,10 @@ def test_an_event_of_a_key_comes_once(cluster, connect):
         replies(writer, line)
         assert [client.reply()[-1] for client in subscribers] == [event] * 2
     assert writer.call("CONFIG", "SET", "notify-keyspace-events", "") == b"OK"
+
+
+def test_info_counts_the_keys_of_all_owners(connect):
+    client = connect(0)
+    replies(client, " ; ".join(f"SET k{number} v" for number in range(40)) + " ; SELECT 3 ; SET k v EX 1000")
+    wanted = rb"db0:keys=40,expires=0,.*\ndb3:keys=1,expires=1,"
+    wait_for(lambda: re.search(wanted, client.call("INFO")), 20, "a rack that answers in time")

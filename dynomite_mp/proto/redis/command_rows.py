@@ -306,7 +306,7 @@ client|capa      -3    -         -     answered   -     -     -         -       
 client|getname   2     -         -     answered   -     -     -         -                -       -           -
 client|help      2     -         -     answered   -     -     -         -                -       -           -
 client|id        2     -         -     answered   -     -     -         -                -       -           -
-client|info      2     -         -     answered   -     -     -         -                -       -           verbatim
+client|info      2     -         -     answered   -     -     -         -                desk    -           verbatim
 client|kill      -3    -         -     answered   -     -     -         -                desk    -           -
 client|list      -2    -         -     answered   -     -     -         -                desk    -           verbatim
 client|no-evict  3     -         -     answered   -     -     -         -                -       -           -
@@ -315,6 +315,11 @@ client|reply     3     -         -     answered   -     -     -         -       
 client|setinfo   4     -         -     answered   -     -     -         -                -       -           -
 client|setname   3     -         -     answered   -     -     -         -                pin     -           -
 client|unblock   -3    -         -     answered   -     -     -         -                desk    -           -
+client|getredir  2     -         -     answered   -     -     -         -                desk    -           -
+client|pause     -3    -         -     answered   -     -     -         -                desk    -           -
+client|tracking  -3    -         -     answered   -     -     -         -                desk    -           -
+client|trackinginfo 2  -         -     answered   -     -     -         -                desk    -           map
+client|unpause   2     -         -     answered   -     -     -         -                desk    -           -
 echo             2     -         -     answered   -     -     -         -                -       -           -
 hello            -1    -         -     answered   -     -     -         -                pin     -           map
 ping             -1    -         -     answered   -     -     -         -                -       -           -
@@ -322,14 +327,23 @@ quit             -1    -         -     answered   -     -     -         -       
 reset            1     -         -     answered   -     -     -         -                pin     -           -
 select           2     -         -     answered   -     -     -         -                pin     -           -
 @server
-command          -1    -         -     answered   -     -     -         -                -       -           sets
-command|count    2     -         -     answered   -     -     -         -                -       -           -
-command|docs     -2    -         -     answered   -     -     -         -                -       -           map
-command|getkeys  -3    -         -     answered   -     -     -         -                -       -           -
-command|getkeysandflags -3 -     -     answered   -     -     -         -                -       -           sets
+acl|cat          -2    -         -     answered   -     -     -         -                desk    -           -
+acl|dryrun       -4    -         -     answered   -     -     -         -                desk    -           -
+acl|genpass      -2    -         -     answered   -     -     -         -                desk    -           -
+acl|getuser      3     -         -     answered   -     -     -         -                desk    -           map
+acl|help         2     -         -     answered   -     -     -         -                desk    -           -
+acl|list         2     -         -     answered   -     -     -         -                desk    -           -
+acl|load         2     -         -     answered   -     -     -         -                desk    -           -
+acl|users        2     -         -     answered   -     -     -         -                desk    -           -
+acl|whoami       2     -         -     answered   -     -     -         -                desk    -           -
+command          -1    -         -     answered   -     -     -         -                desk    -           sets
+command|count    2     -         -     answered   -     -     -         -                desk    -           -
+command|docs     -2    -         -     answered   -     -     -         -                desk    -           map
+command|getkeys  -3    -         -     answered   -     -     -         -                desk    -           -
+command|getkeysandflags -3 -     -     answered   -     -     -         -                desk    -           sets
 command|help     2     -         -     answered   -     -     -         -                -       -           -
-command|info     -2    -         -     answered   -     -     -         -                -       -           sets
-command|list     -2    -         -     answered   -     -     -         -                -       -           -
+command|info     -2    -         -     answered   -     -     -         -                desk    -           sets
+command|list     -2    -         -     answered   -     -     -         -                desk    -           -
 config|get       -3    -         -     local_node -     -     -         -                -       always      map
 config|help      2     -         -     local_node -     -     -         -                -       always      -
 dbsize           1     -         read  answered   -     -     -         -                desk    always      -
@@ -352,6 +366,7 @@ memory|stats     2     -         -     local_node -     -     -         -       
 memory|usage     -3    2:2:1     read  rack_owner -     -     -         -                -       always      -
 module|help      2     -         -     local_node -     -     -         -                -       always      -
 module|list      2     -         -     local_node -     -     -         -                -       always      maps
+monitor          1     -         -     answered   -     -     -         -                desk    -           -
 role             1     -         -     local_node -     -     -         -                -       always      -
 slowlog|get      -2    -         -     local_node -     -     -         -                -       always      -
 slowlog|help     2     -         -     local_node -     -     -         -                -       always      -
@@ -370,16 +385,14 @@ REFUSED = """\
 @scripts_not_built
 script|debug    3     -        -      -
 script|show     3     -        -      -
-@client_admin_not_built
-client|pause    -3    -        -      -
-client|unpause  2     -        -      -
-@never_on_shared_connection
+@no_tracking
 client|caching  3     -        -      pin
-client|getredir 2     -        -      -
+@users_by_file
+acl|deluser     -3    -        -      -
+acl|save        2     -        -      -
+acl|setuser     -3    -        -      -
+@never_on_shared_connection
 client|import-source 3 -       -      -
-client|tracking -3    -        -      pin
-client|trackinginfo 2 -        -      -
-monitor         1     -        -      lease
 psync           -3    -        -      lease
 replconf        -1    -        -      lease
 sync            1     -        -      lease
@@ -419,19 +432,7 @@ readonly        1     -        -      -
 readwrite       1     -        -      -
 restore-asking  -4    1:1:1    write  -
 @datastore_administration
-acl|cat         -2    -        -      -
-acl|deluser     -3    -        -      -
-acl|dryrun      -4    -        -      -
-acl|genpass     -2    -        -      -
-acl|getuser     3     -        -      -
-acl|help        2     -        -      -
-acl|list        2     -        -      -
-acl|load        2     -        -      -
 acl|log         -2    -        -      -
-acl|save        2     -        -      -
-acl|setuser     -3    -        -      -
-acl|users       2     -        -      -
-acl|whoami      2     -        -      -
 bgrewriteaof    1     -        -      -
 bgsave          -1    -        -      -
 commandlog|get  4     -        -      -

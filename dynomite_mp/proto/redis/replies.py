@@ -67,6 +67,11 @@ def text_of(reply: bytes) -> bytes:
     return reply[reply.index(b"\n") + 1 : -2]
 
 
+def plain_text(text: bytes, protocol: int) -> bytes:
+    """For people to read, as that of INFO."""
+    return b"=%d\r\ntxt:%b\r\n" % (len(text) + 4, text) if protocol == 3 else encode_reply(text, protocol)
+
+
 def no_array(protocol: int) -> bytes:
     return b"_\r\n" if protocol == 3 else b"*-1\r\n"
 

@@ -70,7 +70,7 @@ class IoWorker(Worker):
         self._topology_answer = TopologyAnswer(context.slab_name, config, self._view)
         self._sessions = Sessions(
             listen=str(config.listen), worker_index=context.index, worker_count=config.io_workers,
-            topology=self._topology_answer, databases=config.databases, password=config.requirepass,
+            topology=self._topology_answer, databases=config.databases,
         )  # fmt: skip
         topology = self._view.topology
         self._path = RequestPath(

@@ -63,6 +63,7 @@ class AllNodes:
             "any_key": partial(self._anew, self._any_key),
             "page": partial(self._anew, self._page),
             "databases": partial(self._anew, self._databases),
+            "tallies": partial(self._anew, self._tallies),
         }
         calls.handlers["end_script"] = self._end_own_script
         calls.handlers["lacks_keys"] = self._lacks_keys
@@ -153,6 +154,15 @@ class AllNodes:
     async def _databases(self, _database: int, _options: Sequence[bytes]) -> list[int]:
         """That may have keys."""
         return sorted({database for sizes in await self._ask_rack(self._dialect.sizes) for database in sizes})
+
+    async def _tallies(self, _database: int, _options: Sequence[bytes]) -> list[list[int]]:
+        """For each database its number, its keys, those that expire, and in how many milliseconds on average."""
+        found = await self._ask_rack(self._dialect.tallies)
+        rows = []
+        for number in sorted({number for one in found for number in one}):
+            keys, expiring, left_ms = map(sum, zip(*(one[number] for one in found if number in one), strict=True))
+            rows.append([number, keys, expiring, left_ms // max(expiring, 1)])
+        return rows
 
     async def _keys(self, database: int, options: Sequence[bytes]) -> Sequence[bytes]:
         found = await self._ask_rack(lambda: self._dialect.matching(database, options))

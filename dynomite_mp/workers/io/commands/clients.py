@@ -1,18 +1,18 @@
-"""About the clients of this node, of all its io workers: CLIENT LIST, KILL and REPLY, and their part of INFO."""
+"""About the clients of this node, of all its io workers: CLIENT LIST, KILL and REPLY; none of them is tracked."""
 
 import math
-import re
 from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.replies import OK_LINE, error_line, is_error, text_of
+from dynomite_mp.proto.redis.replies import OK_LINE, Reply, encode_reply, error_line, plain_text
 from dynomite_mp.proto.redis.requests import integer_of
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
 TYPES: Final = (b"normal", b"pubsub", b"master", b"replica", b"slave")
 UNANSWERED: Final = {b"on": 0, b"skip": 1, b"off": math.inf}
+NOT_TRACKED: Final[Reply] = {"flags": frozenset({"off"}), "redirect": -1, "prefixes": []}
 
 Filters = dict[bytes, list[bytes]]
 
@@ -25,15 +25,18 @@ class Clients:
             b"id": lambda session: session.id,
             b"addr": lambda session: session.address,
             b"laddr": lambda _: sessions.listen,
-            b"user": lambda _: "default",
+            b"user": lambda session: session.user_name.decode(errors="replace"),
             b"type": lambda session: "pubsub" if session.subscriptions else "normal",
         }
-        reach.hearing.handlers |= {"clients": self._lines, "kill": self._kill_here, "count_clients": self._counts}
+        reach.hearing.handlers |= {"clients": self._lines, "kill": self._kill_here}
         self.handlers: Handlers = {
             "client|list": lambda session, words: Later(self._list(session, words[2:])),
             "client|kill": lambda session, words: Later(self._kill(session, words[2:])),
             "client|reply": self._reply,
-            "info": lambda session, words: Later(self._info(session, words)),
+            "client|info": lambda session, _: plain_text(sessions.line_of(session).encode(), session.protocol),
+            "client|tracking": lambda _, words: OK_LINE if words[2].lower() == b"off" else error_line("no_tracking"),
+            "client|trackinginfo": lambda session, _: encode_reply(NOT_TRACKED, session.protocol),
+            "client|getredir": lambda *_: b":-1\r\n",
         }
 
     def _reply(self, session: Session, words: list[bytes]) -> bytes:
@@ -44,15 +47,15 @@ class Clients:
         return b"" if count else OK_LINE
 
     async def _list(self, session: Session, options: list[bytes]) -> bytes:
-        filters = {options[0].lower(): [word.lower() for word in options[1:]]} if options else {}
+        filters = _filters([options] if options else [])
         if refusal := self._refusal(filters):
             return refusal
         text = "".join(await self._reach.hearing.ask(OWN_NODE, "clients", filters)).encode()
-        return _text(b"=", b"txt:" + text) if session.protocol == 3 else _text(b"$", text)
+        return plain_text(text, session.protocol)
 
     async def _kill(self, session: Session, options: list[bytes]) -> bytes:
-        words = [b"addr", options[0], b"skipme", b"no"] if len(options) == 1 else [word.lower() for word in options]
-        filters = {words[at]: words[at + 1 : at + 2] for at in range(0, len(words), 2)}
+        words = [b"addr", options[0], b"skipme", b"no"] if len(options) == 1 else options
+        filters = _filters([words[at : at + 2] for at in range(0, len(words), 2)])
         skips = filters.pop(b"skipme", [b"yes"])
         if refusal := self._refusal(filters) if skips in ([b"yes"], [b"no"]) else error_line("syntax_error"):
             return refusal
@@ -67,19 +70,10 @@ class Clients:
             return error_line("syntax_error")
         if any((integer_of(word) or 0) <= 0 for word in filters.get(b"id", ())):
             return b"-ERR client-id should be greater than 0\r\n"
+        if strangers := set(filters.get(b"user", ())) - self._sessions.users.keys():
+            return b"-ERR No such user %a\r\n" % min(strangers).decode("latin-1")
         unknown = [word for word in filters.get(b"type", ()) if word not in TYPES]
         return b"-ERR Unknown client type %a\r\n" % unknown[0].decode("latin-1") if unknown else b""
-
-    async def _info(self, session: Session, words: list[bytes]) -> bytes:
-        """The datastore's, whose clients are only this node's processes."""
-        reply = await self._reach.ask(session, *words)
-        if is_error(reply) or b"connected_clients:" not in reply:
-            return reply
-        text = text_of(reply)
-        found = await self._reach.hearing.ask(OWN_NODE, "count_clients")
-        for name, *counts in zip((b"connected_clients", b"blocked_clients"), *found, strict=True):
-            text = re.sub(rb"(?m)^%b:\d+" % name, b"%b:%d" % (name, sum(counts)), text)
-        return _text(reply[:1], text)
 
     # ---- of this io worker
 
@@ -87,7 +81,7 @@ class Clients:
         return [
             session
             for session in self._reach.conversations.open_sessions()
-            if all(str(self._traits[name](session)).encode().lower() in wanted for name, wanted in filters.items())
+            if all(str(self._traits[name](session)).encode() in wanted for name, wanted in filters.items())
         ]
 
     def _lines(self, filters: Filters) -> str:
@@ -99,10 +93,8 @@ class Clients:
             session.close()
         return len(chosen)
 
-    def _counts(self) -> tuple[int, int]:
-        sessions = self._reach.conversations.open_sessions()
-        return len(sessions), sum(session.is_blocked for session in sessions)
 
-
-def _text(kind: bytes, text: bytes) -> bytes:
-    return b"%b%d\r\n%b\r\n" % (kind, len(text), text)
+def _filters(groups: list[list[bytes]]) -> Filters:
+    """Each group is a name and its values, which keep their case unless they are words of the command."""
+    found = {name.lower(): values for name, *values in groups}
+    return found | {name: [word.lower() for word in found[name]] for name in found.keys() & {b"type", b"skipme"}}

@@ -7,7 +7,6 @@ a plain benchmark never have one.
 What it is not: nothing here reaches a datastore, and nothing here is on the path of a GET.
 """
 
-import hmac
 import itertools
 import time
 from collections.abc import Callable
@@ -20,6 +19,7 @@ from dynomite_mp.proto.redis import commands
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import Error, Reply, Status, encode_reply
+from dynomite_mp.proto.redis.users import DEFAULT, User, default_user
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 
 OK: Final = Status("OK")
@@ -58,7 +58,8 @@ class Session:
     read_consistency: Consistency
     write_consistency: Consistency
     conn: ClientConn | None = None
-    is_logged_in: bool = True
+    user: User | None = None
+    """None until it has logged in."""
     protocol: int = 2
     database: int = 0
     name: bytes = b""
@@ -71,6 +72,7 @@ class Session:
     queued: Queued | None = None
     is_watching: bool = False
     is_blocked: bool = False
+    is_monitor: bool = False
     is_leaving: bool = False
     unanswered: float = 0
     """So many of its next requests get no reply: CLIENT REPLY."""
@@ -80,7 +82,17 @@ class Session:
     @property
     def is_attended(self) -> bool:
         """Whether any command may mean something else to it than to others."""
-        return bool(self.queued or self.is_watching or self.subscriptions or self.unanswered or not self.is_logged_in)
+        may_all = self.user is not None and self.user.may_all
+        return bool(self.queued or self.is_watching or self.subscriptions or self.unanswered or not may_all)
+
+    @property
+    def is_in_the_middle(self) -> bool:
+        """Of something that it was allowed when it began."""
+        return bool(self.queued or self.subscriptions or self.is_blocked or self.is_monitor)
+
+    @property
+    def user_name(self) -> bytes:
+        return self.user.name if self.user else DEFAULT
 
     def note_refusal(self) -> None:
         if self.queued:
@@ -107,7 +119,6 @@ class Sessions:
         write_consistency: Consistency = Consistency.DC_ONE,
         topology: Callable[[], bytes] = lambda: b"{}",
         databases: int = DATABASES,
-        password: str | None = None,
     ) -> None:
         """`topology` makes the document of DYNO TOPOLOGY."""
         self.listen = listen
@@ -117,17 +128,23 @@ class Sessions:
         self.resp3 = True
         self._topology = topology
         self._databases = databases
-        self._password = password.encode() if password else None
+        self.users = {DEFAULT: default_user(None)}
         self.on_leaving: Callable[[Session], None] = lambda _session: None  # it has sent its last byte
         self.on_closed: Callable[[Session], None] = lambda _session: None
         # Ids of different workers never meet.
         self._ids = itertools.count(worker_count + worker_index, worker_count)
         self.open_sessions: dict[int, Session] = {}
 
+    @property
+    def guest(self) -> User | None:
+        """Who a client is before it says so."""
+        user = self.users.get(DEFAULT)
+        return user if user and user.is_on and not user.needs_password else None
+
     def open(self, address: str, read_level: int, write_level: int, conn: ClientConn | None = None) -> Session:
         """With the levels that the connection has: those of all others may have changed since it began."""
         session = Session(next(self._ids), address, Consistency(read_level), Consistency(write_level), conn)
-        session.is_logged_in = self._password is None
+        session.user = self.guest
         self.open_sessions[session.id] = session
         return session
 
@@ -164,7 +181,7 @@ class Sessions:
     def reset(self, session: Session, _args: list[bytes]) -> Reply:
         session.protocol = 2
         session.database = session.unanswered = 0
-        session.is_logged_in = self._password is None
+        session.user = self.guest
         session.name = b""
         session.no_evict = session.no_touch = False
         session.read_consistency, session.write_consistency = self.read_consistency, self.write_consistency
@@ -185,14 +202,14 @@ class Sessions:
     def auth(self, session: Session, args: list[bytes]) -> Reply:
         if len(args) > 3:
             return _error("syntax_error")
-        if len(args) == 2 and self._password is None:
+        if len(args) == 2 and self.guest:
             return _error("no_password_set")
-        return self._log_in(session, args[1] if len(args) == 3 else b"default", args[-1])
+        return self._log_in(session, args[1] if len(args) == 3 else DEFAULT, args[-1])
 
-    def _log_in(self, session: Session, user: bytes, password: bytes) -> Reply:
-        if user != b"default" or not (self._password is None or hmac.compare_digest(password, self._password)):
+    def _log_in(self, session: Session, name: bytes, password: bytes) -> Reply:
+        if name not in self.users or not self.users[name].has_password(password):
             return _error("wrong_password")
-        session.is_logged_in = True
+        session.user = self.users[name]
         return OK
 
     def hello(self, session: Session, args: list[bytes]) -> Reply:
@@ -219,7 +236,7 @@ class Sessions:
                 at += 2
             else:
                 return _error("hello_syntax", name=args[at].decode(errors="replace"))
-        if not session.is_logged_in:
+        if session.user is None:
             return Error(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "
                 "<pass> option can be used to authenticate the client and select the RESP protocol version at the "
@@ -287,12 +304,16 @@ class Sessions:
     def line_of(self, session: Session) -> str:
         """In CLIENT LIST."""
         age = int(time.monotonic() - session.opened_at)
-        flags = "P" * bool(session.subscriptions) + "x" * bool(session.queued) + "b" * session.is_blocked
+        states = {"O": session.is_monitor, "P": session.subscriptions, "x": session.queued, "b": session.is_blocked}
+        flags = "".join(flag for flag, holds in states.items() if holds)
+        unread = session.conn.unread_bytes if session.conn else 0
         subscribed = " ".join(f"{kind}sub={len(session.subscriptions.get(kind, ()))}" for kind in ("", "p", "s"))
         return (
             f"id={session.id} addr={session.address} laddr={self.listen} name={session.name.decode(errors='replace')} "
             f"age={age} idle=0 flags={flags or 'N'} db={session.database} {subscribed} "
-            f"multi={len(session.queued.commands) if session.queued else -1} user=default "
+            f"multi={len(session.queued.commands) if session.queued else -1} "
+            f"qbuf=0 qbuf-free=0 argv-mem=0 obl=0 oll=0 omem={unread} tot-mem={unread} "  # redis-py 5 wants them all
+            f"user={session.user_name.decode(errors='replace')} "
             f"lib-name={session.lib_name.decode(errors='replace')} lib-ver={session.lib_ver.decode(errors='replace')} "
             f"resp={session.protocol}\n"
         )
@@ -311,20 +332,8 @@ class Sessions:
         session.no_touch = switch
         return OK
 
-    def client_trackinginfo(self, _session: Session, _args: list[bytes]) -> Reply:
-        return {"flags": frozenset({"off"}), "redirect": -1, "prefixes": []}
-
-    def client_getredir(self, _session: Session, _args: list[bytes]) -> Reply:
-        return -1
-
-    def client_caching(self, _session: Session, _args: list[bytes]) -> Reply:
-        return Error(
-            "ERR CLIENT CACHING can be called only when the client is in tracking mode "
-            "with OPTIN or OPTOUT mode enabled"
-        )
-
     def client_help(self, _session: Session, _args: list[bytes]) -> Reply:
-        return [Status(line) for line in ("CLIENT <subcommand> [<arg> ...]. Subcommands are:", *_names("client"))]
+        return help_of("client")
 
     # ---- command
 
@@ -369,7 +378,7 @@ class Sessions:
         return [[key, [Status(access)]] for key in keys] or Error("ERR The command has no key arguments")
 
     def command_help(self, _session: Session, _args: list[bytes]) -> Reply:
-        return [Status(line) for line in ("COMMAND [<subcommand> [<arg> ...]]. Subcommands are:", *_names("command"))]
+        return help_of("command")
 
 
 def _error(row: str, **words: str) -> Error:
@@ -394,8 +403,10 @@ def _top_rows() -> list[commands.Command]:
     return [row for row in commands.COMMANDS if "|" not in row.name and row.tested_by != "between_nodes"]
 
 
-def _names(container: str) -> list[str]:
-    return [row.name.split("|")[1].upper() for row in commands.COMMANDS if row.name.startswith(container + "|")]
+def help_of(container: str) -> Reply:
+    rows = [row for row in commands.COMMANDS if row.container == container and not row.refusal]
+    head = f"{container.upper()} <subcommand> [<arg> ...]. Subcommands are:"
+    return [Status(head), *(Status(row.name.partition("|")[2].upper()) for row in rows)]
 
 
 def _keys_of(words: list[bytes]) -> list[bytes] | None:
@@ -440,9 +451,7 @@ _ANSWERS: Final[dict[int, Answer]] = {
     25: Sessions.command_help,
     26: Sessions.command_info,
     27: Sessions.command_list,
-    40: Sessions.client_caching,
     41: Sessions.client_getname,
-    42: Sessions.client_getredir,
     43: Sessions.client_help,
     44: Sessions.client_id,
     45: Sessions.client_info,
@@ -450,5 +459,5 @@ _ANSWERS: Final[dict[int, Answer]] = {
     47: Sessions.client_no_touch,
     48: Sessions.client_setinfo,
     49: Sessions.client_setname,
-    50: Sessions.client_trackinginfo,
+    50: lambda *_: OK,  # CLIENT CAPA: a node sends nothing that needs one
 }

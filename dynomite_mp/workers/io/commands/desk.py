@@ -1,6 +1,6 @@
 """Where a client's request goes when it does not simply go to the owner of its key: one table of handlers, by name.
 
-    attend: not logged in? -> no reply wanted? -> subscribed? -> within MULTI? -> handlers[name] -> watching?
+    attend: allowed? -> paused? -> no reply wanted? -> subscribed? -> within MULTI? -> handlers[name] -> watching?
 
 What it is not: it carries out no command; the modules beside it do. A GET of a client that is in none of these states
 does not come here (path.conversations).
@@ -15,14 +15,18 @@ from dynomite_mp.proto.redis.commands import COMMAND_IDS, COMMANDS, Command
 from dynomite_mp.proto.redis.replies import error_line
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands.access import Access
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
+from dynomite_mp.workers.io.commands.catalogue import Catalogue
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.clients import Clients
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
 from dynomite_mp.workers.io.commands.execution import Execution
 from dynomite_mp.workers.io.commands.functions import Functions
+from dynomite_mp.workers.io.commands.info import Info
 from dynomite_mp.workers.io.commands.key_events import KeyEvents, sets_flags
 from dynomite_mp.workers.io.commands.keyspace import Keyspace
+from dynomite_mp.workers.io.commands.oversight import Oversight
 from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
 from dynomite_mp.workers.io.commands.scripts import Scripts
 from dynomite_mp.workers.io.commands.transactions import Transactions
@@ -30,7 +34,7 @@ from dynomite_mp.workers.io.commands.watches import Watches
 from dynomite_mp.workers.io.hearing import Hearing
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
-BEFORE_LOGIN: Final = frozenset({"auth", "hello", "quit", "reset"})
+ALWAYS_ANSWERED: Final = frozenset({"client|reply", "reset"})
 NEVER_QUEUED: Final = frozenset({"multi", "exec", "discard", "watch", "quit", "reset"})
 FOR_TESTS: Final = frozenset(
     {"config|set", "config|resetstat", "debug", "pfdebug", "pfselftest", "save", "bgsave", "bgrewriteaof"}
@@ -46,6 +50,8 @@ class Desk:
     ) -> None:
         self.reach = reach = Reach(path.conversations, hearing, config)
         self._sessions = sessions
+        self._access = Access(reach, sessions)
+        self._oversight = Oversight(reach)
         self._channels = Channels(reach)
         self._blocked = BlockedClients(reach)
         self._execution = Execution(reach, self._channels, Watches(reach, path, store))
@@ -54,6 +60,10 @@ class Desk:
         scripts = Scripts(reach, self.functions)
         self._transactions = Transactions(reach, sessions, scripts, self._reply_to)
         self._handlers: Handlers = {
+            **self._access.handlers,
+            **self._oversight.handlers,
+            **Catalogue(reach, self._by_table).handlers,
+            **Info(reach).handlers,
             **self._channels.handlers,
             **self._blocked.handlers,
             **self.functions.handlers,
@@ -70,11 +80,16 @@ class Desk:
 
     def attend(self, session: Session, command_id: int, words: list[bytes]) -> Verdict:
         row = COMMANDS[command_id - 1]
-        if not session.is_logged_in and row.name not in BEFORE_LOGIN:
-            return error_line("no_auth")
-        if session.unanswered and row.name not in ("client|reply", "reset"):
+        if refusal := self._access.refusal(session, row, words):
+            return self._refuse(session, row, refusal)
+        if self.reach.conversations.attends_all and self._oversight.holds(session, row):
+            return Later(self._after_pause(session, row, words))
+        if session.unanswered and row.name not in ALWAYS_ANSWERED:
             return Later(self._without_reply(session, row, words))
         return self._judge(session, row, words)
+
+    def taken(self, session: Session, command_id: int, words: list[bytes]) -> None:
+        self._oversight.show(session, COMMANDS[command_id - 1], words)
 
     def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
         async def run() -> None:
@@ -91,10 +106,30 @@ class Desk:
         self._blocked.look_again()
         self._execution.forget_old()
         self._events.tick()
+        self._access.tick()
+        self._oversight.tick()
         self.functions.tick()
 
     def drain(self) -> None:
         self._blocked.drain()
+        self._oversight.unpause()
+
+    def _refuse(self, session: Session, row: Command, refusal: bytes) -> bytes:
+        session.note_refusal()
+        if row.name == "exec":
+            self._transactions.forget(session)
+        if session.unanswered:
+            session.unanswered -= 1
+            return b""
+        return refusal
+
+    async def _after_pause(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        await self._oversight.wait(session)
+        if session.conn is None or session.is_leaving:  # it has given up, and may have asked another node
+            session.close()
+            return b""
+        is_silent = session.unanswered and row.name not in ALWAYS_ANSWERED
+        return await (self._without_reply if is_silent else self._reply_to)(session, row, words)
 
     def _judge(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
         if row.tested_by == "between_nodes":
@@ -127,9 +162,12 @@ class Desk:
         if row.refusal:
             return error_line(row.refusal)
         if row.routing == "answered" and row.session != "desk":
-            fields: Any = row_fields(COMMAND_IDS[row.name])
-            return self._sessions.answer(session, fields["local_code"], words)
+            return self._by_table(session, row, words)
         return await self.reach.ask(session, *words)
+
+    def _by_table(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        fields: Any = row_fields(COMMAND_IDS[row.name])
+        return self._sessions.answer(session, fields["local_code"], words)
 
     async def _without_reply(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         session.unanswered -= 1
@@ -146,6 +184,7 @@ class Desk:
     def _reset(self, session: Session, _words: list[bytes]) -> None:
         """The session itself answers, at once."""
         self._channels.forget(session)
+        self._oversight.forget(session)
         self._transactions.forget(session)
 
     def _closed(self, session: Session) -> None:

@@ -30,8 +30,10 @@ cdef class Conversations:
     cdef uint64_t busy_turn         # up to this turn tasks may wait for the event loop
     cdef public object desk
     cdef public bint has_older_nodes
+    cdef public bint attends_all
 
     cdef int handle(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
+    cdef int route(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1
     cdef int answer(self, ClientConn client, bytes reply) except -1
     cdef int send_bytes(self, SourceConn source, bytes request, int database) except -1

@@ -13,7 +13,11 @@ class Conversations:
     desk: Desk | None
     has_older_nodes: bool
     """Some know no units and no databases."""
+    attends_all: bool
+    """Every request comes to the desk, which also hears when it is taken."""
 
+    def follow_all(self) -> None:
+        """After a change of that, or of sessions by another hand than their clients'."""
     def session_of(self, client: ClientConn) -> Session: ...
     def open_sessions(self) -> list[Session]:
         """Of all clients, also of those that needed none."""

@@ -49,6 +49,16 @@ cdef class Conversations:
 
     cdef int handle(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1:
         cdef int taken
+        if not self.attends_all:
+            return self.route(client, p, scan, row)
+        session, words = self.session_of(client), self.protocol.arguments(p, scan)
+        taken = self.route(client, p, scan, row)
+        if taken != HOLD:
+            self.desk.taken(session, row.id, words)
+        return taken
+
+    cdef int route(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1:
+        cdef int taken
         if row.routing == ROUTING_REFUSED and self.protocol.error_closes(row.refuse_code):
             return self.path.protocol_error(client, row.refuse_code)
         if row.local_code in (LOCAL_HELLO, LOCAL_RESET) and queue_len(&client.queue):
@@ -138,7 +148,7 @@ cdef class Conversations:
         client.read_level = session.read_consistency
         client.write_level = session.write_consistency
         client.database = session.database
-        client.is_attended = session.is_attended
+        client.is_attended = self.attends_all or session.is_attended
         if session.is_closing:
             client.finish()
         return 0
@@ -151,6 +161,10 @@ cdef class Conversations:
 
     def open_sessions(self):
         return [self.session_of(conn) for conn in self.path.connections() if isinstance(conn, ClientConn)]
+
+    def follow_all(self):
+        for session in self.open_sessions():
+            (<ClientConn?>session.conn).is_attended = self.attends_all or session.is_attended
 
     cpdef int make_way(self) except -1:
         self.busy_turn = self.path.turns + BUSY_TURNS

@@ -51,10 +51,10 @@ def test_containers_are_refused_unless_they_are_commands_too() -> None:
     ("reason", "names"),
     [
         ("scripts_not_built", "script|debug script|show"),
-        ("never_on_shared_connection", "monitor sync psync client|tracking"),
-        ("client_admin_not_built", "client|pause"),
+        ("never_on_shared_connection", "sync psync"),
+        ("users_by_file", "acl|setuser"),
         ("replicas_by_level", "wait waitaof"),
-        ("datastore_administration", "shutdown debug replicaof slaveof migrate config|set acl|list"),
+        ("datastore_administration", "shutdown debug replicaof slaveof migrate config|set acl|log"),
         ("cluster_disabled", "cluster|info cluster|slots readonly asking"),
     ],
 )

@@ -294,7 +294,7 @@ async def test_error_that_can_go_on_keeps_the_connection(stage: Stage) -> None:
     client = await stage.client()
     for words, text in (
         (("GET",), "wrong number of arguments for 'get'"),
-        (("MONITOR",), "many clients share"),
+        (("SYNC",), "many clients share"),
         (("BLPOP", "l", "-1"), "negative"),
         (("EXEC",), "without MULTI"),
         (("CONFIG", "NOPE"), "subcommand"),

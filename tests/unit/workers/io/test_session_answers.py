@@ -7,7 +7,7 @@ from dynomite_mp.workers.io.commands.connection import Session, Sessions
 
 PING, ECHO, QUIT, RESET, HELLO, AUTH, SELECT, CLUSTER = 1, 2, 3, 4, 5, 6, 7, 8
 COMMAND, COUNT, DOCS, GETKEYS, GETKEYS_FLAGS, COMMAND_HELP, INFO, LIST = range(20, 28)
-CACHING, GETNAME, GETREDIR, CLIENT_HELP, ID, CLIENT_INFO, NO_EVICT, NO_TOUCH, SETINFO, SETNAME, TRACKING = range(40, 51)
+GETNAME, CLIENT_HELP, ID, CLIENT_INFO, NO_EVICT, NO_TOUCH, SETINFO, SETNAME, CAPA = 41, *range(43, 51)
 
 
 class Client:
@@ -46,7 +46,6 @@ def client() -> Client:
         (AUTH, b"AUTH a b c", "ERR syntax error"),
         (HELLO, b"HELLO x", "ERR Protocol version is not an integer or out of range"),
         (HELLO, b"HELLO 4", "NOPROTO unsupported protocol version"),
-        (GETREDIR, b"CLIENT GETREDIR", -1),
         (NO_EVICT, b"CLIENT NO-EVICT maybe", "ERR syntax error"),
         (NO_TOUCH, b"CLIENT NO-TOUCH maybe", "ERR syntax error"),
         (SETINFO, b"CLIENT SETINFO colour red", "ERR Unrecognized option 'colour'"),
@@ -123,11 +122,8 @@ def test_quit_closes_and_a_closed_session_is_forgotten(client: Client) -> None:
     assert client.sessions.open_sessions == {}
 
 
-def test_tracking_is_off(client: Client) -> None:
-    client.session.protocol = 3
-    tracking = client.ask(TRACKING, b"CLIENT", b"TRACKINGINFO")
-    assert isinstance(tracking, dict) and list(tracking[b"flags"]) == [b"off"] and tracking[b"redirect"] == -1
-    assert str(client.ask(CACHING, b"CLIENT", b"CACHING", b"YES")).startswith("ERR CLIENT CACHING can be called only")
+def test_a_capability_is_acknowledged(client: Client) -> None:
+    assert client.ask(CAPA, b"CLIENT", b"CAPA", b"redirect") == b"OK"
 
 
 def test_command_describes_every_command_once(client: Client) -> None:

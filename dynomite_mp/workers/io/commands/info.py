@@ -1,0 +1,47 @@
+"""INFO: that of the own datastore, with this node's clients in the place of its processes, and the keys of a rack."""
+
+import asyncio
+import re
+from typing import Final
+
+from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.redis.replies import elements_of, is_error, plain_text, text_of
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+
+KEYSPACE: Final = re.compile(rb"(?<=# Keyspace\r\n)(db.*\r\n)*")
+RACK_S: Final = 0.5  # clients ask for INFO when they connect: a node that is away must not keep them out
+
+
+class Info:
+    def __init__(self, reach: Reach) -> None:
+        self._reach = reach
+        reach.hearing.handlers["count_clients"] = self._own_clients
+        self.handlers: Handlers = {"info": lambda session, words: Later(self._info(session, words))}
+
+    async def _info(self, session: Session, words: list[bytes]) -> bytes:
+        reach = self._reach
+        reply = await reach.ask(session, *words)
+        if is_error(reply):
+            return reply
+        text = text_of(reply).removeprefix(b"txt:")
+        if b"connected_clients:" in text:
+            found = await reach.hearing.ask(OWN_NODE, "count_clients")
+            for name, *counts in zip((b"connected_clients", b"blocked_clients"), *found, strict=True):
+                text = re.sub(rb"(?m)^%b:\d+" % name, b"%b:%d" % (name, sum(counts)), text)
+        if not (reach.has_one_owner or reach.conversations.has_older_nodes) and KEYSPACE.search(text):
+            text = await self._with_all_keys(text)
+        return plain_text(text, session.protocol)
+
+    async def _with_all_keys(self, text: bytes) -> bytes:
+        told: asyncio.Future[bytes] = self._reach.loop.create_future()
+        self._reach.hearing.call(("tallies", 2, 0, []), RACK_S, told.set_result)
+        await asyncio.wait([told], timeout=RACK_S)
+        if not (told.done() and told.result().startswith(b"*")):
+            return text
+        rows = (tuple(int(one[1:]) for one in elements_of(row)) for row in elements_of(told.result()))
+        return KEYSPACE.sub(b"".join(b"db%d:keys=%d,expires=%d,avg_ttl=%d\r\n" % row for row in rows), text)
+
+    def _own_clients(self) -> tuple[int, int]:
+        sessions = self._reach.conversations.open_sessions()
+        return len(sessions), sum(session.is_blocked for session in sessions)

@@ -1,0 +1,150 @@
+"""MONITOR and CLIENT PAUSE: while one of them lasts, every request of this node's clients comes to the desk.
+
+Invariant: it ends by itself. An io worker that has monitors says so once a second, and a pause has its end from the
+start.
+"""
+
+import asyncio
+import contextlib
+import logging
+import time
+from typing import Final
+
+from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.redis.categories import categories
+from dynomite_mp.proto.redis.commands import Command
+from dynomite_mp.proto.redis.replies import OK_LINE
+from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.workers.io.commands.channels import UNREAD_BYTES
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+
+log = logging.getLogger("dynomite_mp.io")
+
+MONITORED_S: Final = 3.0
+SHOWN_BYTES: Final = 64 * 1024  # of a request: more would hold up other clients
+LIKE_WRITES: Final = frozenset({"publish", "spublish", "pfcount"})
+ESCAPES: Final = {
+    **{byte: f"\\x{byte:02x}" for byte in (*range(0x20), *range(0x7F, 0x100))},
+    **{byte: "\\" + letter for byte, letter in zip(b'\\"\n\r\t\a\b', '\\"nrtab', strict=True)},
+}
+
+
+class Oversight:
+    """Of one io worker."""
+
+    def __init__(self, reach: Reach) -> None:
+        self._reach = reach
+        self._monitors: set[Session] = set()
+        self._monitored_until_s = 0.0
+        self._paused_until_s = 0.0
+        self._pauses_reads = False
+        self._unpaused = asyncio.Event()
+        reach.hearing.handlers |= {"monitored": self._on_monitored, "request": self._on_request}
+        reach.hearing.handlers |= {"pause": self._on_pause, "unpause": self.unpause}
+        self.handlers: Handlers = {
+            "monitor": lambda session, _: Later(self._monitor(session)),
+            "client|pause": lambda _, words: Later(self._pause(words)),
+            "client|unpause": lambda *_: Later(self._tell("unpause")),
+        }
+
+    def tick(self) -> None:
+        if self._monitors:
+            self._reach.hearing.ask(OWN_NODE, "monitored")
+        self._follow()
+
+    def _follow(self) -> None:
+        conversations = self._reach.conversations
+        is_wanted = self._reach.loop.time() < max(self._monitored_until_s, self._paused_until_s)
+        if is_wanted != conversations.attends_all:
+            conversations.attends_all = is_wanted
+            conversations.follow_all()
+
+    async def _tell(self, verb: str, *args: object) -> bytes:
+        await self._reach.hearing.ask(OWN_NODE, verb, *args)
+        return OK_LINE
+
+    # ---- monitors
+
+    def show(self, session: Session, row: Command, words: list[bytes]) -> None:
+        is_hidden = row.refusal or row.name in categories()["admin"] or session.user is None
+        if self._reach.loop.time() < self._monitored_until_s and not is_hidden:
+            line = f"+{time.time():.6f} [{session.database} {session.address}] {_quoted(_redacted(row, words))}\r\n"
+            self._reach.hearing.ask(OWN_NODE, "request", line.encode())
+
+    def forget(self, session: Session) -> None:
+        session.is_monitor = False
+        self._monitors.discard(session)
+
+    async def _monitor(self, session: Session) -> bytes:
+        if session.conn is not None:
+            session.is_monitor = True
+            self._monitors.add(session)
+        return await self._tell("monitored")
+
+    def _on_monitored(self) -> None:
+        self._monitored_until_s = self._reach.loop.time() + MONITORED_S
+        self._follow()
+
+    def _on_request(self, line: bytes) -> None:
+        for session in list(self._monitors):
+            assert session.conn is not None
+            if session.conn.unread_bytes > UNREAD_BYTES:
+                log.warning("%s closed: a monitor with more than %d bytes unread", session.address, UNREAD_BYTES)
+                session.close()
+            else:
+                self._reach.conversations.push(session.conn, line)
+
+    # ---- pauses
+
+    def holds(self, session: Session, row: Command) -> bool:
+        if self._reach.loop.time() >= self._paused_until_s:
+            return False
+        rows = [one for one, _ in session.queued.commands] if row.name == "exec" and session.queued else [row]
+        return self._pauses_reads or any(one.access == "write" or one.name in LIKE_WRITES for one in rows)
+
+    async def wait(self, session: Session) -> None:
+        session.is_blocked = True
+        while self._reach.loop.time() < self._paused_until_s:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(self._paused_until_s):
+                    await self._unpaused.wait()
+        session.is_blocked = False
+
+    def unpause(self) -> None:
+        self._paused_until_s = 0.0
+        self._unpaused.set()
+
+    async def _pause(self, words: list[bytes]) -> bytes:
+        lasts_ms, mode = integer_of(words[2]), b" ".join(words[3:]).lower()
+        if mode not in (b"", b"all", b"write"):
+            return b"-ERR CLIENT PAUSE mode must be WRITE or ALL\r\n"
+        if lasts_ms is None:
+            return b"-ERR timeout is not an integer or out of range\r\n"
+        if lasts_ms < 0:
+            return b"-ERR timeout is negative\r\n"
+        return await self._tell("pause", lasts_ms / 1000, mode != b"write")
+
+    def _on_pause(self, lasts_s: float, with_reads: bool) -> None:
+        """Of two pauses the longer and the stricter one holds."""
+        now_s = self._reach.loop.time()
+        self._pauses_reads = with_reads or (self._pauses_reads and now_s < self._paused_until_s)
+        self._paused_until_s = max(self._paused_until_s, now_s + lasts_s)
+        self._unpaused.clear()
+        self._follow()
+
+
+def _redacted(row: Command, words: list[bytes]) -> list[bytes]:
+    lower = [word.lower() for word in words] if row.name in ("auth", "hello") else []
+    shown = lower.index(b"auth") + 1 if b"auth" in lower else len(words)
+    return words[:shown] + [b"(redacted)"] * (len(words) - shown)
+
+
+def _quoted(words: list[bytes]) -> str:
+    parts, left = [], SHOWN_BYTES
+    for word in words:
+        parts.append(f'"{word[:left].decode("latin-1").translate(ESCAPES)}"')
+        left -= len(word) + 1
+        if left < 0:
+            return " ".join((*parts, '"..."'))
+    return " ".join(parts)
