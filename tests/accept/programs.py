@@ -1,6 +1,7 @@
 """Frameworks as their users run them, told nothing but a URL with database 1: each job once, and equal replicas.
 
-A producer at one node, workers at others (programs_as_written). They come from PyPI and npm, into .venv/programs.
+A producer at one node, workers at others (programs_as_written). They come from PyPI and npm, into .venv/programs;
+Sidekiq is Debian's ruby-sidekiq.
 """
 
 from __future__ import annotations
@@ -24,23 +25,38 @@ from tests.load.bare_store import die_with_parent
 TOPIC = "programs"
 TITLE = "Celery, RQ, BullMQ and others do each job once"
 FOLDER = Path(__file__).parents[2] / ".venv" / "programs"
-PACKAGES = "celery packaging redis rq huey dramatiq django-redis cachelib pottery channels_redis"
+FROM_PYPI = "celery packaging redis rq huey dramatiq django-redis cachelib pottery channels_redis"
+FROM_PYPI += " aiocache python-socketio"
+FROM_NPM = "bullmq bull ioredis socket.io @socket.io/redis-adapter redis connect-redis express-session redlock@4"
+RUNNERS = {".py": (str(FOLDER / "bin" / "python"),) * 2, ".js": ("node", "npm"), ".rb": ("ruby", "sidekiq")}
+"""What runs a program, and what has to be installed for it."""
 RACKS = {"r1": "oo", "r2": "oo", "r3": "oo"}
 LAYOUTS = {"1": {"dc1": {"r1": "o"}}, "3x2": {"dc1": RACKS}, "2x3x2": {"dc1": RACKS, "dc2": RACKS}}
-WORKERS = {"celery": 2, "rq": 2, "huey": 2, "dramatiq": 2, "bullmq": 2, "channels": 1, "caches": 0}
+WORKERS = {
+    **dict.fromkeys(("celery", "rq", "huey", "arq", "dramatiq", "bullmq", "bull", "sidekiq"), 2),
+    **dict.fromkeys(("channels", "socketio", "python_socketio"), 1),
+    **dict.fromkeys(("caches", "aiocache", "sessions"), 0),
+}
 JOB_S, START_S = 0.1, 60
 
 
 def install() -> None:
-    if not (FOLDER / "bin" / "celery").exists():
-        subprocess.run([sys.executable, "-m", "venv", FOLDER], check=True)
-        subprocess.run([FOLDER / "bin" / "pip", "install", "--quiet", *PACKAGES.split()], check=True)
-    if shutil.which("npm") and not (FOLDER / "node_modules").exists():
-        subprocess.run(["npm", "install", "--silent", "--prefix", FOLDER, "bullmq", "ioredis"], check=True)
+    stamp = FOLDER / "installed"
+    if stamp.exists() and stamp.read_text() == FROM_PYPI + FROM_NPM:
+        return
+    subprocess.run([sys.executable, "-m", "venv", FOLDER], check=True)
+    for packages in (FROM_PYPI, "--no-deps arq"):  # which would hold redis-py back for all
+        subprocess.run([FOLDER / "bin" / "python", "-m", "pip", "install", "--quiet", *packages.split()], check=True)
+    if shutil.which("npm"):
+        subprocess.run(["npm", "install", "--silent", "--prefix", FOLDER, *FROM_NPM.split()], check=True)
+        stamp.write_text(FROM_PYPI + FROM_NPM)
 
 
 def run(cluster: Cluster, name: str, jobs: int, folder: Path) -> tuple[bool, str]:
     (program,) = (Path(__file__).parent / "programs_as_written").glob(f"with_{name}.*")
+    runner, needed = RUNNERS[program.suffix]
+    if not shutil.which(needed):
+        return False, f"not run, as there is no {needed}"
     ledger, began_s = folder / "ledger", time.monotonic()
     ledger.touch()
     with contextlib.ExitStack() as stack:
@@ -49,7 +65,7 @@ def run(cluster: Cluster, name: str, jobs: int, folder: Path) -> tuple[bool, str
         def start(node: Node, role: str) -> subprocess.Popen[bytes]:
             told = {"REDIS_URL": f"redis://{node.host}:{CLIENT_PORT}/1", "JOBS": str(jobs), "LEDGER": str(ledger)}
             process = subprocess.Popen(
-                ["node" if program.suffix == ".js" else FOLDER / "bin" / "python", program, role],
+                [runner, program, role],
                 env={**os.environ, **told, "NODE_PATH": str(FOLDER / "node_modules")},
                 stdout=log, stderr=log, preexec_fn=die_with_parent,
             )  # fmt: skip
@@ -83,9 +99,6 @@ def main(argv: Sequence[str]) -> int:
     for layout in options.layout:
         with running_cluster(LAYOUTS[layout]) as cluster:
             for name in options.only:
-                if name == "bullmq" and not shutil.which("npm"):
-                    print("bullmq is left out: there is no npm")
-                    continue
                 with cluster.nodes[0].connect(120) as client, tempfile.TemporaryDirectory() as folder:
                     assert client.call("FLUSHALL") == b"OK"
                     is_good, line = run(cluster, name, 200 if options.short else options.jobs, Path(folder))

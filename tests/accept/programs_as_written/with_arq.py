@@ -1,0 +1,25 @@
+"""arq, with results: workers race for each job by WATCH."""
+
+import asyncio
+
+from arq import Worker, create_pool
+from arq.connections import RedisSettings
+from ledger import IS_WORKER, JOBS, URL, done
+
+settings = RedisSettings.from_dsn(URL)
+
+
+async def job(_context, number):
+    return done(number)
+
+
+async def main():
+    if IS_WORKER:
+        await Worker([job], redis_settings=settings, poll_delay=0.02).main()
+    pool = await create_pool(settings)
+    sent = [await pool.enqueue_job("job", number) for number in range(JOBS)]
+    for number, one in enumerate(sent):
+        assert await one.result(timeout=60) == number * 2
+
+
+asyncio.run(main())
