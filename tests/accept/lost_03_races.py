@@ -42,7 +42,7 @@ class Racer:
     seed: int
     requests: int
     sent: int = 0
-    errors: int = 0
+    errors: Counter[str] = field(default_factory=Counter)
     counted: Counter[str] = field(default_factory=Counter)
     unknown: Counter[str] = field(default_factory=Counter)
 
@@ -65,7 +65,8 @@ class Racer:
 
     def take(self, words: tuple[str, ...], reply: object) -> None:
         is_error = isinstance(reply, hiredis.ReplyError) and not str(reply).startswith("WRONGTYPE")
-        self.errors += is_error
+        if is_error:
+            self.errors[f"{words[0]}: {reply}"] += 1
         if words[0] == "INCR":
             (self.unknown if is_error else self.counted)[words[1]] += 1
 
@@ -88,14 +89,14 @@ def command(rng: random.Random) -> tuple[str, ...]:
 @dataclass
 class Outcome:
     sent: int
-    errors: int
+    errors: Counter[str]
     settled_s: float
     problems: list[str]
     wrong_counts: list[str]
     figures: Counter[str]
 
     def details(self) -> list[str]:
-        return [*self.problems[:5], *self.wrong_counts[:5]]
+        return [*self.errors, *self.problems[:5], *self.wrong_counts[:5]]
 
 
 def race(cluster: Cluster, requests: int, *, kills: bool, settle_s: float = SETTLE_S) -> Outcome:
@@ -120,7 +121,7 @@ def race(cluster: Cluster, requests: int, *, kills: bool, settle_s: float = SETT
     counted = sum((racer.counted for racer in racers), Counter[str]())
     unknown = sum((racer.unknown for racer in racers), Counter[str]())
     return Outcome(
-        sum(racer.sent for racer in racers), sum(racer.errors for racer in racers), settled_s, problems,
+        sum(racer.sent for racer in racers), racers[0].errors + racers[1].errors, settled_s, problems,
         wrong_counts(cluster, counted, unknown), totals(cluster),
     )  # fmt: skip
 
@@ -167,7 +168,7 @@ def main(argv: Sequence[str]) -> int:
     for kills in (False, True):
         outcome = run(options.requests, kills=kills)
         what = "one node killed in the middle" if kills else "no faults"
-        print(f"   {what}: {outcome.sent} requests, {outcome.errors} errors, equal after {outcome.settled_s:.1f} s")
+        print(f"   {what}: {outcome.sent} requests, {outcome.errors.total()} errors, equal in {outcome.settled_s:.1f} s")
         print(f"      {dict(outcome.figures)}")
         for line in outcome.details():
             print(f"      {line}")

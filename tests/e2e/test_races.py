@@ -19,7 +19,7 @@ SECOND = 1000 << 16  # of a stamp
 def test_counters_are_exact_and_nobody_gets_an_error() -> None:
     """That all replicas are equal in the end, too, is what the acceptance script measures."""
     outcome = lost_03_races.run(4000, kills=False, settle_s=0)
-    assert outcome.errors == 0
+    assert not outcome.errors
     assert not outcome.wrong_counts
 
 

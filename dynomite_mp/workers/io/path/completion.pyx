@@ -129,7 +129,9 @@ cdef class Answers:
 
     cdef int hold(self, SourceConn source, uint32_t bucket, bint is_order) except -1:
         """The source's next request waits; it is tried again at the end of every turn."""
-        if is_order and source.wait_bucket == 0:
+        # A claim for an earlier request would stop another io worker's ring, and with it the reply that is awaited.
+        self.stop_waiting(source)
+        if is_order:
             source.wait_bucket = 1 + bucket
             self.order.waits(bucket)
         if not source.is_held:

@@ -441,7 +441,8 @@ cdef class RequestPath(DataPath):
             source.in_flight_bytes -= scan.pos      # as if it had never been read
             source.queue.tail -= 1
             request_release(request)
-            return self.answers.hold(source, order_bucket(place.token), row.access == ACCESS_WRITE)
+            return self.answers.hold(source, order_bucket(place.token),
+                                     row.access == ACCESS_WRITE and place.shard == self.owners.shard_index)
         if place.conflict and not flags & (WITH_LOCAL_ONLY | WITH_FORWARD):
             source.follow(place.has_several or code == SPLIT, place.conflict == CONFLICT_LEAD)
         self.count_request(row, scan.pos)

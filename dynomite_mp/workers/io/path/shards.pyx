@@ -14,7 +14,7 @@ What it is not: it does not know which key is whose (owners), nor how a ring wor
 
 from libc.stdint cimport uint8_t, uint16_t
 
-from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, command_row
+from dynomite_mp.proto.command_lookup cimport ACCESS_READ, ACCESS_WRITE, CommandRow, command_row
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.placing cimport Place
@@ -60,7 +60,10 @@ cdef class Shards:
     cdef int send(self, Request* request, const Place* place, const char* p, size_t n) except -1:
         """One record on the ring to the io worker that owns the shard."""
         cdef ShardLink link = <ShardLink>self.answers.shards[place.shard]
-        cdef int kind = 2 * (command_row(request.command).access == ACCESS_WRITE) + (place.has_several != 0)
+        cdef const CommandRow* row = command_row(request.command)
+        # What asks for that worker's own knowledge of a key stays with it, as a write does.
+        cdef bint stays = row.access != ACCESS_READ or row.is_planned or request.is_lead_asked or request.is_foreign
+        cdef int kind = 2 * stays + (place.has_several != 0)
         cdef int taken = link.send_request(request, place.flags, self.path.now_ns, self.path.timeout_ns, p, n,
                                            request.parent != NULL, kind, <uint16_t>order_bucket(place.token))
         if taken == OFFER_FULL:
