@@ -128,10 +128,16 @@ def leads(node: Node) -> bool:
     return log.rfind("this node leads its share of the keys") > log.rfind("this node leads no keys")
 
 
+def settled_lead_first(cluster: Cluster) -> list[Node]:
+    """After a start or a pause one node stands in for another, until that one leads."""
+    wait_for(lambda: all(map(leads, cluster.nodes)), 30, "all nodes to lead their share")
+    return lead_first(cluster.nodes)
+
+
 def test_a_lead_s_datastore_that_stands_still_gives_nothing_twice(cluster: Cluster) -> None:
     """What it pops when it goes on was given by another lead meanwhile."""
     count = 60
-    lead, other, third = lead_first(cluster.nodes)
+    lead, other, third = settled_lead_first(cluster)
     queue = "queue"
     with other.connect(20) as waiting, third.connect(20) as client:
         client.call("RPUSH", queue, *range(count))
@@ -154,7 +160,7 @@ def test_a_lead_s_datastore_that_stands_still_gives_nothing_twice(cluster: Clust
 
 
 def test_commands_on_two_keys_are_answered_while_their_lead_catches_up(cluster: Cluster) -> None:
-    lead, other, third = lead_first(cluster.nodes)
+    lead, other, third = settled_lead_first(cluster)
     with other.connect(20) as client, third.connect(20) as writer:
         client.call("SET", "a", "v")
         ejects = figures(third)["peer_ejects"]
@@ -176,7 +182,7 @@ def test_commands_on_two_keys_are_answered_while_their_lead_catches_up(cluster: 
 
 def test_when_a_node_is_killed_its_keys_are_led_elsewhere(cluster: Cluster) -> None:
     """The last test of the file."""
-    victim, *others = lead_first(cluster.nodes)
+    victim, *others = settled_lead_first(cluster)
     signal_all(victim.processes(), signal.SIGKILL)
     victim.wait()
     clients = [node.connect(timeout_s=20.0) for node in others]

@@ -58,6 +58,7 @@ class User:
     writable: Patterns = field(default_factory=dict)
     channels: Patterns = field(default_factory=dict)
     may_all: bool = False
+    """Follows from the others; kept, as every request at the desk asks for it."""
 
     def has_password(self, password: bytes) -> bool:
         given = _hash_of(password)

@@ -85,9 +85,8 @@ class Access:
             users = read_users(self._reach.config)
         except ConfigError as problem:
             return str(problem)
-        sessions = self._reach.conversations.open_sessions()  # as whom they have come in
         self._sessions.users = users
-        for session in sessions:
+        for session in self._reach.conversations.open_sessions():
             if session.user is not None and (user := users.get(session.user.name)) != session.user:
                 session.user = user
                 if user is None or not user.is_on or session.is_in_the_middle:

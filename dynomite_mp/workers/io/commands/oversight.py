@@ -1,7 +1,7 @@
 """MONITOR and CLIENT PAUSE: while one of them lasts, every request of this node's clients comes to the desk.
 
 Invariant: it ends by itself. An io worker that has monitors says so once a second, and a pause has its end from the
-start.
+start. An io worker that starts during a pause does not know of it.
 """
 
 import asyncio
