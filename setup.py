@@ -27,7 +27,7 @@ DIRECTIVES = {
 SUPPORT = "dynomite_mp._support"
 """Module of Cython's own functions, which the others share instead of each having them."""
 
-COMPILE = ["-O2", "-g0", "-fno-strict-aliasing", "-DCYTHON_CLINE_IN_TRACEBACK=0"]
+COMPILE = ["-O2", "-g0", "-fno-strict-aliasing", "-fno-plt", "-DCYTHON_CLINE_IN_TRACEBACK=0"]
 LINK: list[str] = []
 if os.environ.get("DYNOMITE_MP_SANITIZE"):
     # A load through NULL is caught by the address sanitizer; -fsanitize=null would also refuse offsetof by hand.

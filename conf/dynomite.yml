@@ -103,9 +103,13 @@ dyn_o_mite:
   # enforces no limit; here it holds.
   #client_connections: 0
 
-  # Password that clients have to give with AUTH or HELLO. The ports of dyn_listen and stats_listen do not ask for
-  # it. Default: none.
+  # Password that clients have to give with AUTH or HELLO, and other machines at stats_listen. The port of
+  # dyn_listen does not ask for it. Default: none.
   #requirepass: secret
+
+  # Whether clients have to give datastore_password, where there is neither requirepass nor aclfile. Default: true,
+  # but for a data_dir of a release that asked for none.
+  #inherit_password: true
 
   # Users and their rights, as Redis writes them: `user NAME RULES` a line. ACL LOAD reads it again. Default: none.
   #aclfile: /etc/dynomite-mp/users.acl

@@ -183,8 +183,11 @@ _REFUSED: tuple[Row, ...] = (
 )
 
 _OWN: tuple[Row, ...] = (
-    ("keys_span_nodes", "the keys of this command belong to different nodes; give them one hash tag"
-     ' (hash_tag: "{}") or use a database from 1 up'),
+    (
+        "keys_span_nodes",
+        "the keys of this command belong to different nodes; give them one hash tag"
+        ' (hash_tag: "{}") or use a database from 1 up',
+    ),
     ("no_owner", "no node owns this key in this rack; check the tokens with dynomite-mp status", NOT_YET),
     ("outcome_unknown", "outcome unknown; read the key before sending the command again", Fate.OPEN),
     ("no_lead", "no replica of the key may execute this command at the moment; send it again", NOT_YET),
@@ -260,7 +263,12 @@ _LATER: tuple[Row, ...] = (
     ),
     ("port_of_nodes", "-ERR dynomite-mp: this is the port of dyn_listen, for nodes; connect to that of listen"),
     ("no_tracking", "-ERR dynomite-mp: clients are not told when keys change; switch client-side caching off"),
-    ("users_by_file", "-ERR dynomite-mp: users come from each node's aclfile; edit that and send ACL LOAD"),
+    ("no_aclfile", "-ERR dynomite-mp: this node has no file of users; set aclfile and restart it"),
+    (
+        "not_described",
+        "-ERR dynomite-mp: the datastore has this command, but it may block, or its keys cannot be told; send it to the"
+        " datastore itself",
+    ),
 )
 
 

@@ -45,6 +45,7 @@ cdef class RouteTable:
     cdef LeadOrder leads
     cdef uint64_t* node_seeds       # by node
     cdef readonly tuple sharing     # by rack: nodes that own keys which this one owns too
+    cdef bint is_node_rack          # each rack is one node, which has its number
     cdef list continuums
     cdef void** circles             # borrowed Continuum, by rack
     cdef int32_t** node_at          # by rack and place in the rack
@@ -52,7 +53,10 @@ cdef class RouteTable:
     cdef list remote_continuums
     cdef void** remote_circles      # borrowed Continuum, by rack
 
-    cdef int owner(self, int rack, uint32_t token) noexcept nogil
+    cdef inline int owner(self, int rack, uint32_t token) noexcept nogil:
+        return rack if self.is_node_rack else self.find_owner(rack, token)
+
+    cdef int find_owner(self, int rack, uint32_t token) noexcept nogil
     cdef int rack_of(self, int node) noexcept nogil
     cdef int plan(self, bint is_write, int level, bint rack_only) noexcept nogil
     cdef uint64_t signature(self, uint32_t token, bint everywhere) noexcept nogil

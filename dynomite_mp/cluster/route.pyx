@@ -66,6 +66,7 @@ cdef class RouteTable:
             for place in range(len(rack_.nodes)):
                 self.node_at[rack][place] = first + place
             first += len(rack_.nodes)
+        self.is_node_rack = all([len(one.nodes) == 1 and one.nodes[0].tokens for one in local.racks])
         self.sharing = _sharing(self)
 
     def __dealloc__(self):
@@ -78,7 +79,7 @@ cdef class RouteTable:
         free(self.remote_circles)
         free(self.node_seeds)
 
-    cdef int owner(self, int rack, uint32_t token) noexcept nogil:
+    cdef int find_owner(self, int rack, uint32_t token) noexcept nogil:
         """Index of the node that owns the token in this rack, NO_OWNER in a rack without tokens."""
         cdef int place = (<Continuum>self.circles[rack]).c_owner(token)
         return NO_OWNER if place < 0 else self.node_at[rack][place]

@@ -224,8 +224,12 @@ class Config:
         differs="C Dynomite reads it and enforces no limit; here it holds", live="workers")
     requirepass: str | None = setting(
         "clients", read.read_text, None,
-        "Password that clients have to give with AUTH or HELLO. The ports of dyn_listen and stats_listen do not ask for"
-        " it.", default_doc="none", example="secret", secret=True)
+        "Password that clients have to give with AUTH or HELLO, and other machines at stats_listen. The port of"
+        " dyn_listen does not ask for it.", default_doc="none", example="secret", secret=True)
+    inherit_password: bool | None = setting(
+        "clients", read.read_bool, None,
+        "Whether clients have to give datastore_password, where there is neither requirepass nor aclfile.",
+        default_doc="true, but for a data_dir of a release that asked for none", example="true")
     aclfile: Path | None = setting(
         "clients", read.read_path, None,
         "Users and their rights, as Redis writes them: `user NAME RULES` a line. ACL LOAD reads it again.",

@@ -39,6 +39,12 @@ cdef class SlabWriter:
     cdef inline void add(self, int i, uint64_t n) noexcept nogil:
         shared_add_single_writer(&self.cells[i], n)
 
+    cdef inline void add_one(self, int count, int size, uint64_t n) noexcept nogil:
+        # One more, of n bytes. Behind a store every pointer is fetched anew, so both places are found first.
+        cdef uint64_t* cells = self.cells
+        shared_add_single_writer(&cells[count], 1)
+        shared_add_single_writer(&cells[size], n)
+
     cdef inline void sub(self, int i, uint64_t n) noexcept nogil:
         shared_add_single_writer(&self.cells[i], 0 - n)
 
@@ -56,11 +62,12 @@ cdef class SlabWriter:
 
     cdef inline void observe(self, int histogram, uint64_t value) noexcept nogil:
         cdef uint64_t* words = self.histograms + histogram * HISTOGRAM_WORDS
-        shared_add_single_writer(&words[histogram_bucket(value)], 1)
+        cdef uint64_t* bucket = words + histogram_bucket(value)
         shared_add_single_writer(&words[HISTOGRAM_BUCKETS], value)
         shared_add_single_writer(&words[HISTOGRAM_BUCKETS + 1], 1)
         if value > shared_load_relaxed(&words[HISTOGRAM_BUCKETS + 2]):
             shared_store_relaxed(&words[HISTOGRAM_BUCKETS + 2], value)
+        shared_add_single_writer(bucket, 1)
 
     cdef bint c_post(self, const char* p, size_t n) noexcept nogil
 

@@ -80,8 +80,18 @@ _REPORT = (messages.EVENT, messages.PING_PROBE)
 _TOPOLOGY = (messages.TOPOLOGY, messages.PING_PROBE)
 _LINKS = (messages.LINK_STATE, messages.PING_PROBE)
 _LEAD = (messages.LEAD_READY, messages.LEADING_SEEN, messages.LEAD_DOUBT)
-_KEYS = (messages.KEY_HOLD, messages.KEY_ASK, messages.KEY_SUM, messages.KEY_APPLY, messages.KEY_RELEASE,
-         messages.KEY_WANT, messages.KEY_COMPARED, messages.KEY_SETTLED, messages.NODE_RETURN, messages.LANE_EMPTY)
+_KEYS = (
+    messages.KEY_HOLD,
+    messages.KEY_ASK,
+    messages.KEY_SUM,
+    messages.KEY_APPLY,
+    messages.KEY_RELEASE,
+    messages.KEY_WANT,
+    messages.KEY_COMPARED,
+    messages.KEY_SETTLED,
+    messages.NODE_RETURN,
+    messages.LANE_EMPTY,
+)
 _KEYS_BACK = (messages.KEY_HELD, messages.KEY_APPLIED, messages.KEY_CAME, messages.NODE_EVENT, messages.LANE_WATCH)
 _SHARD = (messages.SHARD_REQUEST, messages.SHARD_WRITE, messages.SHARD_REPLY, messages.PING_PROBE)
 
@@ -136,8 +146,16 @@ WIRING: Final[tuple[RingRow, ...]] = (
     RingRow(
         Role.REPLICATION,
         Role.IO,
-        (messages.REPLICA_REPLY, messages.PEER_ANSWER, *_KEYS, messages.LEADING, messages.FAR_C_NODES,
-         messages.STORE_GIVEN, messages.NEWS, messages.PING_PROBE),
+        (
+            messages.REPLICA_REPLY,
+            messages.PEER_ANSWER,
+            *_KEYS,
+            messages.LEADING,
+            messages.FAR_C_NODES,
+            messages.STORE_GIVEN,
+            messages.NEWS,
+            messages.PING_PROBE,
+        ),
         MIB,
         FullPolicy.QUEUE,
         "answers of other datacenters, and of the replication process to other nodes",

@@ -16,6 +16,7 @@ from typing import Self
 
 FILE = "node.json"
 NEWEST = "newest_stamp"
+INHERITS = "inherits_password"
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +24,8 @@ class NodeIdentity:
     node_id: int
     boot: int
     newest_stamp: int = 0  # 0: not known
+    inherits_password: bool = False
+    """Unless that is set. Not where a release that asked for none has made the directory: its clients give none."""
 
     @classmethod
     def next(cls, data_dir: Path) -> Self:
@@ -30,15 +33,15 @@ class NodeIdentity:
         path = data_dir / FILE
         try:
             known = json.loads(path.read_text())
-            identity = cls(int(known["node_id"]), int(known["boot"]) + 1, int(known.get(NEWEST, 0)))
+            identity = cls(int(known["node_id"]), int(known["boot"]) + 1, int(known.get(NEWEST, 0)), INHERITS in known)
         except (OSError, ValueError, KeyError, TypeError):
-            identity = cls(secrets.randbits(63) | 1, 1)
+            identity = cls(secrets.randbits(63) | 1, 1, inherits_password=True)
         replace(identity, newest_stamp=0).write(data_dir)
         return identity
 
     def write(self, data_dir: Path) -> None:
         path = data_dir / FILE
-        content = {"node_id": self.node_id, "boot": self.boot}
+        content = {"node_id": self.node_id, "boot": self.boot} | ({INHERITS: True} if self.inherits_password else {})
         fresh = path.with_suffix(".new")
         fresh.write_text(json.dumps(content | ({NEWEST: self.newest_stamp} if self.newest_stamp else {})))
         fresh.replace(path)

@@ -1,23 +1,114 @@
-"""Who may log in at this node, by `aclfile` and `requirepass`.
+"""Who may log in at this node.
 
-Invariant: beside a file there is a user `default` only if one of the two says so. A file that is empty, or half
-written, must not open the node.
+    aclfile, requirepass, or else the datastore's password --a start, ACL LOAD--> in force <-- ACL SETUSER, DELUSER
+
+Those in force stand in the runtime directory, where all processes read them, also one that starts again.
+Invariant: beside an aclfile there is a user `default` only if that or `requirepass` says so. A file that is empty, or
+half written, must not open the node.
 """
+
+import contextlib
+import fcntl
+import logging
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import ConfigError
-from dynomite_mp.proto.redis.users import DEFAULT, User, default_user, users_of
+from dynomite_mp.proto.redis.users import DEFAULT, WORD, User, default_user, guest_of, users_of
+
+log = logging.getLogger("dynomite_mp.supervisor")
+
+IN_FORCE: Final = "users-in-force.acl"
+
+Users = dict[bytes, User]
 
 
-def read_users(config: Config) -> dict[bytes, User]:
-    """By name; ConfigError."""
+def read_users(config: Config) -> Users:
+    """As configured, by name; ConfigError."""
+    if _inherits(config):
+        names = filter(WORD.fullmatch, (DEFAULT, (config.datastore_user or "").encode()))
+        return {name: default_user(config.datastore_password, name) for name in names}
     default = {DEFAULT: default_user(config.requirepass)}
     if config.aclfile is None:
         return default
-    try:
-        users = users_of(config.aclfile.read_bytes(), str(config.aclfile))
-    except OSError as failure:
-        raise ConfigError(f"aclfile {config.aclfile}: {failure.strerror}", "name one that the node can read") from None
+    users = _read(config.aclfile)
     if config.requirepass and DEFAULT in users:
         raise ConfigError(f"{config.aclfile} and requirepass both describe the user default", "leave one of them out")
     return users | default if config.requirepass else users
+
+
+def begin(config: Config, *, inherits_password: bool) -> None:
+    """For a start of the node; whether it `inherits_password` unless that is set."""
+    users = read_users(config)
+    if _inherits(config) and config.inherit_password is None and not inherits_password:
+        log.warning("the datastore has a password and clients need none; set inherit_password to true or false")
+        users = unguarded()
+    try:
+        _write(config.runtime_dir / IN_FORCE, users)
+    except OSError as failure:
+        raise ConfigError(f"runtime_dir {config.runtime_dir}: {failure.strerror}", "name one with room") from None
+
+
+def in_force(config: Config) -> Users:
+    path = config.runtime_dir / IN_FORCE
+    return _read(path) if path.exists() else read_users(config)
+
+
+@contextlib.contextmanager
+def changing(config: Config) -> Iterator[Users]:
+    """Those in force, for one process at a time; after an exception they stay as they are."""
+    with (config.runtime_dir / "users.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        users = in_force(config)
+        yield users
+        _write(config.runtime_dir / IN_FORCE, users)
+
+
+def save(config: Config, users: Users) -> None:
+    assert config.aclfile is not None
+    if config.requirepass:
+        if users.get(DEFAULT) != default_user(config.requirepass):
+            raise ConfigError("the user default is not as requirepass describes it", "describe it in the aclfile alone")
+        users = {name: user for name, user in users.items() if name != DEFAULT}
+    _write(config.aclfile.resolve(), users, is_lasting=True)
+
+
+def unguarded() -> Users:
+    return {DEFAULT: default_user(None)}
+
+
+def may_administer(users: Users, name: bytes, password: bytes, *, changes: bool) -> bool:
+    """By the right to the command that does the like. A user without a password proves nothing, and changes nothing."""
+    user = users.get(name or DEFAULT)
+    known = [user] if user and user.needs_password and user.has_password(password) else []
+    if changes:
+        return any("config|set" in one.commands for one in known)
+    return any(one and "info" in one.commands for one in (*known, guest_of(users)))
+
+
+def _inherits(config: Config) -> bool:
+    has_own = config.requirepass or config.aclfile or config.inherit_password is False
+    return bool(config.datastore and config.datastore_password and not has_own)
+
+
+def _read(path: Path) -> Users:
+    try:
+        return users_of(path.read_bytes(), str(path))
+    except OSError as failure:
+        raise ConfigError(f"aclfile {path}: {failure.strerror}", "name one that the node can read") from None
+
+
+def _write(path: Path, users: Users, *, is_lasting: bool = False) -> None:
+    with tempfile.TemporaryDirectory(dir=path.parent) as folder:
+        fresh = Path(folder) / path.name
+        fresh.touch(0o600)
+        with fresh.open("wb") as file:
+            file.writelines(user.line() + b"\n" for user in users.values())
+            if is_lasting:
+                file.flush()
+                os.fsync(file)
+        fresh.replace(path)

@@ -52,6 +52,7 @@ LACKS_COMMAND: Final = ("ERR unknown command", "NOPERM")
 """An older one, or the user may not use it."""
 LARGEST: Final = "proto-max-bulk-len"
 
+
 class Redis:
     """A store.dialect.Dialect."""
 

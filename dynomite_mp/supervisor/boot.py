@@ -22,6 +22,7 @@ from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import ConfigError, DynomiteError
 from dynomite_mp.ipc.segment import forget
 from dynomite_mp.ipc.slab import Slab, SlabError
+from dynomite_mp.node import user_file
 from dynomite_mp.node.identity import NodeIdentity
 from dynomite_mp.node.lock import Held, LockedFile
 from dynomite_mp.node.paths import NodePaths
@@ -120,6 +121,7 @@ def prepare(options: StartOptions) -> Boot:
         boot.paths.make()
         _take_locks(boot)
         boot.identity = NodeIdentity.next(boot.paths.data_dir)
+        user_file.begin(config, inherits_password=boot.identity.inherits_password)
         sweep_slabs()
         boot.listeners.bind(config.stats_listen, config.io_workers)
         if config.datastore is None:

@@ -109,6 +109,22 @@ def test_keys_of_several_owners(cluster, connect):
     assert "unknown command" in str(client.call("DYNO:IN", "k", "SHUTDOWN"))
 
 
+def test_replicas_get_what_a_function_wrote(cluster, connect):
+    code = """#!lua name=dice
+    redis.register_function('Roll', function(keys)
+      redis.call('rpush', 'undeclared', redis.call('time')[2], redis.call('spop', keys[1])) return %d
+    end)"""
+    connect(0, 1).call("SADD", "faces", *range(1000))
+    for version in (1, 2):
+        assert connect(0).call("FUNCTION", "LOAD", "REPLACE", code % version) == b"dice"
+        assert [connect(number, 1).call("FCALL", "roll", 1, "faces") for number in range(4)] == [version] * 4
+    assert replies(connect(1, 1), "MULTI ; FCALL roll 1 faces ; EXEC")[-1] == b"*1\r\n:2\r\n"
+    assert str(connect(2, 1).call("FCALL", "roll", 1, "undeclared")).endswith("script: Roll, on @user_function:3.")
+    assert connect(0).call("FUNCTION", "DELETE", "dice") == b"OK"
+    assert "Function not found" in str(connect(2, 1).call("FCALL", "roll", 1, "faces"))
+    cluster.wait_equal(database=1)
+
+
 def test_a_script_is_known_at_every_node(connect):
     assert connect(0).call("EVAL", "return 2", 0) == 2
     for number in (1, 2, 3, -1):

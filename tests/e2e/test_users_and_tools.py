@@ -1,11 +1,16 @@
 """Users of an ACL file, and what tools ask, at a node with two io workers."""
 
 import contextlib
+import http.client
+import os
+import signal
+from base64 import b64encode
 
 import pytest
 
 from tests.accept.cluster_parts import many
-from tests.e2e.harness import Nodes, wait_for
+from tests.e2e.harness import STATS_PORT, Nodes, Resp, wait_for
+from tests.load.bare_store import BareStore
 
 USERS = "user root on >root ~* &* +@all\nuser App on >App ~app:* &news +@all -@dangerous\n"
 CLIENTS = 8  # at either io worker, by chance
@@ -101,3 +106,58 @@ def test_command_tells_what_both_the_datastore_and_the_node_serve(connect, node,
     assert b"shutdown" not in names and client.call("COMMAND", "INFO", "shutdown") == [None]
     assert client.call("COMMAND", "LIST", "FILTERBY", "PATTERN", "config|?et") == [b"config|get"]
     assert "client-side caching" in str(client.call("CLIENT", "TRACKING", "ON"))
+
+
+def test_users_that_are_made_by_command_outlive_io_workers_and_can_be_saved(connect, node, aclfile):
+    root, app = connect("root"), connect("App")
+    for rule in ("+nonsense", "~a\nuser evil on nopass", "&a b"):
+        assert "modifier number 2" in str(root.call("ACL", "SETUSER", "root", "off", rule))
+    assert "spaces" in str(root.call("ACL", "SETUSER", "a b"))
+    assert root.call("ACL", "SETUSER", "new", "on", ">new", "~new:*", "+get") == b"OK"
+    assert root.call("ACL", "DELUSER", "App", "nobody") == 1 and app.at_eof()
+    old = {node.pid_of(name) for name in ("io[0]", "io[1]")}
+    for pid in old:
+        os.kill(pid, signal.SIGKILL)
+    wait_for(lambda: old.isdisjoint(row["pid"] for row in node.status()["processes"]), 30, "new io workers")
+    assert str(connect("new").call("GET", "k")).startswith("NOPERM") and aclfile.read_text() == USERS
+    replies = many(connect("root"), [("ACL", "SAVE"), ("ACL", "LOAD"), ("ACL", "USERS")])
+    assert replies == [b"OK", b"OK", [b"new", b"root"]] and ">new" not in aclfile.read_text()
+    node.wait_ready()
+
+
+@pytest.mark.parametrize(
+    ("path", "login", "status"),
+    [
+        ("/health/live", "", 200),
+        ("/metrics", "", 401),
+        ("/metrics", "root:wrong", 401),
+        ("/metrics", "App:App", 401),
+        ("/metrics", "root:root", 200),
+        ("/historeset", "App:App", 403),
+        ("/historeset", "root:root", 200),
+    ],
+)
+def test_callers_from_elsewhere_log_in_at_the_admin_port(connect, node, path, login, status):
+    with contextlib.closing(http.client.HTTPConnection(node.host, STATS_PORT, timeout=20)) as caller:
+        caller.request("GET", path, headers={"Via": "a proxy", "Authorization": b"Basic " + b64encode(login.encode())})
+        assert caller.getresponse().status == status
+
+
+@pytest.mark.parametrize(
+    ("setting", "is_old", "asks"), [(None, False, True), (False, False, False), (None, True, False), (True, True, True)]
+)
+def test_a_node_asks_for_the_password_of_its_datastore(nodes, setting, is_old, asks):
+    with BareStore() as bare, Resp(bare.host, bare.port) as store:
+        store.call("CONFIG", "SET", "requirepass", "its own")
+        node = nodes.make(
+            servers=[f"{bare.host}:{bare.port}:1"], datastore_password="its own", inherit_password=setting
+        )
+        if is_old:
+            node.lock_path.parent.mkdir()
+            node.lock_path.with_name("node.json").write_text('{"node_id": 7, "boot": 1}')
+        with node.start().connect() as client:
+            assert str(client.call("GET", "k")).startswith("NOAUTH") == asks
+            assert many(client, [("AUTH", "default", "its own"), ("INCR", "k")]) == [b"OK", 1]
+            assert client.call("ACL", "SETUSER", "default", ">another") == b"OK"
+        assert str(node.call("GET", "k")).startswith("NOAUTH")
+        assert ("set inherit_password" in node.log()) == (is_old and setting is None)

@@ -234,9 +234,7 @@ def windows(replicas: Mapping[str, KeyState], rest: int = SETTLED_STAMPS) -> tup
     """Bounds of stamps between which all replicas of a restless key are to have the same writes, if they remember them:
     nobody has to send the writes themselves where sums of them are equal. The latest, by `rest`, do not count. () when
     there is nothing to compare, None when sums would not tell."""
-    if any(
-        state.stamp == 0 or state.digest == ABSENT or state.horizon == NOTHING_TOLD for state in replicas.values()
-    ):
+    if any(state.stamp == 0 or state.digest == ABSENT or state.horizon == NOTHING_TOLD for state in replicas.values()):
         return None
     settled = max(state.stamp for state in replicas.values()) - rest
     overwritten = {state.overwritten for state in replicas.values()}

@@ -50,9 +50,7 @@ Choice = tuple[int, int]  # an end, and 1 if it is an odd one
 
 
 def _missing(error: ImportError) -> ConfigError:
-    return ConfigError(
-        f"encrypted peer traffic needs the cryptography package ({error})", "pip install cryptography"
-    )
+    return ConfigError(f"encrypted peer traffic needs the cryptography package ({error})", "pip install cryptography")
 
 
 class ClusterKey:

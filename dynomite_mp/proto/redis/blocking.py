@@ -23,6 +23,7 @@ Words = Sequence[bytes]
 NOTHING: Final = (*NULLS, b"*0\r\n")
 NUMBER: Final = re.compile(rb"[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?|[-+]?inf|0x[0-9a-f]{1,16}", re.IGNORECASE)
 LONGEST_MS: Final = 1 << 62
+SIDES: Final = {b"list": {b"left", b"right"}, b"zset": {b"min", b"max"}}
 STREAM_OPTIONS: Final = {b"block": 1, b"count": 1, b"group": 2, b"noack": 0}
 
 
@@ -112,6 +113,8 @@ def _pop(words: Words) -> Blocking:
 
 
 def _move(words: Words) -> Blocking:
+    if not SIDES[b"list"].issuperset(map(bytes.lower, words[3:-1])):
+        raise ProtocolError("ERR syntax error")
     return Blocking(b"list", words[1:2], _seconds(words[-1]), (words[0][1:].upper(),), words[2:-1])
 
 
@@ -119,8 +122,11 @@ def _pop_many(words: Words) -> Blocking:
     count = integer_of(words[2]) or 0
     if count <= 0:
         raise ProtocolError("ERR numkeys should be greater than 0")
-    if 3 + count >= len(words):
+    side, *options = [word.lower() for word in words[3 + count :]] or [b""]
+    if side not in SIDES[_kind(words)] or (options and options[:-1] != [b"count"]):
         raise ProtocolError("ERR syntax error")
+    if options and (integer_of(options[1]) or 0) <= 0:
+        raise ProtocolError("ERR count should be greater than 0")
     before = words[0][1:].upper(), b"1"
     return Blocking(_kind(words), words[3 : 3 + count], _seconds(words[1]), before, words[3 + count :])
 

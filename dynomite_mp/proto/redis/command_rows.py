@@ -328,12 +328,15 @@ reset            1     -         -     answered   -     -     -         -       
 select           2     -         -     answered   -     -     -         -                pin     -           -
 @server
 acl|cat          -2    -         -     answered   -     -     -         -                desk    -           -
+acl|deluser      -3    -         -     answered   -     -     -         -                desk    -           -
 acl|dryrun       -4    -         -     answered   -     -     -         -                desk    -           -
 acl|genpass      -2    -         -     answered   -     -     -         -                desk    -           -
 acl|getuser      3     -         -     answered   -     -     -         -                desk    -           map
 acl|help         2     -         -     answered   -     -     -         -                desk    -           -
 acl|list         2     -         -     answered   -     -     -         -                desk    -           -
 acl|load         2     -         -     answered   -     -     -         -                desk    -           -
+acl|save         2     -         -     answered   -     -     -         -                desk    -           -
+acl|setuser      -3    -         -     answered   -     -     -         -                desk    -           -
 acl|users        2     -         -     answered   -     -     -         -                desk    -           -
 acl|whoami       2     -         -     answered   -     -     -         -                desk    -           -
 command          -1    -         -     answered   -     -     -         -                desk    -           sets
@@ -374,6 +377,7 @@ slowlog|len      2     -         -     local_node -     -     -         -       
 slowlog|reset    2     -         -     local_node -     -     -         -                -       always      -
 swapdb           3     -         write answered   -     -     lead      -                desk    -           -
 time             1     -         -     local_node -     -     -         -                -       always      -
+wait             3     -         -     answered   -     -     -         -                desk    -           -
 @dyno
 dyno             -2    -         -     answered   -     -     -         -                -       -           -
 dyno_config:conn_consistency 2 - -     answered   -     -     -         -                pin     -           -
@@ -387,17 +391,12 @@ script|debug    3     -        -      -
 script|show     3     -        -      -
 @no_tracking
 client|caching  3     -        -      pin
-@users_by_file
-acl|deluser     -3    -        -      -
-acl|save        2     -        -      -
-acl|setuser     -3    -        -      -
 @never_on_shared_connection
 client|import-source 3 -       -      -
 psync           -3    -        -      lease
 replconf        -1    -        -      lease
 sync            1     -        -      lease
 @replicas_by_level
-wait            3     -        -      lease
 waitaof         4     -        -      lease
 @cluster_disabled
 asking          1     -        -      -

@@ -104,6 +104,10 @@ class Command:
         head, bar, _ = self.name.partition("|")
         return head if bar else None
 
+    def takes(self, words: Sequence[bytes]) -> bool:
+        """By their number."""
+        return len(words) == self.arity or 0 > self.arity >= -len(words)
+
 
 @dataclass(frozen=True, slots=True)
 class KeySpec:

@@ -147,6 +147,21 @@ def frame_replies(data):
     return frames, framer.consumed, framer.error
 
 
+def replies_from(bytes data, size_t at):
+    """The whole replies from that place on, each as it is."""
+    cdef const char* p = data
+    cdef size_t n = len(data)
+    cdef ReplyScan s
+    found = []
+    while at < n:
+        reply_scan_reset(&s)
+        if next_reply(p + at, n - at, &s) != FRAME_OK:
+            break
+        found.append(p[at:at + s.pos])
+        at += s.pos
+    return found
+
+
 def frame_keys(bytes frame):
     """The keys of one whole request in array form, by the command table; ProtocolError for anything else.
 

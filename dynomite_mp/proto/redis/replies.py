@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.proto.redis.framer import frame_replies
+from dynomite_mp.proto.redis.framer import replies_from
 
 OK_LINE: Final = b"+OK\r\n"
 NULLS: Final = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
@@ -59,7 +59,7 @@ def array_of(replies: Sequence[bytes], kind: bytes = b"*") -> bytes:
 
 def elements_of(reply: bytes) -> list[bytes]:
     """Of an array or a map, each as it is."""
-    return [frame.raw for frame in frame_replies(reply[reply.index(b"\n") + 1 :])[0]]
+    return replies_from(reply, reply.index(b"\n") + 1)
 
 
 def text_of(reply: bytes) -> bytes:

@@ -9,7 +9,7 @@ from libc.stdint cimport int64_t, uint16_t
 from libc.stdio cimport snprintf
 from libc.string cimport strlen
 
-from dynomite_mp.proto.buffer cimport Buf, buf_append, buf_tail
+from dynomite_mp.proto.buffer cimport Buf, buf_append, buf_free, buf_init, buf_len, buf_ptr, buf_tail
 from dynomite_mp.proto.command_lookup cimport CommandRow, command_row
 
 cdef enum:
@@ -53,5 +53,17 @@ cdef int put_key_request(Buf* out, uint16_t command, const char* key, size_t n) 
 
 
 def request_of(args):
-    """The bytes of a request with these arguments, each bytes; for tests and the cold side."""
-    return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
+    """The bytes of a request with these arguments: text as UTF-8, numbers in decimal."""
+    cdef Buf out
+    cdef bytes word
+    buf_init(&out)
+    try:
+        if put_array(&out, len(args)) < 0:
+            raise MemoryError
+        for arg in args:
+            word = bytes(arg) if isinstance(arg, bytes) else str(arg).encode()
+            if put_bulk(&out, word, len(word)) < 0:
+                raise MemoryError
+        return buf_ptr(&out)[:buf_len(&out)]
+    finally:
+        buf_free(&out)

@@ -3,13 +3,14 @@
 import re
 from typing import Final
 
+from dynomite_mp.proto.redis.request_writer import request_of
+
 INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
 
 def request(*words: str | bytes | int) -> bytes:
     """One command in array form; text as UTF-8, numbers in decimal."""
-    parts = [word if isinstance(word, bytes) else str(word).encode() for word in words]
-    return b"*%d\r\n" % len(parts) + b"".join([b"$%d\r\n%b\r\n" % (len(part), part) for part in parts])
+    return request_of(words)
 
 
 def integer_of(word: bytes) -> int | None:

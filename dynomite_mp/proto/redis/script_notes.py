@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.proto.redis.commands import COMMANDS
+from dynomite_mp.proto.redis.function_scripts import function_of
 from dynomite_mp.proto.redis.replies import elements_of, encode_reply, is_error, text_of
 
 READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "read")
@@ -96,6 +97,9 @@ def opened(text: bytes, reply: bytes, protocol: int) -> tuple[bytes, list[Call]]
         return result[0] if result else encode_reply(None, protocol), calls
     message = text_of(result[0]).replace(b"\r", b" ").replace(b"\n", b" ")
     line = int(result[1][1:]) or _line_of_tail_call(text)
+    if function := function_of(text):
+        message = message.replace(b"user_script:", b"user_function:", 1)
+        return b"-%b script: %b, on @user_function:%d.\r\n" % (message, function, line), calls
     return b"-%b script: %b, on @user_script:%d.\r\n" % (message, name_of(text), line), calls
 
 
@@ -115,6 +119,8 @@ def _calls(notes: bytes) -> Iterator[Call]:
 
 def _reply_of(value: Any) -> bytes:
     """A reply as Lua has it, as far as effects depend on it."""
+    if type(value) is int:
+        return b":%d\r\n" % value
     if isinstance(value, list):
         return b"*%d\r\n%b" % (len(value), b"".join(map(_reply_of, value)))
     if isinstance(value, dict):  # a status; with setresp(3) a double, a set or a map

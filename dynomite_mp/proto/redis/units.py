@@ -22,6 +22,7 @@ from dynomite_mp.proto.redis.requests import request
 # How a unit is executed
 TOGETHER: Final = b"exec"  # between MULTI and EXEC, if nothing has changed that its watch looks at
 SINGLE: Final = b"one"
+READ: Final = b"read"  # a single one, of which replicas get nothing
 WATCH: Final = b"watch"  # its requests begin or widen the watch
 UNWATCH: Final = b"unwatch"
 
@@ -65,6 +66,8 @@ class Done:
     """That make an equal datastore equal again."""
     messages: list[Sequence[bytes]] = field(default_factory=list)
     """Requests that publish."""
+    is_unsure: bool = False
+    """One of them is not in the table: it may have written any of the declared keys, and otherwise at a replica."""
     _selected: int | None = None
     _is_plain: bool = True  # each write is one that nodes take by itself
 
@@ -74,6 +77,7 @@ class Done:
         if is_error(reply) and not (row and row.resp3_shape == "script" and not reply.startswith(b"-NOSCRIPT")):
             return
         if row is None:  # of a module, or newer than the table: it may have written
+            self.is_unsure = True
             self._add(request(*words))
         elif row.name in MESSAGES:
             self.messages.append(words)

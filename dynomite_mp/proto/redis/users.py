@@ -9,7 +9,7 @@ What it is not: it does not see what a script calls.
 import hashlib
 import hmac
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -38,6 +38,7 @@ STANDS_FOR: Final = {
     b"sanitize-payload": b"",  # the datastore's own user decides
     b"skip-sanitize-payload": b"",
 }
+WORD: Final = re.compile(rb"[^\s\0]+")  # of a line of the file
 KEY_RULE: Final = re.compile(rb"(%R|%RW|%WR|)~(.*)", re.IGNORECASE)
 HASH_RULE: Final = re.compile(rb"[#!][0-9a-f]{64}")
 NO_KEY: Final = "this user has no permissions to access one of the keys used as arguments"
@@ -129,6 +130,8 @@ class User:
         return True
 
     def _follow_pattern(self, rule: bytes) -> bool:
+        if not WORD.fullmatch(rule):
+            return False
         if found := KEY_RULE.fullmatch(rule):
             self.readable[found[2]] = patterns.compiled(found[2])
             if found[1].upper() != b"%R":
@@ -152,16 +155,22 @@ class User:
         if not (named and rule.startswith((b"+", b"-"))):
             return False
         self.commands = self.commands | named if rule.startswith(b"+") else self.commands - named
-        self.command_rules = [rule] if name == "@all" else [*self.command_rules, rule]
+        self.command_rules = [rule] if name == "@all" else [*(one for one in self.command_rules if one != rule), rule]
         return True
 
 
-def default_user(password: str | None) -> User:
+def default_user(password: str | None, name: bytes = DEFAULT) -> User:
     """Who may do everything."""
-    user = User(DEFAULT)
+    user = User(name)
     for rule in (b"on", b">" + password.encode() if password else b"nopass", b"~*", b"&*", b"+@all"):
         user.follow(rule)
     return user
+
+
+def guest_of(users: Mapping[bytes, User]) -> User | None:
+    """Who a client is before it says so."""
+    user = users.get(DEFAULT)
+    return user if user and user.is_on and not user.needs_password else None
 
 
 def users_of(text: bytes, source: str) -> dict[bytes, User]:

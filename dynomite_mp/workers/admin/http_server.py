@@ -5,7 +5,7 @@ a parser: h11 reads and writes HTTP.
 
     accept -> HttpServer (at most so many, none old) -> HttpConnection (h11, one request) -> HttpServer.answer:
                  match the table, 404 / 405            [find]
-                 mutating: who may                     [refusal_of_mutation]
+                 who may                               [refusal_of]
                  run the row under a deadline          [504 past it, 500 when it raises]
                  one answer, then close
 
@@ -13,13 +13,14 @@ Invariants:
 - One connection carries one request and lives at most `CONNECTION_LIFE_S`, whatever it sends or does not read, so that
   a slow or idle client costs one descriptor for that long and nobody else anything. The C server closes after each
   answer too, so no tool can count on more.
-- A verb that changes anything runs only for a caller on the same machine or with the admin token. A web page open in a
-  browser on that machine is not such a caller: a request that carries the marks of another site, or of a proxy in
-  between, needs the token.
+- A verb that changes anything runs only for a caller on the same machine, with the admin token or with a user's
+  password. A web page open in a browser on that machine is not such a caller: a request that carries the marks of
+  another site needs the token, and one by a proxy counts as from elsewhere.
 - No answer says OK for something that was not done.
 """
 
 import asyncio
+import base64
 import hmac
 import ipaddress
 import logging
@@ -32,6 +33,7 @@ from urllib.parse import unquote, urlsplit
 
 import h11
 
+from dynomite_mp.node.user_file import Users, may_administer, unguarded
 from dynomite_mp.workers.admin.routes import ROUTES, Answer, RestService, Route
 
 log = logging.getLogger(__name__)
@@ -42,6 +44,7 @@ MAX_CONNECTIONS: Final = 128
 MAX_HEAD_BYTES: Final = 16 * 1024
 MAX_BODY_BYTES: Final = 64 * 1024  # no verb reads one
 
+OPEN_PATHS: Final = ("/ping", "/health/live", "/health/ready")  # for balancers, which know no password
 PROXY_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
 
 
@@ -121,6 +124,32 @@ def refusal_of_mutation(local: bool, headers: Mapping[str, str], admin_token: st
     return None
 
 
+def login_of(headers: Mapping[str, str]) -> tuple[bytes, bytes]:
+    """Name and password; empty where the request has none."""
+    scheme, _, coded = headers.get("authorization", "").partition(" ")
+    try:
+        name, _, password = base64.b64decode(coded if scheme.lower() == "basic" else "").partition(b":")
+    except ValueError:
+        return b"", b""
+    return name, password
+
+
+def refusal_of(
+    route: Route, local: bool, headers: Mapping[str, str], admin_token: str | None, users: Callable[[], Users]
+) -> Answer | None:
+    """Who may change anything may read, too; others go by the users of the clients' port."""
+    why = refusal_of_mutation(local, headers, admin_token)
+    if why is None or route.path in OPEN_PATHS:
+        return None
+    is_lured = route.mutating and is_foreign_page(headers)  # a browser sends a password that it knows by itself
+    if not is_lured and may_administer(users(), *login_of(headers), changes=route.mutating):
+        return None
+    if route.mutating:
+        return Answer.text(why + "\n", HTTPStatus.FORBIDDEN)
+    sentence = "send name and password of a user who may run INFO, or 'Authorization: Bearer <admin_token>'\n"
+    return Answer.text(sentence, HTTPStatus.UNAUTHORIZED, {"WWW-Authenticate": 'Basic realm="dynomite-mp"'})
+
+
 # ---------------------------------------------------------------- which row
 
 
@@ -178,7 +207,9 @@ class HttpServer:
         answered: Callable[[int], None],
         limit: int,
         life_s: float,
+        users: Callable[[], Users] = unguarded,
     ) -> None:
+        self._users = users
         self._service = service
         self._admin_token = admin_token
         self._answered = answered
@@ -220,11 +251,9 @@ class HttpServer:
         if isinstance(found, Answer):
             return found
         route, words = found
-        if route.mutating:
-            refusal = refusal_of_mutation(is_local(transport), headers_of(request), self._admin_token)
-            if refusal is not None:
-                return Answer.text(refusal + "\n", HTTPStatus.FORBIDDEN)
         try:
+            if refusal := refusal_of(route, is_local(transport), headers_of(request), self._admin_token, self._users):
+                return refusal
             async with asyncio.timeout(REQUEST_DEADLINE_S):
                 return await route.handler(self._service, words)
         except TimeoutError:

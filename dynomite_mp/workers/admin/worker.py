@@ -20,6 +20,7 @@ from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.figures.node import identity_of
 from dynomite_mp.ipc.proxies import SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.node import user_file
 from dynomite_mp.workers.admin import http_server as admin_http
 from dynomite_mp.workers.admin.http_server import HttpServer
 from dynomite_mp.workers.admin.live_settings import LiveSettings
@@ -28,7 +29,7 @@ from dynomite_mp.workers.admin.routes import CommandRefused, RestService
 from dynomite_mp.workers.base import Worker, WorkerContext
 
 COMMAND_DEADLINE_S: Final = 5.0
-REFUSALS: Final = frozenset({403, 503})
+REFUSALS: Final = frozenset({401, 403, 503})
 
 
 class SupervisorLink:
@@ -83,6 +84,7 @@ class AdminWorker(Worker):
             self._count_answer,
             admin_http.MAX_CONNECTIONS,
             admin_http.CONNECTION_LIFE_S,
+            lambda: user_file.in_force(self.config),
         )
         loop = asyncio.get_running_loop()
         for sock in self.context.sockets:

@@ -47,8 +47,7 @@ class Doors:
             _refuse(fd)
             return
         client = self._path.accept(fd, _text(address) or str(self.config.listen))
-        if self.config.requirepass or self.config.aclfile or self._path.conversations.attends_all:
-            self._path.conversations.session_of(client)  # without one its requests would pass the desk by
+        self._path.conversations.receive(client)
         self._gauges.count("client_connections_total")
 
     def _on_peer(self, fd: int, address: Any) -> None:

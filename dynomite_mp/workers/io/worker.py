@@ -470,7 +470,7 @@ class IoWorker(Worker):
             self._sessions.note_server(link.hello)
         if link.is_up and (self._is_serving or link.times_up > 1):
             self._way_back.begin("the datastore was away", Missing.EVERYTHING)
-            self._desk.functions.on_new_datastore()
+            self._desk.on_new_datastore()
         if any(o.is_up for o in self._links) and all(o.is_up or o.is_unsupported for o in self._links):
             self._first_up.set()
 

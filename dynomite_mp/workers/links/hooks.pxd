@@ -31,6 +31,7 @@ cpdef enum:
 cdef class DataPath(PollSet):
     cdef readonly SlabWriter slab
     cdef IoCells cells
+    cdef bint foresees              # whether foresee() is worth its call
     cdef const Protocol* protocol   # what clients and the datastore speak
     cdef object sessions            # answers HELLO, CLIENT, COMMAND ...
     cdef object schedule_tick

@@ -196,7 +196,7 @@ cdef inline void request_is_stamped(Request* request) noexcept nogil:
     request.is_foreign = request.stamp != 0 and not request.is_repeatable
 
 cdef Request* request_new() noexcept nogil
-cdef void request_release(Request* request) noexcept
+cdef void request_free(Request* request) noexcept
 
 cdef void slots_init(SlotQueue* queue) noexcept nogil
 cdef void slots_free(SlotQueue* queue) noexcept nogil
@@ -209,6 +209,7 @@ cdef inline Slot* slots_push(SlotQueue* queue) noexcept nogil:
     slot = &queue.slots[queue.tail & queue.mask]
     memset(slot, 0, sizeof(Slot))
     queue.tail += 1
+    request_fetch(&queue.slots[(queue.tail + 2) & queue.mask], 1)
     return slot
 cdef inline uint64_t slots_len(SlotQueue* queue) noexcept nogil:
     return queue.tail - queue.head
@@ -229,3 +230,10 @@ cdef inline uint64_t queue_len(RequestQueue* queue) noexcept nogil:
     return queue.tail - queue.head
 cdef inline Request* queue_head(RequestQueue* queue) noexcept nogil:
     return queue.items[queue.head & queue.mask] if queue.tail != queue.head else NULL
+
+
+cdef inline void request_release(Request* request) noexcept:
+    """One of those that hold it lets go."""
+    request.refs -= 1
+    if request.refs == 0:
+        request_free(request)

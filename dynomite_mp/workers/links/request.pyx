@@ -69,27 +69,25 @@ cdef Request* request_unused() noexcept nogil:
     return unused - 1
 
 
-cdef void request_release(Request* request) noexcept:
-    """One of those that hold it lets go."""
+cdef void request_free(Request* request) noexcept:
+    """Nobody holds it any more."""
     global free_list
-    request.refs -= 1
-    if request.refs == 0:
-        if request.reply != NULL:
-            free(request.reply)
-        if request.replies != NULL:
-            reply_set_free(request.replies)
-        if request.probed != NULL:
-            buf_free(&request.probed.request)
-            buf_free(&request.probed.reply)
-            buf_free(&request.probed.replies)
-            buf_free(&request.probed.told)
-            free(request.probed)
-        if request.fragments != NULL:
-            Py_DECREF(<object>request.fragments)
-        if request.parent != NULL:
-            request_release(request.parent)
-        request.parent = free_list
-        free_list = request
+    if request.reply != NULL:
+        free(request.reply)
+    if request.replies != NULL:
+        reply_set_free(request.replies)
+    if request.probed != NULL:
+        buf_free(&request.probed.request)
+        buf_free(&request.probed.reply)
+        buf_free(&request.probed.replies)
+        buf_free(&request.probed.told)
+        free(request.probed)
+    if request.fragments != NULL:
+        Py_DECREF(<object>request.fragments)
+    if request.parent != NULL:
+        request_release(request.parent)
+    request.parent = free_list
+    free_list = request
 
 
 cdef void slots_init(SlotQueue* queue) noexcept nogil:

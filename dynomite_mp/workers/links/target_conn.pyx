@@ -22,9 +22,10 @@ import logging
 
 from cpython.ref cimport PyObject, Py_XDECREF
 from libc.stdint cimport uint64_t
+from libc.string cimport memcpy
 
 from dynomite_mp.ipc.counters cimport SlabWriter
-from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_consume, buf_len, buf_ptr, buf_reserve
+from dynomite_mp.proto.buffer cimport buf_clear, buf_consume, buf_len, buf_ptr, buf_reserve
 from dynomite_mp.workers.links.conn cimport Conn, socket_error
 from dynomite_mp.workers.links.request cimport (
     SLOT_HANDSHAKE, SLOT_REQUEST, Slot, request_fetch, slots_at, slots_free, slots_init, slots_len, slots_push,
@@ -120,14 +121,18 @@ cdef class TargetConn(Conn):
     cdef Slot* enqueue(self, const char* head, size_t head_len, const char* p, size_t n) noexcept:
         """head + p behind what is to be sent, and the slot for the reply; NULL when memory is out."""
         cdef Slot* slot
-        if buf_reserve(&self.outbuf, head_len + n) < 0:
+        cdef char* room
+        if self.outbuf.cap - self.outbuf.tail < head_len + n and buf_reserve(&self.outbuf, head_len + n) < 0:
             return NULL
         slot = slots_push(&self.slots)
         if slot == NULL:
             return NULL
+        room = self.outbuf.data + self.outbuf.tail
+        self.outbuf.tail += head_len + n
         if head_len:
-            buf_append(&self.outbuf, head, head_len)
-        buf_append(&self.outbuf, p, n)
+            memcpy(room, head, head_len)
+        if n:
+            memcpy(room + head_len, p, n)
         slot.size = head_len + n
         slot.kind = SLOT_REQUEST
         slot.queued_ns = self.poll.now_ns
@@ -136,7 +141,8 @@ cdef class TargetConn(Conn):
         self.path.in_flight += 1
         if not self.path.ticking:
             self.path.start_ticking()
-        self.poll.mark_dirty(self)
+        if not self.is_dirty:
+            self.poll.mark_dirty(self)
         return slot
 
     cdef void undo(self) noexcept:

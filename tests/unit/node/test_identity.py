@@ -12,8 +12,8 @@ def test_a_node_is_known_again(tmp_path: Path) -> None:
     first = NodeIdentity.next(tmp_path)
     assert 0 < first.node_id < 2**63
     assert first.boot == 1
-    assert NodeIdentity.next(tmp_path) == NodeIdentity(first.node_id, 2)
-    assert NodeIdentity.next(tmp_path) == NodeIdentity(first.node_id, 3)
+    assert NodeIdentity.next(tmp_path) == replace(first, boot=2)
+    assert NodeIdentity.next(tmp_path) == replace(first, boot=3)
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"node_id": "x", "boot": 1}', "\x00"])
@@ -30,5 +30,5 @@ def test_two_nodes_are_two(tmp_path: Path) -> None:
 def test_the_newest_write_is_known_after_an_ordered_stop_and_only_then(tmp_path: Path) -> None:
     first = NodeIdentity.next(tmp_path)
     replace(first, newest_stamp=2**62 + 1).write(tmp_path)
-    assert NodeIdentity.next(tmp_path) == NodeIdentity(first.node_id, 2, newest_stamp=2**62 + 1)
-    assert NodeIdentity.next(tmp_path) == NodeIdentity(first.node_id, 3)
+    assert NodeIdentity.next(tmp_path) == replace(first, boot=2, newest_stamp=2**62 + 1)
+    assert NodeIdentity.next(tmp_path) == replace(first, boot=3)

@@ -1,9 +1,10 @@
-"""Whether a client may ask something, and the ACL commands. Users come from the node's file alone (node.user_file).
+"""Whether a client may ask something, and the ACL commands. Users are those of this node (node.user_file).
 
 Invariants: an io worker that cannot read the file at its start lets nobody in until it can; rights that a client has
 used for something that lasts, as a subscription, end with its connection.
 """
 
+import copy
 import logging
 import secrets
 from collections.abc import Callable
@@ -11,13 +12,14 @@ from functools import partial
 from typing import Final
 
 from dynomite_mp.errors import ConfigError
-from dynomite_mp.node.user_file import read_users
+from dynomite_mp.node import user_file
+from dynomite_mp.node.user_file import Users
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.categories import categories
 from dynomite_mp.proto.redis.commands import Command, command_of
 from dynomite_mp.proto.redis.replies import OK_LINE, Error, Reply, encode_reply, error_line
 from dynomite_mp.proto.redis.requests import integer_of
-from dynomite_mp.proto.redis.users import FOR_ALL, User
+from dynomite_mp.proto.redis.users import DEFAULT, FOR_ALL, WORD, User
 from dynomite_mp.workers.io.commands.connection import OK, Session, Sessions, help_of
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
@@ -30,6 +32,7 @@ NO_SCRIPT: Final = (
 )
 
 Answer = Callable[[Session, list[bytes]], Reply]
+Change = Callable[[Users, list[bytes]], bytes]
 
 
 class Access:
@@ -49,7 +52,13 @@ class Access:
             "help": lambda *_: help_of("acl"),
         }
         self.handlers: Handlers = {f"acl|{name}": partial(_encoded, answer) for name, answer in answers.items()}
-        self.handlers["acl|load"] = lambda *_: Later(self._load_everywhere())
+        changes: dict[str, Change] = {
+            "load": self._read_file,
+            "save": self._write_file,
+            "setuser": _set_user,
+            "deluser": _delete_users,
+        }
+        self.handlers |= {f"acl|{name}": partial(self._begin, change) for name, change in changes.items()}
         reach.hearing.handlers["load_users"] = self._load
         sessions.users = {}
         if problem := self._load():
@@ -63,26 +72,47 @@ class Access:
         return b"-NOPERM %b\r\n" % why.encode() if why else b""
 
     def tick(self) -> None:
-        if not self._sessions.users:  # nobody could say ACL LOAD
+        if not self._sessions.users:  # they could not be read
             self._load()
 
     def _denial(self, user: User, row: Command, words: list[bytes]) -> str:
         may_script = user.may_all or self._reach.config.acl_unchecked_scripts
         return user.denial(row, words) or ("" if may_script or row.resp3_shape != "script" else NO_SCRIPT)
 
-    async def _load_everywhere(self) -> bytes:
+    def _begin(self, change: Change, _session: Session, words: list[bytes]) -> Later:
+        return Later(self._change(change, words[2:]))
+
+    async def _change(self, change: Change, args: list[bytes]) -> bytes:
         config = self._reach.config
-        if config.aclfile is None:
-            return b"-ERR dynomite-mp: this node has no file of users; set aclfile and restart it\r\n"
-        problems = await self._reach.hearing.ask(OWN_NODE, "load_users")
+        try:
+            with user_file.changing(config) as users:
+                reply = change(users, args)
+            problems = await self._reach.hearing.ask(OWN_NODE, "load_users")
+        except (ConfigError, OSError) as problem:
+            problems = [str(problem)]
         if any(problems):
             return encode_reply(Error("ERR " + " ".join(max(problems).split())), 2)
-        return OK_LINE if len(problems) == config.io_workers else error_line("call_lost")
+        return reply if len(problems) == config.io_workers else error_line("call_lost")
+
+    def _read_file(self, users: Users, _args: list[bytes]) -> bytes:
+        if self._reach.config.aclfile is None:
+            return error_line("no_aclfile")
+        users.clear()
+        users |= user_file.read_users(self._reach.config)
+        if not users:  # nobody could mend that
+            raise ConfigError("the aclfile names no user", "write one into it")
+        return OK_LINE
+
+    def _write_file(self, users: Users, _args: list[bytes]) -> bytes:
+        if self._reach.config.aclfile is None:
+            return error_line("no_aclfile")
+        user_file.save(self._reach.config, users)
+        return OK_LINE
 
     def _load(self) -> str:
         """Why the users stay as they are, or nothing."""
         try:
-            users = read_users(self._reach.config)
+            users = user_file.in_force(self._reach.config)
         except ConfigError as problem:
             return str(problem)
         self._sessions.users = users
@@ -114,13 +144,31 @@ class Access:
             return Error(f"ERR User {name.decode('latin-1')!a} not found")
         if row is None:
             return Error(f"ERR Command {words[0].decode('latin-1')!a} not found")
-        if len(words) < abs(row.arity) or 0 < row.arity < len(words):
+        if not row.takes(words):
             return Error(f"ERR wrong number of arguments for '{row.name}' command")
         return self._denial(user, row, words) or OK
 
 
 def _encoded(answer: Answer, session: Session, words: list[bytes]) -> bytes:
     return encode_reply(answer(session, words[2:]), session.protocol)
+
+
+def _set_user(users: Users, args: list[bytes]) -> bytes:
+    name, *rules = args
+    if not WORD.fullmatch(name):
+        return b"-ERR Usernames can't contain spaces or null characters\r\n"
+    user = copy.deepcopy(users.get(name)) or User(name)
+    for place, rule in enumerate(rules, 1):
+        if rule and not user.follow(rule):
+            return b"-ERR Error in ACL SETUSER modifier number %d: Syntax error, or one that no node serves\r\n" % place
+    users[name] = user
+    return OK_LINE
+
+
+def _delete_users(users: Users, names: list[bytes]) -> bytes:
+    if DEFAULT in names:
+        return b"-ERR The 'default' user cannot be removed\r\n"
+    return b":%d\r\n" % sum(users.pop(name, None) is not None for name in names)
 
 
 def _category(_session: Session, args: list[bytes]) -> Reply:

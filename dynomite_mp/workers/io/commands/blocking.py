@@ -59,6 +59,8 @@ class Line:
     is_served: bool = False
     is_stirred: bool = False
     has_changed: bool = False
+    newcomers: list[asyncio.Future[None]] = field(default_factory=list)
+    """They try when those have had the turns that are due."""
 
 
 class BlockedClients:
@@ -101,6 +103,10 @@ class BlockedClients:
         return None if form is None else Later(self._serve(session, form))
 
     async def _serve(self, session: Session, form: Blocking) -> bytes:
+        for key in form.keys:
+            if (line := self._lines.get(named(session.database, key))) and line.is_served:
+                line.newcomers.append(self._reach.loop.create_future())
+                await line.newcomers[-1]
         reply = await (self._read(session, form) if form.ids else self._pop(session, form))
         if reply in NOTHING:
             reply = b"" if session.is_leaving or self._is_draining else await self._wait(session, form)
@@ -189,12 +195,15 @@ class BlockedClients:
         try:
             while line.is_stirred:
                 has_changed, line.has_changed, line.is_stirred = line.has_changed, False, False
+                earlier, line.newcomers = line.newcomers, []
                 if has_changed:
                     await self._take_turns(name, line, None)
                 if any(not waiter.reply.done() for waiter in line.waiters):
                     await self._take_turns(name, line, await self._look(name))
+                _let_in(earlier)
         finally:
             line.is_served = False
+            _let_in(line.newcomers)
 
     async def _look(self, name: bytes) -> bytes | None:
         """The kind of the key's value; None: nobody says."""
@@ -233,3 +242,10 @@ class BlockedClients:
             return False
         waiter.end(found if is_error(found) else waiter.form.answer(key, found))
         return True
+
+
+def _let_in(newcomers: list[asyncio.Future[None]]) -> None:
+    for newcomer in newcomers:
+        if not newcomer.done():
+            newcomer.set_result(None)
+    newcomers.clear()

@@ -5,14 +5,15 @@ from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.replies import OK_LINE, Reply, encode_reply, error_line, plain_text
+from dynomite_mp.proto.redis.replies import OK_LINE, error_line, plain_text
 from dynomite_mp.proto.redis.requests import integer_of
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
 TYPES: Final = (b"normal", b"pubsub", b"master", b"replica", b"slave")
 UNANSWERED: Final = {b"on": 0, b"skip": 1, b"off": math.inf}
-NOT_TRACKED: Final[Reply] = {"flags": frozenset({"off"}), "redirect": -1, "prefixes": []}
+NOT_TRACKED: Final = b"%b\r\n$5\r\nflags\r\n%b\r\n$3\r\noff\r\n$8\r\nredirect\r\n:-1\r\n$8\r\nprefixes\r\n*0\r\n"
+HEADS: Final = {2: (b"*6", b"*1"), 3: (b"%3", b"~1")}  # of its map and its set
 
 Filters = dict[bytes, list[bytes]]
 
@@ -35,7 +36,7 @@ class Clients:
             "client|reply": self._reply,
             "client|info": lambda session, _: plain_text(sessions.line_of(session).encode(), session.protocol),
             "client|tracking": lambda _, words: OK_LINE if words[2].lower() == b"off" else error_line("no_tracking"),
-            "client|trackinginfo": lambda session, _: encode_reply(NOT_TRACKED, session.protocol),
+            "client|trackinginfo": lambda session, _: NOT_TRACKED % HEADS[session.protocol],
             "client|getredir": lambda *_: b":-1\r\n",
         }
 

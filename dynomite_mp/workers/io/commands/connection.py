@@ -19,7 +19,7 @@ from dynomite_mp.proto.redis import commands
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import Error, Reply, Status, encode_reply
-from dynomite_mp.proto.redis.users import DEFAULT, User, default_user
+from dynomite_mp.proto.redis.users import DEFAULT, User, default_user, guest_of
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 
 OK: Final = Status("OK")
@@ -137,9 +137,7 @@ class Sessions:
 
     @property
     def guest(self) -> User | None:
-        """Who a client is before it says so."""
-        user = self.users.get(DEFAULT)
-        return user if user and user.is_on and not user.needs_password else None
+        return guest_of(self.users)
 
     def open(self, address: str, read_level: int, write_level: int, conn: ClientConn | None = None) -> Session:
         """With the levels that the connection has: those of all others may have changed since it began."""

@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.proto.command_lookup import row_fields
-from dynomite_mp.proto.redis.commands import COMMAND_IDS, COMMANDS, Command
+from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMAND_IDS, COMMANDS, Command
+from dynomite_mp.proto.redis.key_specs import Described
 from dynomite_mp.proto.redis.replies import error_line
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
@@ -26,14 +27,17 @@ from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.info import Info
 from dynomite_mp.workers.io.commands.key_events import KeyEvents, sets_flags
 from dynomite_mp.workers.io.commands.keyspace import Keyspace
+from dynomite_mp.workers.io.commands.newer_commands import NewerCommands
 from dynomite_mp.workers.io.commands.oversight import Oversight
 from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.replica_count import ReplicaCount
 from dynomite_mp.workers.io.commands.scripts import Scripts
 from dynomite_mp.workers.io.commands.transactions import Transactions
 from dynomite_mp.workers.io.commands.watches import Watches
 from dynomite_mp.workers.io.hearing import Hearing
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
+WRONG_ARITY: Final = b"-ERR wrong number of arguments for '%b' command\r\n"
 ALWAYS_ANSWERED: Final = frozenset({"client|reply", "reset"})
 NEVER_QUEUED: Final = frozenset({"multi", "exec", "discard", "watch", "quit", "reset"})
 FOR_TESTS: Final = frozenset(
@@ -56,17 +60,20 @@ class Desk:
         self._blocked = BlockedClients(reach)
         self._execution = Execution(reach, self._channels, Watches(reach, path, store))
         self._events = KeyEvents(reach, store)
-        self.functions = Functions(reach)
-        scripts = Scripts(reach, self.functions)
+        self._functions = Functions(reach)
+        self._newer = NewerCommands(reach)
+        self._replicas = ReplicaCount(reach)
+        scripts = Scripts(reach, self._functions)
         self._transactions = Transactions(reach, sessions, scripts, self._reply_to)
         self._handlers: Handlers = {
             **self._access.handlers,
             **self._oversight.handlers,
-            **Catalogue(reach, self._by_table).handlers,
+            **Catalogue(reach, self._newer, self._by_table).handlers,
+            **self._replicas.handlers,
             **Info(reach).handlers,
             **self._channels.handlers,
             **self._blocked.handlers,
-            **self.functions.handlers,
+            **self._functions.handlers,
             **scripts.handlers,
             **self._transactions.handlers,
             **Keyspace(reach, sessions).handlers,
@@ -79,9 +86,32 @@ class Desk:
         path.forms.connect(self._execution)
 
     def attend(self, session: Session, command_id: int, words: list[bytes]) -> Verdict:
-        row = COMMANDS[command_id - 1]
+        return self._attend(session, COMMANDS[command_id - 1], words)
+
+    def attend_unknown(self, session: Session, words: list[bytes], refusal: bytes) -> Verdict:
+        """`refusal`: what the table says of it."""
+        name = words[0].lower()
+        row = self._newer.rows.get(name)
+        if row is None and self._newer.is_due and session.user and name.decode("latin-1") not in COMMAND_BY_NAME:
+            return Later(self._after_learning(session, words, refusal))
+        if row is not None and not row.refusal and row.takes(words):
+            return self._attend(session, row, words)
+        if row is not None:
+            refusal = error_line(row.refusal) if row.refusal else WRONG_ARITY % name
+        self.reach.conversations.count_error()
+        return self._refuse(session, refusal)
+
+    async def _after_learning(self, session: Session, words: list[bytes], refusal: bytes) -> bytes:
+        await self._newer.learn()
+        verdict = self.attend_unknown(session, words, refusal)
+        assert verdict is not None
+        return await self.reach.reply_by(session, verdict)
+
+    def _attend(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
         if refusal := self._access.refusal(session, row, words):
-            return self._refuse(session, row, refusal)
+            if row.name == "exec":
+                self._transactions.forget(session)
+            return self._refuse(session, refusal)
         if self.reach.conversations.attends_all and self._oversight.holds(session, row):
             return Later(self._after_pause(session, row, words))
         if session.unanswered and row.name not in ALWAYS_ANSWERED:
@@ -108,16 +138,19 @@ class Desk:
         self._events.tick()
         self._access.tick()
         self._oversight.tick()
-        self.functions.tick()
+        self._functions.tick()
+
+    def on_new_datastore(self) -> None:
+        self._functions.on_new_datastore()
+        self._newer.on_new_datastore()
 
     def drain(self) -> None:
+        self._replicas.drain()
         self._blocked.drain()
         self._oversight.unpause()
 
-    def _refuse(self, session: Session, row: Command, refusal: bytes) -> bytes:
+    def _refuse(self, session: Session, refusal: bytes) -> bytes:
         session.note_refusal()
-        if row.name == "exec":
-            self._transactions.forget(session)
         if session.unanswered:
             session.unanswered -= 1
             return b""
@@ -142,6 +175,8 @@ class Desk:
             return reply
         if session.queued and row.name not in NEVER_QUEUED:
             return self._transactions.queue(session.queued, row, words)
+        if isinstance(row, Described):
+            return self._newer.carry_out(row, words)
         verdict = self._handlers[row.name](session, words) if row.name in self._handlers else None
         if session.is_watching and row.access == "read" and row.key_spec != "none":
             if verdict is None:
@@ -153,12 +188,8 @@ class Desk:
     async def _reply_to(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         """As if the client asked now."""
         verdict = self._judge(session, row, words)
-        if isinstance(verdict, bytes):
-            return verdict
-        if isinstance(verdict, Later):
-            return await verdict.task
-        if isinstance(verdict, Instead):
-            return await self.reach.send(session, verdict.request, session.database)
+        if verdict is not None:
+            return await self.reach.reply_by(session, verdict)
         if row.refusal:
             return error_line(row.refusal)
         if row.routing == "answered" and row.session != "desk":

@@ -104,9 +104,10 @@ class Execution:
         is_noted = is_once and (self._needs_notes() or not self._reach.is_alone)
         if how == units.WATCH:
             return self._watch(watch, database, requests) if is_once else self.refusal("no_watch")
-        if how == units.SINGLE:
-            (asked,) = requests
-            return self._single(units.words_of(asked), database, protocol) if is_noted else Plan(asked, _as_it_is)
+        if how == units.SINGLE and is_noted:
+            return self._single(units.words_of(requests[0]), database, protocol)
+        if how in (units.SINGLE, units.READ):
+            return Plan(requests[0], _as_it_is)
         watching = self._watches.requests_of(watch) if watch else []
         if how == units.UNWATCH or (watch and not watching):
             self._watches.end(watch)

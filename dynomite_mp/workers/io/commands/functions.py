@@ -1,21 +1,27 @@
 """Libraries of functions: the own datastore judges what a client asks for, and all others get what came of it.
 
-They travel as their code, which datastores of any version read (standing). FCALL runs at the lead, and again at each
-replica.
+They travel as their code, which datastores of any version read (standing). In a cluster a function that writes runs as
+a script (proto.redis.function_scripts), made of what the own datastore has had within the last second.
 """
 
 import asyncio
 import logging
 
 from dynomite_mp.errors import Fate
+from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.redis.function_scripts import script_of
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import elements_of, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.script_notes import noting
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
 from dynomite_mp.workers.io.commands.standing import Standing
 
 log = logging.getLogger("dynomite_mp.io")
+
+Function = tuple[bytes, bytes, list[bytes]]
+"""The code of its library, its name, its flags."""
 
 
 class Functions:
@@ -25,10 +31,15 @@ class Functions:
         self._turn = asyncio.Lock()
         self._unloaded: set[bytes] = set()  # the datastore was not there for them
         self._has_looked = False
+        self._listing: asyncio.Task[None] | None = None
+        self._functions: dict[bytes, Function] = {}
+        reach.hearing.handlers["other_functions"] = self._outdate
         self.handlers: Handlers = {f"function|{verb}": self._change for verb in ("load", "delete", "flush", "restore")}
 
     def tick(self) -> None:
         self._libraries.tick()
+        if self.is_known:
+            self._outdate()
         while self._unloaded:
             name = self._unloaded.pop()
             self._load(name, self._libraries.values.get(name, b""))
@@ -38,14 +49,34 @@ class Functions:
             for name, code in self._libraries.values.items():
                 self._load(name, code)
 
-    def on_call(self) -> None:
-        """After a restart of all nodes only their datastores know the libraries."""
-        if not (self._has_looked or self._reach.is_alone):
-            self._has_looked = True
-            self._reach.spawn(self._tell_found())
+    @property
+    def is_known(self) -> bool:
+        return self._reach.is_alone or (self._listing is not None and self._listing.done())
 
-    async def _tell_found(self) -> None:
-        await self._libraries.tell(_codes(await self._listed()), is_found=True)
+    async def learn(self) -> None:
+        if not self.is_known:
+            self._listing = self._listing or self._reach.spawn(self._look())
+            await self._listing
+
+    def as_script(self, words: list[bytes]) -> list[bytes]:
+        """Of FCALL; as it is where replicas cannot be told what it did, or need not."""
+        if self._reach.is_alone or self._reach.conversations.has_older_nodes or words[0].lower() == b"fcall_ro":
+            return words
+        function = self._functions.get(words[1].lower())
+        text = script_of(*function) if function and words[2].isdigit() else b""
+        return [b"EVAL", text, *words[2:]] if text and noting(text) else words
+
+    def _outdate(self) -> None:
+        self._listing = None
+
+    async def _look(self) -> None:
+        listed = await self._listed()
+        if is_error(listed):
+            return
+        self._functions = _functions(listed)
+        if not self._has_looked:  # after a restart of all nodes only their datastores know the libraries
+            self._has_looked = True
+            self._reach.spawn(self._libraries.tell(_codes(listed), is_found=True))
 
     def _listed(self) -> asyncio.Future[bytes]:
         return self._reach.send(None, request(b"FUNCTION", b"LIST", b"WITHCODE"))
@@ -58,6 +89,7 @@ class Functions:
             replies = await asyncio.gather(self._listed(), self._reach.send(None, request(*words)), self._listed())
             if refusal := next(filter(is_error, (replies[1], *replies)), None):
                 return refusal
+            await self._reach.hearing.ask(OWN_NODE, "other_functions")
             before, after = _codes(replies[0]), _codes(replies[2])
             gone = dict.fromkeys(before.keys() - after.keys(), b"")
             await self._libraries.tell(gone | dict(after.items() - before.items()))
@@ -65,16 +97,31 @@ class Functions:
 
     def _load(self, name: bytes, code: bytes) -> None:
         def loaded(answer: asyncio.Future[bytes]) -> None:
+            self._reach.hearing.ask(OWN_NODE, "other_functions")
             if fate(answer.result()) & Fate.OPEN:
                 self._unloaded.add(name)
             elif code and is_error(answer.result()):
                 log.error("the datastore does not take the library %r: %r", name, answer.result())
 
         words = (b"LOAD", b"REPLACE", code) if code else (b"DELETE", name)
+        self._outdate()
         self._reach.send(None, request(b"FUNCTION", *words)).add_done_callback(loaded)
 
 
+def _rows(array: bytes) -> list[dict[bytes, bytes]]:
+    rows = map(elements_of, elements_of(array))
+    return [dict(zip(map(text_of, row[::2]), row[1::2], strict=True)) for row in rows]
+
+
 def _codes(listed: bytes) -> dict[bytes, bytes]:
-    rows = [] if is_error(listed) else map(elements_of, elements_of(listed))
-    libraries = [dict(zip(map(text_of, row[::2]), map(text_of, row[1::2]), strict=True)) for row in rows]
-    return {library[b"library_name"]: library[b"library_code"] for library in libraries}
+    return {text_of(library[b"library_name"]): text_of(library[b"library_code"]) for library in _rows(listed)}
+
+
+def _functions(listed: bytes) -> dict[bytes, Function]:
+    found = {}
+    for library in _rows(listed):
+        code = text_of(library[b"library_code"])
+        for row in _rows(library[b"functions"]):
+            name = text_of(row[b"name"])
+            found[name.lower()] = code, name, [flag[1:-2] for flag in elements_of(row[b"flags"])]
+    return found

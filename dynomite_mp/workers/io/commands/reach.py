@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from dynomite_mp.cluster.places import place_of
-from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config.reading import Config
 from dynomite_mp.proto.redis import units
 from dynomite_mp.proto.redis.databases import anchor, named
@@ -52,12 +52,14 @@ class Reach:
         self.loop = asyncio.get_running_loop()
         self.is_alone = True
         self.has_one_owner = True  # in every rack
+        self.near: list[Node] = []  # those of this datacenter
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def swap(self, topology: Topology) -> None:
         sizes = [len(rack.nodes) for dc in topology.datacenters for rack in dc.racks]
         self.is_alone = self.hearing.is_alone = sum(sizes) == 1
         self.has_one_owner = max(sizes) == 1
+        self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.hearing.place = place_of(topology.local)
 
     def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
@@ -82,6 +84,13 @@ class Reach:
         """As it is, in the datastore of its keys' lead; without keys, in that of its database."""
         keys = [named(session.database, key) for key in frame_keys(asked).keys] or [anchor(session.database)]
         return await self.send_unit(session, keys, units.SINGLE, [asked])
+
+    async def reply_by(self, session: Session, verdict: bytes | Instead | Later) -> bytes:
+        if isinstance(verdict, bytes):
+            return verdict
+        if isinstance(verdict, Later):
+            return await verdict.task
+        return await self.send(session, verdict.request, session.database)
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = self.loop.create_task(work)

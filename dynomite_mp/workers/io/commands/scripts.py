@@ -50,6 +50,9 @@ class Scripts:
 
     async def with_text(self, words: list[bytes]) -> list[bytes]:
         """Any request; one that names a script which no node knows is left to the datastore."""
+        if words[0].lower() in (b"fcall", b"fcall_ro"):
+            await self._functions.learn()
+            return self._functions.as_script(words)
         command = WITH_TEXT.get(words[0].lower())
         text = await self._text_of(words[1].lower()) if command else None
         return words if command is None or text is None else [command, text, *words[2:]]
@@ -69,8 +72,10 @@ class Scripts:
         return self._run(session, words)
 
     def _call(self, session: Session, words: list[bytes]) -> Verdict:
-        self._functions.on_call()
-        return self._run(session, words)
+        if not self._functions.is_known:
+            return Later(self._find_and_run(session, words))
+        words = self._functions.as_script(words)
+        return self._run(session, words) or Instead(request(*words))
 
     def _by_name(self, session: Session, words: list[bytes]) -> Verdict:
         name = words[1].lower()

@@ -19,6 +19,7 @@ from dynomite_mp.proto.redis import expiry, units
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import anchor, named
 from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.key_specs import Described
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.io.commands.connection import Queued, Session, Sessions
@@ -86,6 +87,8 @@ class Transactions:
             queued.is_spoilt = True
             queued.commands.clear()
             return error_line("transaction_too_large")
+        if row.name == "wait":  # nothing blocks within a transaction
+            words = [words[0], b"0", words[2]]
         queued.commands.append((row, words))
         return b"+QUEUED\r\n"
 
@@ -185,7 +188,8 @@ class Transactions:
             if names is None:
                 of_all_keys = of_all_keys or (words[0] if row.name in OF_ALL_KEYS else b"")
                 continue
-            pieces = [(names, asked if self._reach.is_alone else expiry.absolute(asked, now_ms))]
+            is_as_asked = self._reach.is_alone or isinstance(row, Described)
+            pieces = [(names, asked if is_as_asked else expiry.absolute(asked, now_ms))]
             if len({self._owner_of(database, name) for name in names}) > 1:
                 if not (each := units.by_key(row, words)):
                     return error_line("transaction_spans_nodes")
@@ -205,6 +209,8 @@ class Transactions:
         reach = self._reach
         if row.access == "none" and not (row.refusal and reach.is_alone and reach.config.admin_commands):
             return None
+        if isinstance(row, Described):
+            return [named(database, key) for key in row.keys_of(units.words_of(asked))] or [anchor(database)]
         found = frame_keys(asked)
         names = [named(database, key) for key in found.keys]
         has_all = bool(database) or reach.has_one_owner

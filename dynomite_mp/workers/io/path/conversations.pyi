@@ -19,6 +19,8 @@ class Conversations:
     def follow_all(self) -> None:
         """After a change of that, or of sessions by another hand than their clients'."""
     def session_of(self, client: ClientConn) -> Session: ...
+    def receive(self, client: ClientConn) -> None:
+        """A new one, before its first request."""
     def open_sessions(self) -> list[Session]:
         """Of all clients, also of those that needed none."""
     def make_way(self) -> int:
@@ -33,6 +35,9 @@ class Conversations:
         """Of a key that this node has."""
     @property
     def is_first_worker(self) -> bool: ...
+    def count_error(self) -> None: ...
+    def lagging(self, ago_ns: int) -> set[bytes]:
+        """Addresses of the nodes here that may lack a write which this io worker had for them that long ago."""
     def is_whole(self) -> bool:
         """Whether this node's datastore may be read, and lacks nothing of its keys."""
 

@@ -10,7 +10,7 @@ Invariants: a task begins when the client's earlier requests are answered, and i
 ended, unless it may overlap; turns do not linger while tasks may wait for the event loop.
 """
 
-from libc.stdint cimport uint16_t, uint32_t
+from libc.stdint cimport uint16_t, uint32_t, uint64_t
 
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport (
@@ -21,6 +21,7 @@ from dynomite_mp.proto.frames cimport FRAME_OK, request_scan_reset
 from dynomite_mp.workers.io.path.placing cimport LEVEL_SHIFT
 from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, PAUSE_AWAITED, TAKEN
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, queue_len, queue_push, request_new, request_release
+from dynomite_mp.workers.links.target_conn cimport oldest_asked
 
 from dynomite_mp.enums import NodeState
 from dynomite_mp.errors import WIRE_ERRORS
@@ -56,6 +57,18 @@ cdef class Conversations:
         if taken != HOLD:
             self.desk.taken(session, row.id, words)
         return taken
+
+    cdef int handle_unknown(self, ClientConn client, const char* p, RequestScan* scan) except -1:
+        """One that fits no row of the table; the scratch of the answers says why."""
+        refusal = buf_ptr(&self.answers.scratch)[:buf_len(&self.answers.scratch)]
+        if self.desk is None:
+            self.count_error()
+            return self.answers.answer_scratch(client)
+        verdict = self.desk.attend_unknown(self.session_of(client), self.protocol.arguments(p, scan), refusal)
+        return self.take_verdict(client, verdict, scan.pos)
+
+    def count_error(self):
+        self.path.slab.add(self.path.cells.error_responses, 1)
 
     cdef int route(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1:
         cdef int taken
@@ -159,6 +172,11 @@ cdef class Conversations:
             self.follow(client)
         return client.session
 
+    def receive(self, ClientConn client):
+        guest = self.path.sessions.guest
+        if self.attends_all or guest is None or not guest.may_all:
+            self.session_of(client)                 # without one its requests would pass the desk by
+
     def open_sessions(self):
         return [self.session_of(conn) for conn in self.path.connections() if isinstance(conn, ClientConn)]
 
@@ -200,6 +218,18 @@ cdef class Conversations:
     @property
     def is_first_worker(self):
         return self.owners.shard_index == 0
+
+    def lagging(self, uint64_t ago_ns):
+        cdef uint64_t now_ns = self.path.read_clock()
+        cdef uint64_t then_ns = now_ns - min(ago_ns, now_ns)
+        found = set(self.staleness.missed.behind)
+        for peer in self.owners.peers:
+            if oldest_asked([peer], now_ns + 1) <= then_ns:
+                found.add(self.owners.address_of(peer))
+        if oldest_asked(self.owners.datastores, now_ns + 1) <= then_ns or not (
+                self.is_whole() and self.owners.datastores[0] is not None):
+            found.add(self.owners.table.addresses[self.owners.table.local_node])
+        return found
 
     def is_whole(self):
         return self.owners.node_state == NodeState.NORMAL and not (

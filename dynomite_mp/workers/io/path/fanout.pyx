@@ -334,7 +334,9 @@ cdef class Fanout:
         cdef int i, taken, rack, ack
         cdef bint is_awaited = request.remote_pending != 0
         for i in range(self.owners.table.racks):
-            rack = (self.owners.table.my_rack + i) % self.owners.table.racks
+            rack = self.owners.table.my_rack + i
+            if rack >= self.owners.table.racks:
+                rack -= self.owners.table.racks
             taken = self.to_node(request, rack, row, p, n, i == 0 and may_hold)
             if taken == HOLD:
                 return HOLD
@@ -408,18 +410,20 @@ cdef class Fanout:
             request.error_code = E_DATASTORE_DOWN
             self.path.slab.add(self.path.cells.unreachable, 1)
             return DOWN
-        if not self.is_usable(request, conn, E_DATASTORE_TIMEOUT):
+        if conn.is_silent and not self.is_usable(request, conn, E_DATASTORE_TIMEOUT):
             return DOWN
         if may_hold and buf_len(&conn.outbuf) > self.path.datastore_bytes:
             return HOLD
         if n > self.values.largest and self.values.is_too_large(p, n):
             return self.refuse_large(request, rack, p, n)
-        self.admission.kept = None
-        if request.stamp and self.stamps.is_stamping and self.admission.admit(request, row, p, n) != NOTE_APPLY:
-            return self.skip(request, rack, conn, row, p, n)
-        if self.admission.kept is not None:
-            self.admission.kept.part(0 if self.admission.kept.group(0) == 0 else 1, &p, &n)
-        if self.values.refused and row.id == self.protocol.restore:
+        if request.stamp and self.stamps.is_stamping:
+            if self.admission.kept is not None:
+                self.admission.kept = None
+            if self.admission.admit(request, row, p, n) != NOTE_APPLY:
+                return self.skip(request, rack, conn, row, p, n)
+            if self.admission.kept is not None:
+                self.admission.kept.part(0 if self.admission.kept.group(0) == 0 else 1, &p, &n)
+        if row.id == self.protocol.restore and self.values.refused:
             self.values.fit(&p, &n)
         slot = self.forms.enqueue(conn, request, row, p, n)
         if slot == NULL:
@@ -438,8 +442,8 @@ cdef class Fanout:
                 self.staleness.lacks(request, rack)
             slot.is_write = 2 if request.is_wide else 1
             slot.bucket = self.order.sent(request.group, order_bucket(request.token), request.is_wide)
-        self.path.slab.add(self.path.cells.store_requests[2 * request.group + request.is_write], 1)
-        self.path.slab.add(self.path.cells.store_request_bytes[2 * request.group + request.is_write], n)
+        self.path.slab.add_one(self.path.cells.store_requests[2 * request.group + request.is_write],
+                               self.path.cells.store_request_bytes[2 * request.group + request.is_write], n)
         return TAKEN
 
     cdef int refuse_large(self, Request* request, int rack, const char* p, size_t n) except -1:
@@ -475,7 +479,8 @@ cdef class Fanout:
     cdef int to_peer(self, Request* request, int node, int rack, const CommandRow* row,
                      const char* p, size_t n, bint may_hold) except -1:
         """One frame to a node of this datacenter: TAKEN, DOWN, or HOLD when it is over its budget."""
-        cdef uint32_t at = node * self.owners.peer_count + request.token % self.owners.peer_count
+        cdef uint32_t at = node * self.owners.peer_count + (
+            request.token % self.owners.peer_count if self.owners.peer_count > 1 else 0)
         cdef PeerOutConn conn = <PeerOutConn>self.owners.peers[at]
         cdef char[DNODE_HEADER_MOST + EXTENSION_MOST + TOLD_FIELD] head
         cdef char[EXTENSION_MOST + TOLD_FIELD] own
@@ -490,7 +495,7 @@ cdef class Fanout:
             if self.staleness.may_wait(request):
                 return self.steps.ask_later(request, p, n)
             self.staleness.guess(request, rack)
-        if not self.is_usable(request, conn, E_PEER_TIMEOUT):
+        if conn.is_silent and not self.is_usable(request, conn, E_PEER_TIMEOUT):
             return DOWN
         if buf_len(&conn.outbuf) > self.owners.peer_bytes:
             if may_hold:
@@ -523,8 +528,7 @@ cdef class Fanout:
         slot.klass = row.klass
         request.refs += 1
         self.path.sent_on += 1
-        self.path.slab.add(self.path.cells.peer_requests, 1)
-        self.path.slab.add(self.path.cells.peer_request_bytes, n)
+        self.path.slab.add_one(self.path.cells.peer_requests, self.path.cells.peer_request_bytes, n)
         return TAKEN
 
     cdef int target_reply(self, Conn target, Slot* slot, const char* p, size_t n, bint is_error) except -1:
@@ -750,15 +754,13 @@ cdef class Fanout:
             group = (<DatastoreConn>conn).group
             at = 2 * group + (slot.is_write != 0)
             self.path.slab.observe(self.path.cells.datastore_latency + slot.klass, self.path.now_ns - slot.queued_ns)
-            self.path.slab.add(self.path.cells.store_responses[at], 1)
-            self.path.slab.add(self.path.cells.store_response_bytes[at], n)
+            self.path.slab.add_one(self.path.cells.store_responses[at], self.path.cells.store_response_bytes[at], n)
             if is_error:
                 self.path.slab.add(self.path.cells.store_errors[group], 1)
                 self.path.slab.add(self.path.cells.error_responses, 1)
         else:
             self.path.slab.observe(self.path.cells.peer_latency, self.path.now_ns - slot.queued_ns)
-            self.path.slab.add(self.path.cells.peer_responses, 1)
-            self.path.slab.add(self.path.cells.peer_response_bytes, n)
+            self.path.slab.add_one(self.path.cells.peer_responses, self.path.cells.peer_response_bytes, n)
 
     def set_node_state(self, int state):
         cdef DatastoreConn conn

@@ -11,7 +11,7 @@ Invariant: `peers`, `lead_peers` and `datastores` hold connections that are up, 
 missing.
 """
 
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint32_t
 
 from dynomite_mp.cluster.route cimport RouteTable
 from dynomite_mp.cluster.token cimport hash_tag_span, token_of
@@ -34,13 +34,6 @@ cdef class Owners:
         self.datastores = [None] * (GROUPS * datastore_connections)
         self.hash_kind = hash_kind("murmur")
         self.node_state = STATE_NORMAL
-
-    cdef uint32_t shard_of(self, uint32_t token) noexcept:
-        """The io worker that serves a token."""
-        # Mixed first: short hashes (crc32 has 15 bits) must spread over the workers too.
-        if self.shard_count == 1:
-            return self.shard_index
-        return <uint32_t>((<uint64_t>(<uint32_t>(token * <uint32_t>0x9E3779B1)) * self.shard_count) >> 32)
 
     cdef bint token(self, const char* key, size_t n, uint32_t* token) noexcept:
         """Token of a key by hash function and hash tag; False: the tag is empty."""

@@ -258,7 +258,7 @@ cdef class PeerInConn(SourceConn):
             if (framed != FRAME_OK or self.scan.is_inline or self.scan.argc == 0
                     or self.scan.pos + self.step_len > self.batch_left):
                 return BROKEN
-            if have > self.scan.pos + self.step_len + BATCH_STEP + BATCH_ORIGIN:
+            if self.path.foresees and have > self.scan.pos + self.step_len + BATCH_STEP + BATCH_ORIGIN:
                 next_step = step_len(p[0] + self.scan.pos)
                 self.path.foresee(p[0] + self.scan.pos + next_step, have - self.scan.pos - self.step_len - next_step)
         n[0] = self.scan.pos

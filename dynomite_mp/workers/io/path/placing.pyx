@@ -11,7 +11,8 @@ from libc.stdlib cimport free, realloc
 
 from dynomite_mp.cluster.route cimport LEVEL_EACH_SAFE_QUORUM
 from dynomite_mp.proto.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEAD, CONFLICT_OVERWRITE, KEYS_RANGE, MERGE_SUM, SPLIT_NONE, SPLIT_PAIRS, CommandRow,
+    ACCESS_WRITE, CONFLICT_LEAD, CONFLICT_OVERWRITE, KEYS_NUMKEYS, KEYS_RANGE, MERGE_SUM, SPLIT_NONE, SPLIT_PAIRS,
+    CommandRow,
 )
 from dynomite_mp.proto.frames cimport KeyWalk, RequestScan, Span
 from dynomite_mp.workers.io.path.owners cimport Owners
@@ -51,7 +52,10 @@ cdef class Placing:
             self.owners.table.has_remote and row.access == ACCESS_WRITE and (row.split != SPLIT_NONE or row.is_planned)
             and not place.flags & WITH_FORWARD))
         if found < 0:
-            return scan.error_code
+            if row.key_kind != KEYS_NUMKEYS or row.is_planned:
+                return scan.error_code
+            place.flags |= WITH_LOCAL_ONLY          # every datastore refuses such a count, in words of that command
+            return 0
         if found == 0:
             return 0
         if not self.owners.token(p + key.off, key.len, &place.token):

@@ -339,11 +339,10 @@ cdef class RequestPath(DataPath):
         cdef CommandRow* row
         if scan.is_inline:
             return self.handle_inline(client, p, scan)
-        row = self.lookup(p, scan)
+        buf_clear(&self.answers.scratch)
+        row = self.protocol.row_of(p, scan, &self.answers.scratch)
         if row == NULL:
-            if client.is_attended:
-                client.session.note_refusal()
-            return self.answers.answer_scratch(client)
+            return self.conversations.handle_unknown(client, p, scan)
         if client.is_attended or client.database or not row.is_plain:
             return self.conversations.handle(client, p, scan, row)
         return self.forward(client, p, scan, row,
@@ -356,8 +355,7 @@ cdef class RequestPath(DataPath):
         cdef PeerInConn peer = <PeerInConn>conn
         cdef CommandRow* row
         cdef uint32_t flags
-        self.slab.add(self.cells.dnode_requests, 1)
-        self.slab.add(self.cells.dnode_request_bytes, scan.pos)
+        self.slab.add_one(self.cells.dnode_requests, self.cells.dnode_request_bytes, scan.pos)
         if is_for_node(p, scan):
             if scan.argc == 3 and arg_is(p, &scan.args[1], b"key"):
                 return self.serve_key(peer, p, scan)
@@ -443,8 +441,8 @@ cdef class RequestPath(DataPath):
             request_release(request)
             return self.answers.hold(source, order_bucket(place.token),
                                      row.access == ACCESS_WRITE and place.shard == self.owners.shard_index)
-        if place.conflict and not flags & (WITH_LOCAL_ONLY | WITH_FORWARD):
-            source.follow(place.has_several or code == SPLIT, place.conflict == CONFLICT_LEAD)
+        if place.conflict == CONFLICT_LEAD and not flags & (WITH_LOCAL_ONLY | WITH_FORWARD):
+            source.follow(place.has_several or code == SPLIT)
         self.count_request(row, scan.pos)
         if source.in_flight_bytes > self.client_soft_bytes:
             self.slab.add(self.cells.pauses, 1)
@@ -580,8 +578,8 @@ cdef class RequestPath(DataPath):
 
     @cython.final
     cdef void count_request(self, const CommandRow* row, size_t n) noexcept:
-        self.slab.add(self.cells.write_requests if row.access == ACCESS_WRITE else self.cells.read_requests, 1)
-        self.slab.add(self.cells.request_bytes, n)
+        self.slab.add_one(self.cells.write_requests if row.access == ACCESS_WRITE else self.cells.read_requests,
+                          self.cells.request_bytes, n)
         self.slab.count_command(row.id)
         if row.access == ACCESS_WRITE:
             self.slab.observe(self.cells.payload_size, n)

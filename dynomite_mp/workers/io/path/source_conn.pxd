@@ -38,7 +38,7 @@ cdef class SourceConn(Conn):
     cdef void set_pause(self, uint32_t bit) noexcept
     cdef int clear_pause(self, uint32_t bit) except -1
     cdef bint may_follow(self, uint32_t token, bint has_several, bint is_lead) noexcept
-    cdef void follow(self, bint has_several, bint is_lead) noexcept
+    cdef void follow(self, bint has_several) noexcept
     cdef void wait_for_all(self) noexcept
     cdef void settle(self, Request* request) noexcept
     cdef int flush_done(self) except -1

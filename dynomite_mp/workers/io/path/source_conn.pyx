@@ -67,10 +67,11 @@ cdef class SourceConn(Conn):
             request.reply_len = n
             request.state = REQUEST_DONE
             self.parked_bytes += n
-        self.path.slab.add(self.path.cells.responses, 1)
-        self.path.slab.add(self.path.cells.response_bytes, n)
-        self.check_limits()
-        self.poll.mark_dirty(self)
+        self.path.slab.add_one(self.path.cells.responses, self.path.cells.response_bytes, n)
+        if buf_len(&self.outbuf) + self.parked_bytes > self.path.client_hard_bytes:
+            self.check_limits()
+        if not self.is_dirty:
+            self.poll.mark_dirty(self)
         return 0
 
     cdef int emit_later(self, Request* request, const char* p, size_t n) except -1:
@@ -116,10 +117,8 @@ cdef class SourceConn(Conn):
                 return False
         return True
 
-    cdef void follow(self, bint has_several, bint is_lead) noexcept:
-        """The request that was queued last is a write."""
-        if not is_lead:
-            return
+    cdef void follow(self, bint has_several) noexcept:
+        """The request that was queued last is one for a lead."""
         if self.lead_tail != self.queue.tail - 1:
             self.lead_run = self.queue.tail - 1
         self.has_wide_lead = has_several or (self.has_wide_lead and self.lead_tail > self.queue.head)

@@ -43,6 +43,9 @@ cdef str address_of(Conn conn):
         return str((<SourceConn>conn).address)
     return (<TargetConn>conn).owner.node.address
 
+cdef enum:
+    CACHED_BUCKETS = 16384          # a table of so many stays in the caches: to look ahead costs more than it saves
+
 
 cdef class Stamps:
     def __cinit__(self, DataPath path, Owners owners):
@@ -76,6 +79,7 @@ cdef class Stamps:
         """The hash of its key, of which the table's lines are on their way. Others send again what they have begun."""
         cdef uint64_t hash = key_hash(key, n)
         self.recent.fetch(hash)
+        self.path.foresees = self.recent.bucket_mask >= CACHED_BUCKETS
         if is_begun_here and self.journal is not None:
             self.journal.note(key, n)
         return hash
@@ -146,7 +150,8 @@ cdef class Stamps:
         cdef uint64_t now_ns
         if clock < request.stamp:
             clock = request.stamp
-        self.follow(request.client, clock)
+        if clock > self.clock.last:
+            self.follow(request.client, clock)
         now_ns = self.turn_unix_ns()
         if request.stamp > self.clock.limit(now_ns):
             request.stamp = self.clock.now(now_ns)

@@ -93,6 +93,11 @@ cdef class StoreForms:
         cdef list written = []
         refusal, conn.refusal = conn.refusal, None
         done = recast.plan.finish(p[:n], refusal)
+        for key in self.keys_of(recast.request, len(recast.request)) if done.is_unsure else ():
+            done.keys[key] = None
+            if recast.is_led:
+                self.owners.token(key, len(key), &token)
+                self.unsure.mend_key(token, key, REASON_DOUBT)
         for key in done.keys:
             self.owners.token(key, len(key), &token)
             if self.owners.table.signature(token, True) != owners:

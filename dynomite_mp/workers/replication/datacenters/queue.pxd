@@ -45,8 +45,8 @@ cdef class WanQueue:
         self.unsent[token & (WINDOW - 1)] = end
 
     cdef inline bint holds_back(self, uint32_t token):
-        # Whether a write of this token may still have to be sent.
-        return self.unsent[token & (WINDOW - 1)] > self.next_start or token in self.lost_tokens
+        # Whether a write of this token may still have to be sent. The tokens of a predecessor's records are not known.
+        return token in self.lost_tokens or self.next_start < max(self.unsent[token & (WINDOW - 1)], self.resent_before)
 
     cdef inline bint has_room(self):
         return self.tail - self.head < WINDOW

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from dynomite_mp.proto.redis.users import default_user
 from dynomite_mp.workers.admin import http_server as admin_http
 from dynomite_mp.workers.admin.routes import ROUTES
 from tests.unit.workers.admin.admin_client import Admin, healthy_admin, one, one_turn, parse, run
@@ -99,6 +100,16 @@ def test_a_caller_from_elsewhere_is_told_what_to_send() -> None:
     assert admin_http.refusal_of_mutation(False, {"authorization": f"Bearer {TOKEN}"}, TOKEN) is None
     assert admin_http.refusal_of_mutation(False, {"authorization": "Bearer "}, None) is not None
     assert admin_http.refusal_of_mutation(False, {"authorization": f"Basic {TOKEN}"}, TOKEN) is not None
+
+
+def test_neither_a_user_without_a_password_nor_another_site_changes_anything() -> None:
+    route = next(route for route in admin_http.ROUTES if route.mutating)
+    login = {"authorization": "Basic OnB3"}  # :pw
+    guarded, unguarded = ({b"default": default_user(password)}.copy for password in ("pw", None))
+    assert admin_http.refusal_of(route, False, login, None, guarded) is None
+    assert admin_http.refusal_of(route, False, login, None, unguarded)
+    assert admin_http.refusal_of(route, False, login | {"sec-fetch-site": "cross-site"}, None, guarded)
+    assert admin_http.refusal_of(admin_http.ROUTES[0], False, {}, None, unguarded) is None
 
 
 def test_a_unix_socket_is_local(admin: Admin, tmp_path: Path) -> None:

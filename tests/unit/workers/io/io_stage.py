@@ -1,11 +1,11 @@
 """A data path on its own: one RequestPath, a datastore played by the test, clients as raw sockets; all in one loop.
 
-    async with Stage.open() as stage:
-        client = await stage.client()
-        client.send("GET", "k")
-        request = await stage.store.request()     what reached the datastore, as (protocol, [words])
-        stage.store.reply(b"$1\r\nv\r\n")         in the order of the requests
-        assert await client.reply() == b"v"
+async with Stage.open() as stage:
+    client = await stage.client()
+    client.send("GET", "k")
+    request = await stage.store.request()     what reached the datastore, as (protocol, [words])
+    stage.store.reply(b"$1\r\nv\r\n")         in the order of the requests
+    assert await client.reply() == b"v"
 """
 
 import asyncio
@@ -79,6 +79,8 @@ class PlayedStore:
                     writer.write(self.hello_reply)
                 elif name == b"AUTH":
                     writer.write(b"+OK\r\n")
+                elif words == [b"COMMAND"]:
+                    writer.write(b"*0\r\n")
                 elif name == b"PING":
                     writer.write(self.ping_reply)
                 elif name == b"CONFIG":
@@ -143,9 +145,7 @@ class Stage:
         self._loop = asyncio.get_running_loop()
         self._moved = asyncio.Event()  # something happened that a condition of until() may have waited for
         self._connections = connections
-        self._fabric = Fabric.create(
-            f"/dmp-test.{os.getpid()}.{id(self)}", expand(1, SIZES), identity={}, boot_id=1
-        )
+        self._fabric = Fabric.create(f"/dmp-test.{os.getpid()}.{id(self)}", expand(1, SIZES), identity={}, boot_id=1)
         self.slab = self._fabric.port(Role.IO).slab
         self.sessions = Sessions(listen="test", worker_index=0, worker_count=1)
         self.path = RequestPath(

@@ -95,7 +95,7 @@ async def test_one_reply_answers_a_run(stage: ReplicaStage) -> None:
     client.writer.write(pipelined(*[("SET", f"k{i}", "v") for i in range(20)]))
     for at, peer in enumerate(stage.peers):
         frames, writes = await sent(stage, 20, at)
-        if at == 0:     # in two pieces, the second of one
+        if at == 0:  # in two pieces, the second of one
             peer.reply(frames[-1]._replace(id=writes[-2].id), b"+OK\r\n", run(19))
             peer.reply(frames[-1]._replace(id=writes[-1].id), b"+OK\r\n")
         else:
@@ -176,7 +176,7 @@ async def test_a_run_that_cannot_be_closes_the_connection_or_answers_nobody(stag
     frames, _writes = await sent(stage, 1)
     connections = len(stage.peers[0].writers)
     stage.peers[0].reply(frames[0], b"+OK\r\n", run(count))
-    if count == 5:      # the handshake's id is of the past
+    if count == 5:  # the handshake's id is of the past
         await stage.until(lambda: stage.cell("peer_responses") >= 1 or len(stage.peers[0].writers) > connections)
     else:
         await stage.until(lambda: len(stage.peers[0].writers) > connections)

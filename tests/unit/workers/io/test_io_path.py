@@ -311,7 +311,7 @@ async def test_error_that_can_go_on_keeps_the_connection(stage: Stage) -> None:
 
 async def test_inline_commands(stage: Stage) -> None:
     client = await stage.client()
-    client.writer.write(b'\r\nPING\r\nset  "a b"  \'c\'\r\n')
+    client.writer.write(b"\r\nPING\r\nset  \"a b\"  'c'\r\n")
     assert await stage.store.request() == (2, [b"set", b"a b", b"c"])
     stage.store.reply(b"+OK\r\n")
     assert [await client.reply(), await client.reply()] == [b"PONG", b"OK"]

@@ -121,9 +121,7 @@ async def test_what_is_old_here_goes_on_to_the_other_racks_with_its_own_stamp(st
     peer = await stage.asking_peer()
     newest = now()
     await applied(stage, peer, "SET", "k", "new", data=extension(newest, OVERWRITE, 2))
-    peer.send(
-        hiredis.pack_command(("SET", "k", "old")), extension(newest - 5, OVERWRITE, 1), kind=DNODE_REQ_FORWARD
-    )
+    peer.send(hiredis.pack_command(("SET", "k", "old")), extension(newest - 5, OVERWRITE, 1), kind=DNODE_REQ_FORWARD)
     assert [said(frame).stamp for frame in await copies(stage)] == [newest - 5, newest - 5]
     assert stage.store.waiting.empty()
 

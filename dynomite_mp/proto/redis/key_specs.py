@@ -1,0 +1,84 @@
+"""Commands that the table does not know, as COMMAND of a datastore describes them: newer ones, and those of modules.
+
+Invariant: nothing is guessed. One is served only if it reads or writes, all of its keys can be found, and it cannot
+hold up a connection that all clients share.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, Command
+from dynomite_mp.proto.redis.requests import integer_of
+
+BARRED: Final = frozenset({b"admin", b"blocking", b"pubsub", b"incomplete", b"not_key"})
+SPECS: Final = 8  # their place in a description, from Redis 7 on
+
+Spec = dict[bytes, Any]
+"""Where the search for keys begins, and how it goes on: the fields of both."""
+
+
+@dataclass(frozen=True, slots=True)
+class Described(Command):
+    """A row that a datastore has given."""
+
+    specs: Sequence[Spec] = ()
+
+    def keys_of(self, words: Sequence[bytes]) -> list[bytes]:
+        """Of a malformed request some or none: the datastore says what is wrong."""
+        return [key for spec in self.specs for key in _keys(spec, words[_begin(spec, words) :])]
+
+
+def described(reply: Sequence[Sequence[Any]]) -> dict[bytes, Described]:
+    """Of the reply to COMMAND in RESP2, by their names in lower case."""
+    by_name = {one[0].lower(): one for one in reply}
+    return {name: _row(one) for name, one in by_name.items() if name.decode("latin-1") not in COMMAND_BY_NAME}
+
+
+def _row(description: Sequence[Any]) -> Described:
+    name, arity, flags = description[:3]
+    access = "write" if b"write" in flags else "read" if b"readonly" in flags else "none"
+    specs = _specs(description) if BARRED.isdisjoint(flags) and access != "none" else []
+    return Described(
+        name.lower().decode("latin-1"), arity, "special", access, "normal" if specs else "refused:not_described",
+        "none", "none", "lead" if access == "write" else "none", "as_is", "desk", "never", "same", "described",
+        specs=specs,
+    )  # fmt: skip
+
+
+def _specs(description: Sequence[Any]) -> list[Spec]:
+    flags, first, last, step = description[2:6]
+    if b"movablekeys" not in flags:
+        is_keyed = first > 0 and step > 0
+        return [{b"index": first, b"lastkey": last if last < 0 else last - first, b"keystep": step}] if is_keyed else []
+    if b"module" in flags or len(description) <= SPECS:  # a module may find its keys by a function of its own
+        return []
+    found = []
+    for spec in map(_fields, description[SPECS]):
+        begin, find = _fields(spec[b"begin_search"]), _fields(spec[b"find_keys"])
+        is_known = begin[b"type"] in (b"index", b"keyword") and find[b"type"] in (b"range", b"keynum")
+        if not (is_known and BARRED.isdisjoint(spec[b"flags"])):
+            return []
+        found.append(_fields(begin[b"spec"]) | _fields(find[b"spec"]))
+    return found
+
+
+def _fields(flat: Sequence[Any]) -> Spec:
+    return dict(zip(flat[::2], flat[1::2], strict=True))
+
+
+def _begin(spec: Spec, words: Sequence[bytes]) -> int:
+    if b"index" in spec:
+        return int(spec[b"index"])
+    start = spec[b"startfrom"]
+    places = range(start, len(words)) if start >= 0 else range(len(words) + start, 0, -1)
+    return next((place + 1 for place in places if words[place].lower() == spec[b"keyword"].lower()), len(words))
+
+
+def _keys(spec: Spec, rest: Sequence[bytes]) -> Sequence[bytes]:
+    step = spec[b"keystep"]
+    if b"keynumidx" in spec:
+        count = integer_of(rest[spec[b"keynumidx"]]) if spec[b"keynumidx"] < len(rest) else None
+        return rest[spec[b"firstkey"] :: step][: max(count or 0, 0)]
+    last = spec[b"lastkey"]
+    return rest[: last + 1 + (len(rest) // (spec.get(b"limit") or 1) if last < 0 else 0) : step]

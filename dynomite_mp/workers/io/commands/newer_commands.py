@@ -1,0 +1,56 @@
+"""Commands that the own datastore has and the table lacks (proto.redis.key_specs); it is asked when the first comes.
+
+Each travels as a unit to its keys' lead. A write runs again at the other replicas, and as nobody knows whether it does
+the same there, its keys are compared afterwards (units.Done).
+"""
+
+import asyncio
+import math
+from typing import Final
+
+from dynomite_mp.proto.redis import units
+from dynomite_mp.proto.redis.key_specs import Described, described
+from dynomite_mp.proto.redis.replies import error_line, is_error
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.workers.io.commands.reach import Instead, Reach, Verdict
+
+KNOWN_S: Final = 60.0  # a module may have been loaded by then
+REFUSED_S: Final = 1.0
+
+
+class NewerCommands:
+    """Of one io worker."""
+
+    def __init__(self, reach: Reach) -> None:
+        self._reach = reach
+        self.rows: dict[bytes, Described] = {}
+        self._good_until_s = -math.inf
+        self._turn = asyncio.Lock()
+
+    @property
+    def is_due(self) -> bool:
+        return self._reach.loop.time() > self._good_until_s
+
+    def on_new_datastore(self) -> None:
+        self._good_until_s = -math.inf
+
+    async def learn(self) -> None:
+        """While the datastore does not say, what it has said before holds."""
+        reach = self._reach
+        async with self._turn:
+            if not self.is_due:
+                return
+            reply = await reach.send(None, request(b"COMMAND"))
+            self._good_until_s = reach.loop.time() + (REFUSED_S if is_error(reply) else KNOWN_S)
+            if not is_error(reply):
+                parser = DIALECTS[reach.config.data_store].replies()
+                parser.feed(reply)
+                self.rows = described(parser.gets())
+
+    def carry_out(self, row: Described, words: list[bytes]) -> Verdict:
+        if self._reach.conversations.has_older_nodes:
+            return error_line("older_nodes")
+        keys = row.keys_of(words) or [b"*"]  # for any datastore, which refuses it
+        how = units.SINGLE if row.access == "write" else units.READ
+        return Instead(units.unit(keys[:1] if self._reach.is_alone else keys, how, [request(*words)]))
