@@ -2,6 +2,9 @@
 
 A producer at one node, workers at others (programs_as_written). They come from PyPI and npm, into .venv/programs;
 Sidekiq is Debian's ruby-sidekiq.
+
+With --kills the node that leads database 1 is killed every KILL_S, and starts again empty. A program that ends over an
+error is started again; the job that a producer was sending then may be done or not.
 """
 
 from __future__ import annotations
@@ -10,16 +13,19 @@ import argparse
 import contextlib
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
-from tests.accept.cluster_parts import Cluster, running_cluster
+from tests.accept.chaos_faults import signal_all
+from tests.accept.cluster_parts import Cluster, figures, running_cluster
 from tests.accept.one_node import Findings
-from tests.e2e.harness import CLIENT_PORT, Node, wait_for
+from tests.e2e.harness import CLIENT_PORT, Node
 from tests.load.bare_store import die_with_parent
 
 TOPIC = "programs"
@@ -32,12 +38,33 @@ RUNNERS = {".py": (str(FOLDER / "bin" / "python"),) * 2, ".js": ("node", "npm"),
 """What runs a program, and what has to be installed for it."""
 RACKS = {"r1": "oo", "r2": "oo", "r3": "oo"}
 LAYOUTS = {"1": {"dc1": {"r1": "o"}}, "3x2": {"dc1": RACKS}, "2x3x2": {"dc1": RACKS, "dc2": RACKS}}
-WORKERS = {
-    **dict.fromkeys(("celery", "rq", "huey", "arq", "dramatiq", "bullmq", "bull", "sidekiq"), 2),
-    **dict.fromkeys(("channels", "socketio", "python_socketio"), 1),
-    **dict.fromkeys(("caches", "aiocache", "sessions"), 0),
-}
 JOB_S, START_S = 0.1, 60
+FIRST_KILL_S, KILL_S = 1, 20
+ENDS_MOST = 6  # of processes, for each kill
+QUIET_S = 75  # without a job done; programs take up stalled ones within a minute
+
+
+class Program(NamedTuple):
+    """And what its own guarantee allows for each kill: as many jobs as its workers may be taking or ending."""
+
+    workers: int
+    may_lose: int = 0
+    may_double: int = 0
+
+
+PROGRAMS = {
+    "celery": Program(2, 2, 2),  # BRPOP, and only then a note of the job
+    "rq": Program(2, 2),
+    "huey": Program(2, 4),
+    "sidekiq": Program(2, 20),
+    "arq": Program(2, 0, 20),
+    "dramatiq": Program(2, 0, 32),
+    "bullmq": Program(2, 0, 16),
+    "bull": Program(2, 0, 16),
+    "channels": Program(1, 1, 1),
+    **dict.fromkeys(("socketio", "python_socketio"), Program(1)),
+    **dict.fromkeys(("caches", "aiocache", "sessions"), Program(0)),
+}
 
 
 def install() -> None:
@@ -52,20 +79,44 @@ def install() -> None:
         stamp.write_text(FROM_PYPI + FROM_NPM)
 
 
-def run(cluster: Cluster, name: str, jobs: int, folder: Path) -> tuple[bool, str]:
-    (program,) = (Path(__file__).parent / "programs_as_written").glob(f"with_{name}.*")
-    runner, needed = RUNNERS[program.suffix]
+class Killer:
+    """Of the owners of database 1 it takes the one that has led most since its last look."""
+
+    def __init__(self, owners: Sequence[Node]) -> None:
+        self._led = {node: figures(node)["lead_executed"] for node in owners}
+        self._due_s = 0.0
+        self.kills = 0
+
+    def strike_if_due(self) -> None:
+        self._due_s = self._due_s or time.monotonic() + FIRST_KILL_S
+        if time.monotonic() > self._due_s:
+            before, self._led = self._led, {node: figures(node)["lead_executed"] for node in self._led}
+            victim = max(before, key=lambda node: self._led[node] - before[node])
+            self._led[victim], self._due_s, self.kills = 0, time.monotonic() + KILL_S, self.kills + 1
+            signal_all(victim.processes(), signal.SIGKILL)
+            victim.wait()
+            victim.start(timeout_s=START_S)
+
+
+def run(cluster: Cluster, name: str, jobs: int, folder: Path, with_kills: bool) -> tuple[bool, str]:
+    (source,) = (Path(__file__).parent / "programs_as_written").glob(f"with_{name}.*")
+    (runner, needed), program = RUNNERS[source.suffix], PROGRAMS[name]
     if not shutil.which(needed):
         return False, f"not run, as there is no {needed}"
-    ledger, began_s = folder / "ledger", time.monotonic()
-    ledger.touch()
+    ledger, sent, began_s = folder / "ledger", folder / "sent", time.monotonic()
+    ledger.touch(), sent.touch()
+    owners = cluster.owners(b"", "dc1", 1)
+    nodes = [node for node in cluster.nodes if node.conf["datacenter"] == "dc1" and not (with_kills and node in owners)]
+    killer, first, ends, done_bytes = Killer(owners), 0, 0, 0
     with contextlib.ExitStack() as stack:
         log = stack.enter_context((folder / "log").open("w"))
 
-        def start(node: Node, role: str) -> subprocess.Popen[bytes]:
-            told = {"REDIS_URL": f"redis://{node.host}:{CLIENT_PORT}/1", "JOBS": str(jobs), "LEDGER": str(ledger)}
+        def start(place: int) -> subprocess.Popen[bytes]:
+            """The producer's is 0."""
+            url = f"redis://{nodes[(place and place + len(nodes) // 2 - 1) % len(nodes)].host}:{CLIENT_PORT}/1"
+            told = {"REDIS_URL": url, "JOBS": str(jobs), "FIRST": str(first), "LEDGER": str(ledger), "SENT": str(sent)}
             process = subprocess.Popen(
-                [runner, program, role],
+                [runner, source, "work" if place else "produce"],
                 env={**os.environ, **told, "NODE_PATH": str(FOLDER / "node_modules")},
                 stdout=log, stderr=log, preexec_fn=die_with_parent,
             )  # fmt: skip
@@ -73,18 +124,30 @@ def run(cluster: Cluster, name: str, jobs: int, folder: Path) -> tuple[bool, str
             stack.callback(process.kill)
             return process
 
-        for place in range(WORKERS[name]):
-            start(cluster.nodes[(3 + place) % len(cluster.nodes)], "work")
-        try:
-            assert start(cluster.nodes[0], "produce").wait(START_S + jobs * JOB_S) == 0, "the producer has failed"
-            wait_for(lambda: len(set(ledger.read_text().split())) >= jobs, START_S + jobs * JOB_S, "all jobs", 0.2)
-            took_s = time.monotonic() - began_s
-            stack.close()
-            cluster.wait_equal(database=1)
-        except (AssertionError, subprocess.TimeoutExpired) as problem:
-            return False, f"{problem}\n{(folder / 'log').read_text()[-1500:]}"
-    doubled = len(ledger.read_text().split()) - jobs
-    return not doubled, f"{jobs} jobs in {took_s:.0f} s, none lost, {doubled} doubled, replicas equal"
+        def undone() -> int:
+            return len(set(sent.read_text().split()) - set(ledger.read_text().split()))
+
+        running = [start(place) for place in range(1 + program.workers)]
+        while running[0].poll() != 0 or (undone() and time.time() < ledger.stat().st_mtime + QUIET_S):
+            if time.monotonic() > began_s + START_S + jobs * JOB_S or ends > ENDS_MOST * killer.kills:
+                return False, f"{ends} ends, {undone()} jobs not done\n{(folder / 'log').read_text()[-1500:]}"
+            if with_kills and done_bytes < (done_bytes := ledger.stat().st_size):
+                killer.strike_if_due()
+            for place, process in enumerate(running):
+                if process.poll() or (place and process.poll() == 0):
+                    if not place:
+                        first = max([first - 1, *map(int, sent.read_text().split())]) + 2
+                    running[place], ends = start(place), ends + 1
+            time.sleep(0.2)
+    done, took_s = ledger.read_text().split(), time.monotonic() - began_s
+    lost, doubled = undone(), len(done) - len(set(done))
+    line = f"{len(set(done))} jobs in {took_s:.0f} s, {killer.kills} kills, {ends} ends, {lost} lost, {doubled} doubled"
+    try:
+        cluster.wait_equal(database=1)
+    except AssertionError as problem:
+        return False, f"{line}; {problem}"
+    is_allowed = lost <= program.may_lose * killer.kills and doubled <= program.may_double * killer.kills
+    return is_allowed, f"{line}, replicas equal" + ("" if is_allowed else f"\n{(folder / 'log').read_text()[-1500:]}")
 
 
 def main(argv: Sequence[str]) -> int:
@@ -92,16 +155,17 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--short", action="store_true", help="200 jobs")
     parser.add_argument("--jobs", type=int, default=10_000)
     parser.add_argument("--layout", choices=LAYOUTS, nargs="+", default=list(LAYOUTS))
-    parser.add_argument("--only", choices=WORKERS, nargs="+", default=list(WORKERS))
+    parser.add_argument("--only", choices=PROGRAMS, nargs="+", default=list(PROGRAMS))
+    parser.add_argument("--kills", action="store_true", help="not with the layout 1")
     options = parser.parse_args(argv)
     install()
-    findings = Findings()
+    findings, jobs = Findings(), 200 if options.short else options.jobs
     for layout in options.layout:
         with running_cluster(LAYOUTS[layout]) as cluster:
             for name in options.only:
                 with cluster.nodes[0].connect(120) as client, tempfile.TemporaryDirectory() as folder:
                     assert client.call("FLUSHALL") == b"OK"
-                    is_good, line = run(cluster, name, 200 if options.short else options.jobs, Path(folder))
+                    is_good, line = run(cluster, name, jobs, Path(folder), options.kills and layout != "1")
                 findings.check(is_good, f"{layout}, {name}: {line}")
             findings.check(not any("Traceback" in node.log() for node in cluster.nodes), "no defect in the nodes' logs")
     return findings.code

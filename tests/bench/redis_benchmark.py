@@ -1,7 +1,7 @@
 """One run of redis-benchmark, or of several at once, and the figures.
 
-    run(host, port, load, requests)       one generator
-    run_at(addresses, load, requests)     one for each command at each of load.places, as if they were one
+run(host, port, load, requests)       one generator
+run_at(addresses, load, requests)     one for each command at each of load.places, as if they were one
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import resource
 import shlex
 import shutil
 import subprocess
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -90,6 +91,9 @@ def run_at(addresses: Sequence[tuple[str, int]], load: Load, requests: int) -> F
 
 def command_of(host: str, port: int, load: Load, requests: int, line: str) -> list[str]:
     """How one generator is called."""
+    if " ; " in line:
+        numbers = map(str, (port, load.clients, requests, load.keyspace))
+        return [sys.executable, "-m", "tests.bench.transactions", host, *numbers, line]
     return [
         find_benchmark(), "-h", host, "-p", str(port), "-c", str(load.clients // max(1, len(load.lines))),
         "-P", str(load.pipeline), "-n", str(requests), "-d", str(VALUE_BYTES), "-r", str(load.keyspace), "--csv",

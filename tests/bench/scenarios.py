@@ -75,6 +75,7 @@ def together(name: str, *lines: str, keyspace: int = KEYSPACE) -> Load:
 TOGETHER_LOADS = (
     together("LPUSH with RPOP", "LPUSH queue:__rand_int__ job", "RPOP queue:__rand_int__", keyspace=20),
     together("EVAL", """EVAL "return redis.call('INCR', KEYS[1])" 1 script:__rand_int__"""),
+    together("MULTI", "MULTI ; INCR unit:__rand_int__ ; EXPIRE unit:__rand_int__ 1000 ; EXEC"),
     together("LPUSH with BLPOP", "LPUSH jobs job", "BLPOP jobs 0.1"),
     together("SET NX", "SET lock:__rand_int__ owner NX", keyspace=10**9),
     together("INCR", "INCR counter:__rand_int__"),
@@ -111,11 +112,19 @@ SCENARIOS = {
             ),
             Part(
                 (Load("3 racks INCR at once", "INCR", 50, 1, 50_000, 10_000),),
-                Layout("3 racks DC_ONE, a number may be given twice", (1, 1, 1), "DC_ONE",
-                       settings=(("exact_counts", "false"),)),
+                Layout(
+                    "3 racks DC_ONE, a number may be given twice",
+                    (1, 1, 1),
+                    "DC_ONE",
+                    settings=(("exact_counts", "false"),),
+                ),
             ),
             Part(
-                (Load(QUORUM_PLAIN, "SET", 50, 1, 50_000, 10_000),),
+                (
+                    Load(QUORUM_PLAIN, "SET", 50, 1, 50_000, 10_000),
+                    Load("3 racks DC_QUORUM INCR", "INCR", 50, 1, 50_000, 10_000),
+                    Load("3 racks DC_QUORUM DEL", "", 50, 1, 50_000, 10_000, ("DEL key:__rand_int__",)),
+                ),
                 Layout("3 racks DC_QUORUM", (1, 1, 1), "DC_QUORUM"),
             ),
             Part(

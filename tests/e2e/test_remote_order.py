@@ -1,7 +1,7 @@
 """Two writes of one key from another datacenter, the first of them with a second key: they arrive in their order.
 
-    dc2 (client) --MSET a 1 b 1--> owner of a in dc1, stopped for a while --> owner of b in dc1
-                 --SET b 2-------> owner of b in dc1
+dc2 (client) --MSET a 1 b 1--> owner of a in dc1, stopped for a while --> owner of b in dc1
+             --SET b 2-------> owner of b in dc1
 """
 
 import re

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from tests.load.command_rows import DEFAULT_GROUPS, ROWS, TYPES
+from tests.load.command_rows import DEFAULT_GROUPS, ROWS, TYPES, Row
 from tests.load.replies import Rule
 
 KEYS_OF_A_TYPE = 12
@@ -62,13 +62,14 @@ class CommandMix:
     """An endless, reproducible stream of steps (`iter(mix)`)."""
 
     def __init__(
-        self, seed: int, prefix: bytes, groups: Sequence[str] = DEFAULT_GROUPS, empty_key: bool = True
-    ) -> None:
+        self, seed: int, prefix: bytes, groups: Sequence[str] = DEFAULT_GROUPS, empty_key: bool = True,
+        more: Sequence[Row] = (),
+    ) -> None:  # fmt: skip
         self.rng = random.Random(seed)
         self.pools = {kind: self._pool(kind, prefix) for kind in TYPES}
         if empty_key:
             self.pools["string"].append(b"")
-        self.rows = [row for row in ROWS if row.group in groups]
+        self.rows = [row for row in ROWS if row.group in groups] + list(more)
         self.weights = [row.weight for row in self.rows]
         self.index = 0
         self.key: bytes | None = None

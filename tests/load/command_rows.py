@@ -24,7 +24,7 @@ class Row(NamedTuple):
     name: str
     template: str
     rule: Rule = E
-    weight: int = 4
+    weight: float = 4
     fixed: bool = False
 
 

@@ -139,7 +139,7 @@ def uncounted(value: Any) -> Any:
 
 def _content(reply: Any) -> Any:
     kind, value = reply
-    return (kind, uncounted(value))
+    return (kind, tuple(map(_content, value)) if kind in ("*", "list") and value else uncounted(value))
 
 
 def _integer(reply: Any) -> int | None:

@@ -59,9 +59,7 @@ def test_a_descent_finds_every_differing_leaf_and_no_other(
     found = differing_leaves(left, right)
     assert found == [n for n in range(len(left.level(LEVELS))) if left.level(LEVELS)[n] != right.level(LEVELS)[n]]
     rounded = {
-        leaf_of(token(key))
-        for key in ours.keys() | theirs.keys()
-        if exactly(ours.get(key)) != exactly(theirs.get(key))
+        leaf_of(token(key)) for key in ours.keys() | theirs.keys() if exactly(ours.get(key)) != exactly(theirs.get(key))
     }
     assert set(found) <= rounded
 

@@ -3,17 +3,18 @@
 import asyncio
 
 from aiocache import Cache
-from ledger import JOBS, URL, done
+from ledger import URL, done, numbers
 
 
 async def main():
     cache = Cache.from_url(URL)
     await cache.set("calls", 7)
     await cache.clear()
-    for number in range(JOBS):
+    for calls, number in enumerate(numbers(), 1):
         await cache.multi_set([(f"a{number}", number), (f"b{number}", [number])], ttl=1000)
         assert await cache.multi_get([f"a{number}", f"b{number}"]) == [number, [number]]
-        done(await cache.increment("calls") - 1)
+        assert await cache.increment("calls") == calls
+        done(number)
 
 
 asyncio.run(main())

@@ -4,7 +4,7 @@ import asyncio
 
 from arq import Worker, create_pool
 from arq.connections import RedisSettings
-from ledger import IS_WORKER, JOBS, URL, done
+from ledger import IS_WORKER, URL, done, numbers
 
 settings = RedisSettings.from_dsn(URL)
 
@@ -17,8 +17,8 @@ async def main():
     if IS_WORKER:
         await Worker([job], redis_settings=settings, poll_delay=0.02).main()
     pool = await create_pool(settings)
-    sent = [await pool.enqueue_job("job", number) for number in range(JOBS)]
-    for number, one in enumerate(sent):
+    sent = {number: await pool.enqueue_job("job", number) for number in numbers()}
+    for number, one in sent.items():
         assert await one.result(timeout=60) == number * 2
 
 

@@ -4,7 +4,7 @@ import cachelib
 import pottery
 from django.conf import settings
 from django.core.cache import caches
-from ledger import JOBS, URL, done
+from ledger import URL, done, numbers
 from redis import Redis
 
 BACKENDS = {"default": "django.core.cache.backends.redis.RedisCache", "other": "django_redis.cache.RedisCache"}
@@ -17,9 +17,10 @@ for store in stores:
     store.set("gone", 1)
     store.clear()
     assert store.get("gone") is None
-for number in range(JOBS):
+for calls, number in enumerate(numbers(), 1):
     store = stores[number % len(stores)]
     store.set_many({f"a{number}": number, f"b{number}": [number]}, 1000)
     assert store.get(f"b{number}") == [number]
     counter.update(["calls"])
-    done(counter["calls"] - 1)
+    assert counter["calls"] == calls
+    done(number)

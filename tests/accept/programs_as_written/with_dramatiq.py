@@ -6,7 +6,7 @@ import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
-from ledger import IS_WORKER, JOBS, URL, done
+from ledger import IS_WORKER, URL, done, numbers
 
 broker = RedisBroker(url=URL)
 broker.add_middleware(Results(backend=RedisBackend(url=URL)))
@@ -17,5 +17,5 @@ if IS_WORKER:
     dramatiq.Worker(broker, worker_threads=4).start()
     signal.pause()
 else:
-    sent = [job.send(number) for number in range(JOBS)]
-    assert all(one.get_result(block=True, timeout=60_000) == number * 2 for number, one in enumerate(sent))
+    sent = {number: job.send(number) for number in numbers()}
+    assert all(one.get_result(block=True, timeout=60_000) == number * 2 for number, one in sent.items())

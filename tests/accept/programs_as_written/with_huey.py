@@ -1,7 +1,7 @@
 """huey, with results."""
 
 from huey import RedisHuey
-from ledger import IS_WORKER, JOBS, URL, done
+from ledger import IS_WORKER, URL, done, numbers
 
 huey = RedisHuey(url=URL)
 job = huey.task()(done)
@@ -9,5 +9,5 @@ job = huey.task()(done)
 if IS_WORKER:
     huey.create_consumer(workers=2).run()
 else:
-    results = [job(number) for number in range(JOBS)]
-    assert all(result(blocking=True, timeout=60) == number * 2 for number, result in enumerate(results))
+    results = {number: job(number) for number in numbers()}
+    assert all(result(blocking=True, timeout=60) == number * 2 for number, result in results.items())

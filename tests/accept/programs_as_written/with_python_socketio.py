@@ -4,7 +4,7 @@ import signal
 import time
 
 import socketio
-from ledger import IS_WORKER, JOBS, URL, done
+from ledger import IS_WORKER, URL, done, numbers
 from redis import Redis
 
 
@@ -21,5 +21,5 @@ else:
     while not Redis.from_url(URL).pubsub_channels("socketio"):
         time.sleep(0.05)
     emitter = socketio.RedisManager(URL, write_only=True)
-    for number in range(JOBS):
+    for number in numbers():
         emitter.emit("job", number)

@@ -4,19 +4,22 @@ const { RedisStore } = require("connect-redis");
 const Redis = require("ioredis");
 const { createClient } = require("redis");
 const Redlock = require("redlock");
-const { URL, JOBS, done } = require("./ledger");
+const { URL, done, numbers } = require("./ledger");
 
 async function main() {
   const store = new RedisStore({ client: await createClient({ url: URL }).connect() });
   const locks = new Redlock([new Redis(URL)], { retryCount: 0 });
-  for (let number = 0; number < JOBS; number++) {
-    const lock = await locks.lock(["a", "b"], 60000);
-    await assert.rejects(locks.lock("b", 60000));
+  const [a, b] = [`a${process.pid}`, `b${process.pid}`];
+  let count = await store.length();
+  for (const number of numbers()) {
+    const lock = await locks.lock([a, b], 60000);
+    await assert.rejects(locks.lock(b, 60000));
     await store.set(`s${number}`, { number });
     done((await store.get(`s${number}`)).number);
     await lock.unlock();
+    count++;
   }
-  assert.equal(await store.length(), JOBS);
+  assert.equal(await store.length(), count);
   process.exit(0);
 }
 

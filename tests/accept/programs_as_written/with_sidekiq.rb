@@ -15,5 +15,8 @@ when "work"
   Sidekiq::CLI.instance.parse(["-r", File.expand_path(__FILE__), "-q", "high", "-q", "low"])
   Sidekiq::CLI.instance.run
 when "produce"
-  Integer(ENV["JOBS"]).times { |number| Job.set(queue: number.even? ? "high" : "low").perform_async(number) }
+  (Integer(ENV["FIRST"])...Integer(ENV["JOBS"])).each do |number|
+    Job.set(queue: number.even? ? "high" : "low").perform_async(number)
+    File.write(ENV["SENT"], "#{number}\n", mode: "a")
+  end
 end
