@@ -414,7 +414,7 @@ class Config:
     admin_token: str | None = setting(
         "logs", read.read_text, None,
         "Secret that lets other hosts use the verbs of stats_listen that change something; loopback needs none.",
-        default_doc="none, such verbs work from loopback only", example="secret", secret=True)
+        default_doc="none, such verbs work from loopback, and for users", example="secret", secret=True)
 
     stats_interval: int = c_number(
         "old", "30000", "Not used: statistics are read from shared memory when asked for.", unit="ms", ignored=True)

@@ -109,12 +109,14 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--quick", action="store_true", help="a fifth of the requests")
     parser.add_argument("--scenario", choices=sorted(SCENARIOS), default="single")
     parser.add_argument("--only", help="contenders to run, comma separated: " + ", ".join(peers.STARTERS))
+    parser.add_argument("--loads", default="", metavar="PATTERN", help="only those whose names have a match")
     parser.add_argument("--json", type=Path, metavar="FILE", help="where to save (default: bench-results/)")
     parser.add_argument("--judge", action="store_true", help="exit with 1 when a goal is missed")
     options = parser.parse_args(argv)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     only = set(options.only.split(",")) if options.only else None
-    found = bench(SCENARIOS[options.scenario], options.rounds, options.quick, options.json, only, options.starts)
+    scenario = SCENARIOS[options.scenario].with_loads(options.loads)
+    found = bench(scenario, options.rounds, options.quick, options.json, only, options.starts)
     missed = any(goal["met"] is False for goal in found["goals"])
     return 1 if options.judge and missed else 0
 

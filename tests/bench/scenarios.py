@@ -6,7 +6,8 @@ at most this. Goals beyond a contender that is missing are not judged.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import re
+from dataclasses import dataclass, replace
 
 from tests.bench.clusters import Layout
 from tests.bench.redis_benchmark import KEYSPACE, Load
@@ -46,6 +47,12 @@ class Scenario:
     @property
     def loads(self) -> list[Load]:
         return [load for part in self.parts for load in part.loads]
+
+    def with_loads(self, pattern: str) -> Scenario:
+        parts = [
+            Part(tuple(one for one in part.loads if re.search(pattern, one.name)), part.layout) for part in self.parts
+        ]
+        return replace(self, parts=tuple(part for part in parts if part.loads))
 
 
 PLAIN = ("GET", "SET")

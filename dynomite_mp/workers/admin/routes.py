@@ -368,5 +368,5 @@ def help_text() -> str:
 def describe() -> str:
     """The table as text, for the docs."""
     rows = (f"{'|'.join(route.methods)} {route.shown}: {route.help}" for route in ROUTES)
-    guarded = (" (loopback or admin_token)" if route.mutating else "" for route in ROUTES)
+    guarded = (" (loopback, admin_token or a user)" if route.mutating else "" for route in ROUTES)
     return "\n".join(row + guard for row, guard in zip(rows, guarded, strict=True))
