@@ -297,7 +297,7 @@ dyn_o_mite:
   #log_format: text
 
   # Secret that lets other hosts use the verbs of stats_listen that change something; loopback needs none. Default:
-  # none, such verbs work from loopback only.
+  # none, such verbs work from loopback, and for users.
   #admin_token: secret
 
   # ---- old keys, read so that old files load ---------------------------------

@@ -262,7 +262,7 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: the transaction is larger than client_hard_limit_bytes; raise that or send less at a time",
     ),
     ("port_of_nodes", "-ERR dynomite-mp: this is the port of dyn_listen, for nodes; connect to that of listen"),
-    ("no_tracking", "-ERR dynomite-mp: clients are not told when keys change; switch client-side caching off"),
+    ("no_tracking", "-ERR dynomite-mp: no whole rack says which keys change; see the log, or do without caching"),
     ("no_aclfile", "-ERR dynomite-mp: this node has no file of users; set aclfile and restart it"),
     (
         "not_described",

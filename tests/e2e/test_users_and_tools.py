@@ -105,7 +105,6 @@ def test_command_tells_what_both_the_datastore_and_the_node_serve(connect, node,
     assert len(names) == client.call("COMMAND", "COUNT") and {b"get", b"client", b"dyno"} <= names
     assert b"shutdown" not in names and client.call("COMMAND", "INFO", "shutdown") == [None]
     assert client.call("COMMAND", "LIST", "FILTERBY", "PATTERN", "config|?et") == [b"config|get"]
-    assert "client-side caching" in str(client.call("CLIENT", "TRACKING", "ON"))
 
 
 def test_users_that_are_made_by_command_outlive_io_workers_and_can_be_saved(connect, node, aclfile):

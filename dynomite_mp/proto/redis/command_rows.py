@@ -302,6 +302,7 @@ dyno:in          -3    1:1:1     read  rack_owner -     -     -         -       
 dyno:unit        -5    numkeys:1 write normal     -     -     lead      as_is            desk    before_send -
 @connection
 auth             -2    -         -     answered   -     -     -         -                pin     -           -
+client|caching   3     -         -     answered   -     -     -         -                desk    -           -
 client|capa      -3    -         -     answered   -     -     -         -                -       -           -
 client|getname   2     -         -     answered   -     -     -         -                -       -           -
 client|help      2     -         -     answered   -     -     -         -                -       -           -
@@ -389,8 +390,6 @@ REFUSED = """\
 @scripts_not_built
 script|debug    3     -        -      -
 script|show     3     -        -      -
-@no_tracking
-client|caching  3     -        -      pin
 @never_on_shared_connection
 client|import-source 3 -       -      -
 psync           -3    -        -      lease

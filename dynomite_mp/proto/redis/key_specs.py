@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, Command
-from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.requests import integer_of, request
 
 BARRED: Final = frozenset({b"admin", b"blocking", b"pubsub", b"incomplete", b"not_key"})
 SPECS: Final = 8  # their place in a description, from Redis 7 on
@@ -27,6 +28,11 @@ class Described(Command):
     def keys_of(self, words: Sequence[bytes]) -> list[bytes]:
         """Of a malformed request some or none: the datastore says what is wrong."""
         return [key for spec in self.specs for key in _keys(spec, words[_begin(spec, words) :])]
+
+
+def keys_in(row: Command, words: Sequence[bytes]) -> list[bytes]:
+    """By any row."""
+    return row.keys_of(words) if isinstance(row, Described) else frame_keys(request(*words)).keys
 
 
 def described(reply: Sequence[Sequence[Any]]) -> dict[bytes, Described]:

@@ -72,6 +72,12 @@ def plain_text(text: bytes, protocol: int) -> bytes:
     return b"=%d\r\ntxt:%b\r\n" % (len(text) + 4, text) if protocol == 3 else encode_reply(text, protocol)
 
 
+def pushed(protocol: int, *parts: Reply) -> bytes:
+    """What a client gets without having asked."""
+    array = encode_reply(parts, protocol)
+    return b">" + array[1:] if protocol == 3 else array
+
+
 def no_array(protocol: int) -> bytes:
     return b"_\r\n" if protocol == 3 else b"*-1\r\n"
 

@@ -1,7 +1,8 @@
 """An asyncio stream to the own datastore, for what is no client's request."""
 
 import asyncio
-from typing import Final
+from collections.abc import AsyncIterator
+from typing import Any, Final
 
 from dynomite_mp.store.dialect import Dialect
 from dynomite_mp.store.question import DatastoreUnreachable
@@ -28,3 +29,22 @@ async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[async
             writer.close()
             raise
     return reader, writer
+
+
+async def replies_to(asked: bytes, store: DatastoreAddress, dialect: Dialect) -> AsyncIterator[list[Any]]:
+    """All that a connection of its own brings, as much at a time as has come; it ends by an error."""
+    reader, writer = await open_store(store, dialect)
+    try:
+        writer.write(asked)
+        parser = dialect.replies()
+        while data := await reader.read(READ_BYTES):
+            parser.feed(data)
+            found = []
+            while (said := parser.gets()) is not False:
+                if isinstance(said, Exception):
+                    raise DatastoreUnreachable(str(said))
+                found.append(said)
+            yield found
+        raise DatastoreUnreachable("it has closed the connection")
+    finally:
+        writer.close()

@@ -3,11 +3,10 @@
     PUBLISH --hearing--> every io worker: to its subscribers --> how many they were, summed
 
 No datastore takes part, and nodes keep nothing of each other's subscribers: a subscription holds from its reply on.
-Invariants: messages of one client keep their order; a subscriber that leaves UNREAD_BYTES unread is closed.
+Invariants: messages of one client keep their order; a subscriber that leaves too much unread is closed.
 """
 
 import asyncio
-import logging
 import re
 from collections.abc import Sequence
 from functools import partial
@@ -15,14 +14,11 @@ from typing import Final
 
 from dynomite_mp.proto.dnode.questions import ALL_NODES
 from dynomite_mp.proto.redis import patterns
-from dynomite_mp.proto.redis.replies import Reply, encode_reply
+from dynomite_mp.proto.redis.replies import encode_reply, pushed
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
-log = logging.getLogger("dynomite_mp.io")
-
 CHANNEL, PATTERN, SHARD = KINDS = ("", "p", "s")
-UNREAD_BYTES: Final = 32 << 20  # as client-output-buffer-limit of Redis
 PATTERN_BYTES: Final = 16384  # a longer one would hold up other clients while it is compiled
 LONG_PATTERN: Final = b"-ERR dynomite-mp: the pattern has more than %d bytes; use a shorter one\r\n" % PATTERN_BYTES
 
@@ -134,22 +130,12 @@ class Channels:
         sessions = list(self._subscribers[kind].get(name, ()))
         forms: dict[int, bytes] = {}
         for session in sessions:
-            assert session.conn is not None
-            if session.conn.unread_bytes > UNREAD_BYTES:
-                log.warning("%s closed: a subscriber with more than %d bytes unread", session.address, UNREAD_BYTES)
-                session.close()
-                continue
             if session.protocol not in forms:
-                forms[session.protocol] = _message(session, f"{kind}message", name, *rest)
-            self._reach.conversations.push(session.conn, forms[session.protocol])
+                forms[session.protocol] = pushed(session.protocol, f"{kind}message", name, *rest)
+            self._reach.push(session, forms[session.protocol])
         return len(sessions)
 
 
 def _confirmation(session: Session, kind: str, what: str, name: bytes | None) -> bytes:
     count = sum(len(names) for other, names in session.subscriptions.items() if (other == SHARD) == (kind == SHARD))
-    return _message(session, kind + what, name, count)
-
-
-def _message(session: Session, *parts: Reply) -> bytes:
-    array = encode_reply(parts, session.protocol)
-    return b">" + array[1:] if session.protocol == 3 else array
+    return pushed(session.protocol, kind + what, name, count)

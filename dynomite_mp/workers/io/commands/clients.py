@@ -1,4 +1,4 @@
-"""About the clients of this node, of all its io workers: CLIENT LIST, KILL and REPLY; none of them is tracked."""
+"""About the clients of this node, of all its io workers: CLIENT LIST, KILL and REPLY."""
 
 import math
 from collections.abc import Callable
@@ -12,8 +12,6 @@ from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
 TYPES: Final = (b"normal", b"pubsub", b"master", b"replica", b"slave")
 UNANSWERED: Final = {b"on": 0, b"skip": 1, b"off": math.inf}
-NOT_TRACKED: Final = b"%b\r\n$5\r\nflags\r\n%b\r\n$3\r\noff\r\n$8\r\nredirect\r\n:-1\r\n$8\r\nprefixes\r\n*0\r\n"
-HEADS: Final = {2: (b"*6", b"*1"), 3: (b"%3", b"~1")}  # of its map and its set
 
 Filters = dict[bytes, list[bytes]]
 
@@ -35,9 +33,6 @@ class Clients:
             "client|kill": lambda session, words: Later(self._kill(session, words[2:])),
             "client|reply": self._reply,
             "client|info": lambda session, _: plain_text(sessions.line_of(session).encode(), session.protocol),
-            "client|tracking": lambda _, words: OK_LINE if words[2].lower() == b"off" else error_line("no_tracking"),
-            "client|trackinginfo": lambda session, _: NOT_TRACKED % HEADS[session.protocol],
-            "client|getredir": lambda *_: b":-1\r\n",
         }
 
     def _reply(self, session: Session, words: list[bytes]) -> bytes:

@@ -19,6 +19,7 @@ from dynomite_mp.proto.redis import commands
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import Error, Reply, Status, encode_reply
+from dynomite_mp.proto.redis.tracking import Tracking
 from dynomite_mp.proto.redis.users import DEFAULT, User, default_user, guest_of
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 
@@ -70,6 +71,7 @@ class Session:
     is_closing: bool = False
     opened_at: float = field(default_factory=time.monotonic)
     queued: Queued | None = None
+    tracking: Tracking | None = None
     is_watching: bool = False
     is_blocked: bool = False
     is_monitor: bool = False
@@ -83,12 +85,12 @@ class Session:
     def is_attended(self) -> bool:
         """Whether any command may mean something else to it than to others."""
         may_all = self.user is not None and self.user.may_all
-        return bool(self.queued or self.is_watching or self.subscriptions or self.unanswered or not may_all)
+        return not may_all or any((self.queued, self.is_watching, self.subscriptions, self.unanswered, self.tracking))
 
     @property
     def is_in_the_middle(self) -> bool:
         """Of something that it was allowed when it began."""
-        return bool(self.queued or self.subscriptions or self.is_blocked or self.is_monitor)
+        return bool(self.queued or self.subscriptions or self.is_blocked or self.is_monitor or self.tracking)
 
     @property
     def user_name(self) -> bytes:
@@ -303,7 +305,7 @@ class Sessions:
         """In CLIENT LIST."""
         age = int(time.monotonic() - session.opened_at)
         states = {"O": session.is_monitor, "P": session.subscriptions, "x": session.queued, "b": session.is_blocked}
-        flags = "".join(flag for flag, holds in states.items() if holds)
+        flags = "".join(flag for flag, holds in states.items() if holds) + "t" * bool(session.tracking)
         unread = session.conn.unread_bytes if session.conn else 0
         subscribed = " ".join(f"{kind}sub={len(session.subscriptions.get(kind, ()))}" for kind in ("", "p", "s"))
         return (
@@ -312,6 +314,7 @@ class Sessions:
             f"multi={len(session.queued.commands) if session.queued else -1} "
             f"qbuf=0 qbuf-free=0 argv-mem=0 obl=0 oll=0 omem={unread} tot-mem={unread} "  # redis-py 5 wants them all
             f"user={session.user_name.decode(errors='replace')} "
+            f"redir={(session.tracking or Tracking()).redirect} "
             f"lib-name={session.lib_name.decode(errors='replace')} lib-ver={session.lib_ver.decode(errors='replace')} "
             f"resp={session.protocol}\n"
         )

@@ -32,6 +32,7 @@ from dynomite_mp.workers.io.commands.oversight import Oversight
 from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
 from dynomite_mp.workers.io.commands.replica_count import ReplicaCount
 from dynomite_mp.workers.io.commands.scripts import Scripts
+from dynomite_mp.workers.io.commands.tracking import TrackedClients
 from dynomite_mp.workers.io.commands.transactions import Transactions
 from dynomite_mp.workers.io.commands.watches import Watches
 from dynomite_mp.workers.io.hearing import Hearing
@@ -63,6 +64,7 @@ class Desk:
         self._functions = Functions(reach)
         self._newer = NewerCommands(reach)
         self._replicas = ReplicaCount(reach)
+        self._tracked = TrackedClients(reach, sessions, store)
         scripts = Scripts(reach, self._functions)
         self._transactions = Transactions(reach, sessions, scripts, self._reply_to)
         self._handlers: Handlers = {
@@ -70,6 +72,7 @@ class Desk:
             **self._oversight.handlers,
             **Catalogue(reach, self._newer, self._by_table).handlers,
             **self._replicas.handlers,
+            **self._tracked.handlers,
             **Info(reach).handlers,
             **self._channels.handlers,
             **self._blocked.handlers,
@@ -103,6 +106,7 @@ class Desk:
 
     async def _after_learning(self, session: Session, words: list[bytes], refusal: bytes) -> bytes:
         await self._newer.learn()
+        self.taken(session, 0, words)
         verdict = self.attend_unknown(session, words, refusal)
         assert verdict is not None
         return await self.reach.reply_by(session, verdict)
@@ -119,7 +123,12 @@ class Desk:
         return self._judge(session, row, words)
 
     def taken(self, session: Session, command_id: int, words: list[bytes]) -> None:
-        self._oversight.show(session, COMMANDS[command_id - 1], words)
+        """Of a client that is tracked, and of all during a MONITOR; 0: it is not in the table."""
+        row = COMMANDS[command_id - 1] if command_id else self._newer.rows.get(words[0].lower())
+        if row is not None and self.reach.conversations.attends_all:
+            self._oversight.show(session, row, words)
+        if row is not None and session.tracking:
+            self._tracked.taken(session, session.tracking, row, words)
 
     def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
         async def run() -> None:
@@ -137,6 +146,7 @@ class Desk:
         self._execution.forget_old()
         self._events.tick()
         self._access.tick()
+        self._tracked.tick()
         self._oversight.tick()
         self._functions.tick()
 
@@ -215,6 +225,7 @@ class Desk:
     def _reset(self, session: Session, _words: list[bytes]) -> None:
         """The session itself answers, at once."""
         self._channels.forget(session)
+        self._tracked.forget(session)
         self._oversight.forget(session)
         self._transactions.forget(session)
 

@@ -22,7 +22,7 @@ from dynomite_mp.workers.io.commands.channels import CHANNEL
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Reach
 from dynomite_mp.workers.io.commands.standing import Standing
-from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
+from dynomite_mp.workers.links.store_stream import replies_to
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -70,25 +70,13 @@ class KeyEvents:
             await asyncio.sleep(AGAIN_S)
 
     async def _listen(self, store: DatastoreAddress) -> None:
-        dialect = DIALECTS[self._reach.config.data_store]
-        reader, writer = await open_store(store, dialect)
-        try:
-            flags = self._flags.values.get(FLAGS, b"")
-            writer.write(request(b"CONFIG", b"SET", FLAGS, flags) + request(b"PSUBSCRIBE", b"__key*@*__:*"))
-            parser = dialect.replies()
-            while data := await reader.read(READ_BYTES):
-                self._has_begun.set()
-                parser.feed(data)
-                told = []
-                while (said := parser.gets()) is not False:
-                    if isinstance(said, Exception):
-                        raise DatastoreUnreachable(str(said))
-                    if said[0] == b"pmessage" and self._is_led(*said[2:]):
-                        told.append(self._reach.hearing.ask(OWN_DATACENTER, "message", CHANNEL, *said[2:]))
-                await asyncio.gather(*told)  # what comes faster than that waits in the datastore
-            raise DatastoreUnreachable("it has closed the connection")
-        finally:
-            writer.close()
+        flags, ask = self._flags.values.get(FLAGS, b""), self._reach.hearing.ask
+        asked = request(b"CONFIG", b"SET", FLAGS, flags) + request(b"PSUBSCRIBE", b"__key*@*__:*")
+        async for said in replies_to(asked, store, DIALECTS[self._reach.config.data_store]):
+            self._has_begun.set()
+            events = [one[2:] for one in said if one[0] == b"pmessage" and self._is_led(*one[2:])]
+            # What comes faster than that waits in the datastore.
+            await asyncio.gather(*(ask(OWN_DATACENTER, "message", CHANNEL, *event) for event in events))
 
     def _is_led(self, channel: bytes, message: bytes) -> bool:
         event = EVENT.fullmatch(channel)

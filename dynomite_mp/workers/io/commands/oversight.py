@@ -6,7 +6,6 @@ start. An io worker that starts during a pause does not know of it.
 
 import asyncio
 import contextlib
-import logging
 import time
 from typing import Final
 
@@ -15,11 +14,8 @@ from dynomite_mp.proto.redis.categories import categories
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.replies import OK_LINE
 from dynomite_mp.proto.redis.requests import integer_of
-from dynomite_mp.workers.io.commands.channels import UNREAD_BYTES
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
-
-log = logging.getLogger("dynomite_mp.io")
 
 MONITORED_S: Final = 3.0
 SHOWN_BYTES: Final = 64 * 1024  # of a request: more would hold up other clients
@@ -88,12 +84,7 @@ class Oversight:
 
     def _on_request(self, line: bytes) -> None:
         for session in list(self._monitors):
-            assert session.conn is not None
-            if session.conn.unread_bytes > UNREAD_BYTES:
-                log.warning("%s closed: a monitor with more than %d bytes unread", session.address, UNREAD_BYTES)
-                session.close()
-            else:
-                self._reach.conversations.push(session.conn, line)
+            self._reach.push(session, line)
 
     # ---- pauses
 

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.cluster.places import place_of
 from dynomite_mp.cluster.topology import Node, Topology
@@ -18,6 +18,8 @@ from dynomite_mp.workers.io.hearing import Hearing
 from dynomite_mp.workers.io.path.conversations import Conversations
 
 log = logging.getLogger("dynomite_mp.io")
+
+UNREAD_BYTES: Final = 32 << 20  # as client-output-buffer-limit of Redis
 
 T = TypeVar("T")
 
@@ -91,6 +93,16 @@ class Reach:
         if isinstance(verdict, Later):
             return await verdict.task
         return await self.send(session, verdict.request, session.database)
+
+    def push(self, session: Session, message: bytes) -> None:
+        """Behind the replies that it is owed; one that leaves too much unread is closed."""
+        if session.conn is None:
+            return
+        if session.conn.unread_bytes > UNREAD_BYTES:
+            log.warning("%s closed: more than %d bytes of messages unread", session.address, UNREAD_BYTES)
+            session.close()
+        else:
+            self.conversations.push(session.conn, message)
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = self.loop.create_task(work)

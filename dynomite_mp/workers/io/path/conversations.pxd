@@ -34,6 +34,7 @@ cdef class Conversations:
 
     cdef int handle(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int handle_unknown(self, ClientConn client, const char* p, RequestScan* scan) except -1
+    cdef bint is_told(self, ClientConn client) except -1
     cdef int route(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1
     cdef int answer(self, ClientConn client, bytes reply) except -1

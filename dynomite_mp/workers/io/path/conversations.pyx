@@ -50,7 +50,7 @@ cdef class Conversations:
 
     cdef int handle(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1:
         cdef int taken
-        if not self.attends_all:
+        if not self.is_told(client):
             return self.route(client, p, scan, row)
         session, words = self.session_of(client), self.protocol.arguments(p, scan)
         taken = self.route(client, p, scan, row)
@@ -64,8 +64,15 @@ cdef class Conversations:
         if self.desk is None:
             self.count_error()
             return self.answers.answer_scratch(client)
-        verdict = self.desk.attend_unknown(self.session_of(client), self.protocol.arguments(p, scan), refusal)
-        return self.take_verdict(client, verdict, scan.pos)
+        session, words = self.session_of(client), self.protocol.arguments(p, scan)
+        taken = self.take_verdict(client, self.desk.attend_unknown(session, words, refusal), scan.pos)
+        if taken != HOLD and self.is_told(client):
+            self.desk.taken(session, 0, words)
+        return taken
+
+    cdef bint is_told(self, ClientConn client) except -1:
+        """Whether the desk hears when its requests are taken."""
+        return self.attends_all or (client.is_attended and client.session.tracking is not None)
 
     def count_error(self):
         self.path.slab.add(self.path.cells.error_responses, 1)

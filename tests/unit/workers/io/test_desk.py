@@ -3,7 +3,7 @@
 import pytest
 import pytest_asyncio
 
-from dynomite_mp.workers.io.commands import channels
+from dynomite_mp.workers.io.commands import reach
 from tests.unit.workers.io.io_stage import Stage
 
 pytestmark = pytest.mark.asyncio
@@ -98,7 +98,7 @@ async def test_a_node_that_ends_closes_who_waits(stage):
 
 
 async def test_a_subscriber_that_does_not_read_is_closed(stage, monkeypatch):
-    monkeypatch.setattr(channels, "UNREAD_BYTES", 100_000)
+    monkeypatch.setattr(reach, "UNREAD_BYTES", 100_000)
     slow, quick, publisher = [await stage.client() for _ in range(3)]
     for client in (slow, quick):
         await client.call("SUBSCRIBE", "news")

@@ -1,0 +1,117 @@
+"""Which keys change in this datacenter, while some io worker wants to know (tracking).
+
+    each datastore --its own CLIENT TRACKING, of all keys--> its node --numbered news--> every io worker
+    who wants them --once a second--> every node: goes on listening, and says how many it has told
+
+Every replica tells of a change, so a value that was read at a late one is called back, too.
+Invariant: what may have been missed - a gap in the numbers, another connection to a datastore, no whole rack that
+listens - counts as a change of all keys.
+"""
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Callable
+from typing import Final
+
+from dynomite_mp.cluster.places import place_of
+from dynomite_mp.proto.dnode.questions import OWN_DATACENTER
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands.reach import Reach
+from dynomite_mp.workers.links.store_stream import replies_to
+
+log = logging.getLogger("dynomite_mp.io")
+
+WANTED_S: Final = 10.0
+BEGIN_S, LOOK_S = 1.0, 0.01
+COUNT_BITS: Final = 40
+FOLLOW: Final = request(b"HELLO", 3) + request(b"CLIENT", b"TRACKING", b"ON", b"BCAST")
+
+Keys = list[bytes] | None
+"""None: all."""
+
+
+class ChangedKeys:
+    """Of one io worker; the first one of a node listens to its datastore."""
+
+    def __init__(self, reach: Reach, store: DatastoreAddress | None, changed: Callable[[Keys], None]) -> None:
+        self._reach = reach
+        self._store = store
+        self._changed = changed
+        self._listener: asyncio.Task[None] | None = None
+        self._wanted_until_s = 0.0
+        self._problem = ""
+        self._number = 0  # of its last news, from a random one for each connection; 0: it does not listen
+        self._heard: dict[str, int] = {}  # by place
+        self._due: dict[str, int] = {}  # what had been told at the last look
+        reach.hearing.handlers |= {"changes?": self._on_wanted, "changes": self._on_news}
+
+    async def begin(self) -> bool:
+        """Whether a whole rack listens."""
+        until_s = self._reach.loop.time() + BEGIN_S
+        while not all((told := await self._ask()).values()) and self._reach.loop.time() < until_s:
+            await asyncio.sleep(LOOK_S)
+        return self._check(told)
+
+    def tick(self, *, is_wanted: bool) -> None:
+        if is_wanted:
+            self._reach.spawn(self._look())
+        if self._listener is not None and self._reach.loop.time() > self._wanted_until_s:
+            self._listener.cancel()
+
+    async def _ask(self) -> dict[str, int]:
+        return dict(await self._reach.hearing.ask(OWN_DATACENTER, "changes?"))
+
+    async def _look(self) -> None:
+        self._check(await self._ask())
+
+    def _check(self, told: dict[str, int]) -> bool:
+        near = self._reach.near
+        is_whole = bool({node.rack for node in near} - {node.rack for node in near if not told.get(place_of(node))})
+        is_new = {place: _connection(number) for place, number in told.items()} != {
+            place: _connection(number) for place, number in self._due.items()
+        }
+        if is_new or not is_whole or any(self._heard[place] < number for place, number in self._due.items()):
+            self._heard = dict(told)
+            self._changed(None)
+        self._due = told
+        return is_whole
+
+    def _on_news(self, place: str, number: int, keys: Keys) -> None:
+        last, self._heard[place] = self._heard.get(place, 0), number
+        self._changed(keys if _connection(last) == _connection(number) and number <= last + 1 else None)
+
+    # ---- of the own datastore
+
+    def _on_wanted(self) -> tuple[str, int] | None:
+        reach = self._reach
+        if not reach.conversations.is_first_worker or self._store is None:
+            return None
+        self._wanted_until_s = reach.loop.time() + WANTED_S
+        if self._listener is None or self._listener.done():
+            self._listener = reach.spawn(self._listen(self._store))
+        return reach.hearing.place, self._number
+
+    async def _listen(self, store: DatastoreAddress) -> None:
+        hearing = self._reach.hearing
+        try:
+            async for said in replies_to(FOLLOW, store, DIALECTS[self._reach.config.data_store]):
+                if b"OK" in said:
+                    self._number = (secrets.randbits(22) + 1) << COUNT_BITS
+                if parts := [one[1] for one in said if isinstance(one, list)]:
+                    self._number += 1
+                    keys = None if None in parts else [key for part in parts for key in part]
+                    await hearing.ask(OWN_DATACENTER, "changes", hearing.place, self._number, keys)
+        except (OSError, DatastoreUnreachable) as problem:
+            if str(problem) != self._problem:
+                log.warning("the datastore does not say which keys change: %s; trying again", problem)
+            self._problem = str(problem)
+        finally:
+            self._number = 0
+
+
+def _connection(number: int) -> int:
+    return number >> COUNT_BITS

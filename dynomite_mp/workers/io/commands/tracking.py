@@ -1,0 +1,167 @@
+"""Client-side caching: which clients of this io worker keep which keys, and are told when these change (changed_keys).
+
+Invariant: a key is remembered before it is read, and a client is told behind the replies that it is owed. So news of an
+earlier change may come in the place of the next one, but never before the value that they call back.
+"""
+
+from collections import OrderedDict
+from typing import Final
+
+from dynomite_mp.errors import ProtocolError
+from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.redis.commands import Command
+from dynomite_mp.proto.redis.key_specs import keys_in
+from dynomite_mp.proto.redis.replies import OK_LINE, error_line, pushed
+from dynomite_mp.proto.redis.tracking import FOR_NEXT, Tracking, asked_for
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands.changed_keys import ChangedKeys, Keys
+from dynomite_mp.workers.io.commands.connection import Session, Sessions
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+
+KEPT_BYTES: Final = 128 << 20  # beyond it the oldest keys count as changed
+ENTRY_BYTES: Final = 200  # beside the key, for each client
+NEEDS: Final = {b"yes": b"optin", b"no": b"optout"}
+
+
+class TrackedClients:
+    def __init__(self, reach: Reach, sessions: Sessions, store: DatastoreAddress | None) -> None:
+        self._reach = reach
+        self._sessions = sessions.open_sessions
+        self._changes = ChangedKeys(reach, store, self._changed)
+        self._clients: set[Session] = set()
+        self._prefixes: dict[Session, tuple[bytes, ...]] = {}
+        self._readers: OrderedDict[bytes, set[int]] = OrderedDict()  # ids, also of those that have left
+        self._size_bytes = 0
+        reach.hearing.handlers |= {"has_client": self._sessions.__contains__, "invalid": self._on_redirected}
+        self.handlers: Handlers = {
+            "client|tracking": lambda session, words: Later(self._switch(session, words[2].lower(), words[3:])),
+            "client|caching": _caching,
+            "client|trackinginfo": lambda session, _: (session.tracking or Tracking()).described(session.protocol),
+            "client|getredir": lambda session, _: b":%d\r\n" % (session.tracking or Tracking()).redirect,
+        }
+
+    def tick(self) -> None:
+        self._changes.tick(is_wanted=bool(self._clients))
+
+    def forget(self, session: Session) -> None:
+        session.tracking = None
+        self._clients.discard(session)
+        self._prefixes.pop(session, None)
+        if not self._clients:
+            self._changed(None)
+
+    def taken(self, session: Session, tracking: Tracking, row: Command, words: list[bytes]) -> None:
+        """A request is on its way, and nothing has been read for it yet."""
+        if session.queued and row.name != "exec":
+            return
+        written: list[bytes] = []
+        for one, its_words in session.queued.commands if session.queued else [(row, words)]:
+            if one.name == "client|caching":
+                _caching(session, its_words)
+            elif one.access == "write" and one.resp3_shape != "script":
+                written += keys_in(one, its_words)
+            elif one.access != "none" and tracking.wants_next:
+                self._remember(session.id, keys_in(one, its_words))
+        if row.container != "client":
+            tracking.flags -= FOR_NEXT
+        # It would read its own old value until the datastore's word has come.
+        for key in written if b"noloop" not in tracking.flags else ():
+            if session.id in self._readers.get(key, ()):
+                self._readers[key].remove(session.id)
+                self._size_bytes -= ENTRY_BYTES
+                self._tell(session, [key])
+
+    async def _switch(self, session: Session, how: bytes, options: list[bytes]) -> bytes:
+        if how == b"off":
+            self.forget(session)
+        if how != b"on":
+            return OK_LINE if how == b"off" else error_line("syntax_error")
+        try:
+            tracking = asked_for(options, session.tracking)
+        except ProtocolError as refusal:
+            return b"-%b\r\n" % refusal.detail.encode()
+        if tracking.redirect and not any(await self._reach.hearing.ask(OWN_NODE, "has_client", tracking.redirect)):
+            return b"-ERR The client ID you want redirect to does not exist\r\n"
+        if self._reach.conversations.has_older_nodes:
+            return error_line("older_nodes")
+        if not (self._clients or await self._changes.begin()):
+            return error_line("no_tracking")
+        if session.conn is not None:
+            session.tracking = tracking
+            self._clients.add(session)
+            if tracking.prefixes:
+                self._prefixes[session] = tracking.prefixes
+        return OK_LINE
+
+    def _remember(self, reader: int, keys: list[bytes]) -> None:
+        for key in keys:
+            if key not in self._readers:
+                self._readers[key] = set()
+                self._size_bytes += len(key) + ENTRY_BYTES
+            self._size_bytes += ENTRY_BYTES * (reader not in self._readers[key])
+            self._readers[key].add(reader)
+        while self._size_bytes > KEPT_BYTES:
+            self._call_back(next(iter(self._readers)))
+
+    def _changed(self, keys: Keys) -> None:
+        if keys is None:
+            self._readers.clear()
+            self._size_bytes = 0
+            for session in list(self._clients):
+                self._tell(session, None)
+            return
+        for key in filter(self._readers.__contains__, keys):
+            self._call_back(key)
+        for session, prefixes in list(self._prefixes.items()):
+            for prefix in prefixes:
+                if found := [key for key in keys if key.startswith(prefix)]:
+                    self._tell(session, found)
+
+    def _call_back(self, key: bytes) -> None:
+        readers = self._readers.pop(key)
+        self._size_bytes -= len(key) + ENTRY_BYTES * (1 + len(readers))
+        for session in map(self._sessions.get, readers):
+            if session is not None and session not in self._prefixes:
+                self._tell(session, [key])
+
+    def _tell(self, session: Session, keys: Keys) -> None:
+        tracking = session.tracking
+        if tracking is None:
+            return
+        if not tracking.redirect:
+            self._push(session, keys)
+        elif not self._on_redirected(tracking.redirect, keys):
+            self._reach.spawn(self._tell_elsewhere(session, tracking, keys))
+
+    async def _tell_elsewhere(self, session: Session, tracking: Tracking, keys: Keys) -> None:
+        if not any(await self._reach.hearing.ask(OWN_NODE, "invalid", tracking.redirect, keys)):
+            tracking.flags.add(b"broken_redirect")
+            if session.protocol == 3:
+                self._reach.push(session, pushed(3, "tracking-redir-broken", tracking.redirect))
+
+    def _on_redirected(self, number: int, keys: Keys) -> bool:
+        if session := self._sessions.get(number):
+            self._push(session, keys, is_redirected=True)
+        return session is not None
+
+    def _push(self, session: Session, keys: Keys, *, is_redirected: bool = False) -> None:
+        if session.protocol == 3:
+            self._reach.push(session, pushed(3, "invalidate", keys))
+        elif is_redirected and session.subscriptions:
+            self._reach.push(session, pushed(2, "message", "__redis__:invalidate", keys))
+
+
+def _caching(session: Session, words: list[bytes]) -> bytes:
+    word = words[2].lower()
+    if session.tracking is None:
+        return (
+            b"-ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode "
+            b"enabled\r\n"
+        )
+    if word not in NEEDS:
+        return error_line("syntax_error")
+    if NEEDS[word] not in session.tracking.flags:
+        names = word.upper(), NEEDS[word].upper()
+        return b"-ERR CLIENT CACHING %b is only valid when tracking is enabled in %b mode.\r\n" % names
+    session.tracking.flags.add(b"caching-" + word)
+    return OK_LINE
