@@ -175,11 +175,17 @@ class Outcome:
         )
 
 
+@functools.lru_cache(8 * KEYS)
+def first_owner(cluster: Cluster, key: bytes) -> Node:
+    """The models are slow, and each load has the same keys."""
+    return cluster.owners(key)[0]
+
+
 def all_differing(cluster: Cluster, among: Sequence[bytes] | None = None) -> dict[bytes, Difference]:
     """The nodes at the same place of every rack hold the same keys."""
     found: dict[bytes, Difference] = {}
     for nodes in zip(*cluster.racks.values(), strict=True):
-        keys = None if among is None else [key for key in among if nodes[0] in cluster.owners(key)]
+        keys = None if among is None else [key for key in among if nodes[0] is first_owner(cluster, key)]
         found |= differing(nodes, PREFIX, keys, WHOLE_MOST)
     return found
 
@@ -199,7 +205,7 @@ def counted_wrong(cluster: Cluster, tally: Tally) -> list[str]:
     bounds = tally.bounds()
     is_split = len(cluster.nodes) > len(cluster.racks)
     for nodes in zip(*cluster.racks.values(), strict=True):
-        keys = sorted(key for key in bounds if not is_split or nodes[0] in cluster.owners(key))
+        keys = sorted(key for key in bounds if not is_split or nodes[0] is first_owner(cluster, key))
         with nodes[0].store() as store:
             asked = [VALUE_OF[key.split(b":")[1]] for key in keys]
             values = many(store, [(name, key, *rest) for key, (name, *rest) in zip(keys, asked, strict=True)])

@@ -19,6 +19,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, Self
 
 import hiredis
@@ -72,7 +73,7 @@ class Tally:
     def bounds(self) -> dict[bytes, tuple[int, int]]:
         """How many writes each key that counts them has got, at least and at most."""
         least, most = Counter[bytes](), Counter[bytes]()
-        for place, pipeline in enumerate(pipelines(self.seed, self.keys, self.kinds)):
+        for place, pipeline in enumerate(pipelines(self.seed, self.keys, tuple(self.kinds))):
             done, unsure = self.done[place], self.unsure[place]
             for kind, key, _ in pipeline if done or unsure else ():
                 if kind in ADDS:
@@ -81,6 +82,7 @@ class Tally:
         return {key: (least[key], count) for key, count in most.items()}
 
 
+@lru_cache(1)
 def pipelines(seed: int, keys: int, kinds: Sequence[str]) -> list[list[tuple[str, bytes, int]]]:
     """(kind, key, mark) of every write of every pipeline."""
     rng = random.Random(seed)
@@ -165,7 +167,7 @@ def run(
     for `rest_s` between two pipelines."""
     pool = [
         b"".join(hiredis.pack_command(tuple(map(_word, KINDS[kind](key, mark)))) for kind, key, mark in pipeline)
-        for pipeline in pipelines(tally.seed, tally.keys, tally.kinds)
+        for pipeline in pipelines(tally.seed, tally.keys, tuple(tally.kinds))
     ]
     rng = random.Random()
     poll = select.epoll()
@@ -223,7 +225,8 @@ class FullLoad:
         connections: int = CONNECTIONS,
         rest_s: float = 0.0,
     ) -> None:
-        self.tally = Tally(seed, keys, kinds)
+        self.tally = Tally(seed, keys, tuple(kinds))
+        pipelines(seed, keys, tuple(kinds))  # before the fork, once for both processes
         self._connections, self._rest_s = connections, rest_s
         context = multiprocessing.get_context("fork")
         self._began, self._over = context.Event(), context.Event()
