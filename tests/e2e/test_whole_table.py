@@ -52,6 +52,18 @@ def test_a_command_that_is_not_in_the_table_goes_by_its_keys(cluster, database):
     cluster.wait_equal(database)
 
 
+def test_an_expiry_with_an_option_is_the_same_through_the_lead_and_through_others(cluster):
+    for node in cluster.nodes:
+        key = node.host
+        with node.connect(30) as client:
+            client.call("HSET", key, "f", 1)
+            for words in (("EXPIRE", key, 1000, "NX"), ("PEXPIRE", key, 1_000_000, "XX")):
+                assert client.call(*words) == 1 and 900 < client.call("TTL", key) <= 1001, words
+            for name, amount in (("HEXPIRE", 500), ("HPEXPIRE", 500_000)):
+                assert client.call(name, key, amount, "FIELDS", 1, "f") == [1]
+                assert 400 < client.call("HTTL", key, "FIELDS", 1, "f")[0] <= 501, name
+
+
 def test_wait_counts_no_rack_that_lacks_the_write(cluster):
     with cluster.nodes[0].connect(30) as client:
         assert client.call("WAIT", 2, 0) == 2

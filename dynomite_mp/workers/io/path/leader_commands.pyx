@@ -322,8 +322,9 @@ cdef class LeaderCommands:
             request_scan_reset(&scan)
             self.protocol.next_request(p, n, &scan)
             buf_clear(&self.rewritten)
+        # By the row of the bytes at hand: this node may have made them absolute already, as another command.
         if row.effect == EFFECT_EXPIRE_AT and not request.is_foreign and self.protocol.absolute_expiry(
-                row, p, &scan, unix_ms(), &self.rewritten) == EXPIRY_ABSOLUTE:
+                self.protocol.row_of(p, &scan, NULL), p, &scan, unix_ms(), &self.rewritten) == EXPIRY_ABSOLUTE:
             p = buf_ptr(&self.rewritten)
             n = buf_len(&self.rewritten)
         if is_probed and not request.is_foreign:
