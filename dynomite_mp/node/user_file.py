@@ -48,7 +48,9 @@ def begin(config: Config, *, inherits_password: bool) -> None:
         log.warning("the datastore has a password and clients need none; set inherit_password to true or false")
         users = unguarded()
     try:
-        _write(config.runtime_dir / IN_FORCE, users)
+        (config.runtime_dir / IN_FORCE).unlink(missing_ok=True)
+        if users:  # else the aclfile is read until it has one, as nobody could say ACL LOAD
+            _write(config.runtime_dir / IN_FORCE, users)
     except OSError as failure:
         raise ConfigError(f"runtime_dir {config.runtime_dir}: {failure.strerror}", "name one with room") from None
 

@@ -161,3 +161,8 @@ cdef inline bint arity_fits(const CommandRow* row, int64_t argc) noexcept nogil:
     if row.arity >= 0:
         return argc == row.arity
     return argc >= -row.arity
+
+
+cdef inline bint is_of_unit(const CommandRow* row) noexcept nogil:
+    # What a transaction or a script has written, for the other replicas.
+    return row.is_planned and row.conflict == CONFLICT_ORDERED

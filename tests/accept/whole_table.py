@@ -34,7 +34,7 @@ NOT_QUEUED = (b"move", b"copy", b"select")  # in a cluster not beside commands o
 
 
 def errands(seed: int, known: set[bytes]) -> Iterator[list[Step]]:
-    """Single commands, and transactions. No encodings are asked for: a datastore's depend on its own history."""
+    """Single commands, and transactions."""
     rows = [row for row in WIDE_ROWS if row.name.lower().encode() in known]
     mix = CommandMix(seed, b"table:", ALL_GROUPS, more=rows)
     rng = mix.rng
@@ -44,9 +44,7 @@ def errands(seed: int, known: set[bytes]) -> Iterator[list[Step]]:
         "writing": lambda: rng.choice(WRITING_SCRIPTS),
         "sha": lambda: name_of(rng.choice(WRITING_SCRIPTS)),
     }
-    steps = (
-        one for one in mix if not one.pause_ms and b"ENCODING" not in one.args and one.args[0].lower() != b"select"
-    )
+    steps = filter(is_comparable, mix)
     queued = (one for one in steps if mix.row.group != "tools" and one.args[0].lower() not in NOT_QUEUED)
     yield [plain(b"SCRIPT", b"LOAD", text) for text in WRITING_SCRIPTS]
     while True:
@@ -55,6 +53,13 @@ def errands(seed: int, known: set[bytes]) -> Iterator[list[Step]]:
             inner = [next(queued) for _ in range(rng.randint(1, 4))]
             watch = [plain(b"WATCH", inner[0].key or b"k")] * rng.randrange(2)
             yield [*watch, plain(b"MULTI"), *inner, plain(b"EXEC" if rng.random() < 0.9 else b"DISCARD")]
+
+
+def is_comparable(step: Step) -> bool:
+    """Encodings depend on a datastore's own history, and so does the count that PFCOUNT leaves in a value's bytes."""
+    name = step.args[0].lower()
+    reads_count = (b"bit" in name or name in (b"getrange", b"substr")) and any(b":hll:" in one for one in step.args)
+    return not (step.pause_ms or b"ENCODING" in step.args or name == b"select" or reads_count)
 
 
 def plain(*words: bytes) -> Step:

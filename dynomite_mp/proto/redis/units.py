@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.proto.redis import blocking, effects, expiry
+from dynomite_mp.proto.redis import blocking, effects, expiry, moves
 from dynomite_mp.proto.redis.commands import Command, command_of
 from dynomite_mp.proto.redis.databases import addressed, named
 from dynomite_mp.proto.redis.framer import frame_keys, frame_requests
@@ -106,6 +106,8 @@ class Done:
         if row.routing != "normal" or row.replicate == "effect:keys" or row.name in ("mset", "pfadd"):
             self._add(asked)  # from equal keys it makes equal ones
         elif effect := effects.effect(asked, reply):
+            if row.replicate == "effect:element":
+                effect = moves.moved(asked, reply) or effect
             self.writes += [asked] if effect is asked else [frame.raw for frame in frame_requests(effect)[0]]
             self._is_plain = self._is_plain and row.key_spec == "1:1:1"
         else:

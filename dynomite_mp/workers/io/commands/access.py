@@ -72,7 +72,7 @@ class Access:
         return b"-NOPERM %b\r\n" % why.encode() if why else b""
 
     def tick(self) -> None:
-        if not self._sessions.users:  # they could not be read
+        if not self._sessions.users:  # nobody could say ACL LOAD
             self._load()
 
     def _denial(self, user: User, row: Command, words: list[bytes]) -> str:

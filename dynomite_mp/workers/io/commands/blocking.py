@@ -59,6 +59,8 @@ class Line:
     is_served: bool = False
     is_stirred: bool = False
     has_changed: bool = False
+    turns: tuple[int, asyncio.Event] | None = None
+    """While they try after a change: its number among all changes, and their end."""
     newcomers: list[asyncio.Future[None]] = field(default_factory=list)
     """They try when those have had the turns that are due."""
 
@@ -71,6 +73,7 @@ class BlockedClients:
         self._lines: dict[bytes, Line] = {}  # by what nodes call the key; the one to be looked at next comes first
         self._waiters: dict[int, Waiter] = {}
         self._is_draining = False
+        self._changes = itertools.count()
         reach.hearing.handlers |= {"changed": partial(self._stir, has_changed=True), "unblock": self._unblock}
         reach.hearing.handlers["look"] = self.look_again
         self.handlers: Handlers = {name: partial(self._begin, name) for name in FORMS}
@@ -197,13 +200,27 @@ class BlockedClients:
                 has_changed, line.has_changed, line.is_stirred = line.has_changed, False, False
                 earlier, line.newcomers = line.newcomers, []
                 if has_changed:
-                    await self._take_turns(name, line, None)
+                    await self._follow_change(name, line)
                 if any(not waiter.reply.done() for waiter in line.waiters):
                     await self._take_turns(name, line, await self._look(name))
                 _let_in(earlier)
         finally:
             line.is_served = False
             _let_in(line.newcomers)
+
+    async def _follow_change(self, name: bytes, line: Line) -> None:
+        """Behind the earlier changes of other keys that its first waiter wants, as one Redis would."""
+        _, ended = line.turns = next(self._changes), asyncio.Event()
+        try:
+            for first in list(itertools.islice(line.waiters, 1)):
+                for key in first.form.keys:
+                    other = self._lines.get(named(first.session.database, key))
+                    if other and other.turns and other.turns[0] < line.turns[0]:
+                        await other.turns[1].wait()
+            await self._take_turns(name, line, None)
+        finally:
+            line.turns = None
+            ended.set()
 
     async def _look(self, name: bytes) -> bytes | None:
         """The kind of the key's value; None: nobody says."""

@@ -40,6 +40,7 @@ cdef class Admission:
     cdef bint was_slow(self, Request* request, uint64_t newer) noexcept
     cdef int note(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef bint is_built_on(self, Request* request, uint64_t hash, int coming) noexcept
+    cdef bint is_key_by_key(self, const CommandRow* row, const char* p, RequestScan* scan, int keys) except -1
     cdef int compare_before(self, Request* request, const char* p, size_t n) except -1
     cdef void note_arrival(self, uint64_t reached) noexcept
     cdef uint64_t arrived_before(self, uint64_t stamp) noexcept

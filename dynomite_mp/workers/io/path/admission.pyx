@@ -21,7 +21,7 @@ from dynomite_mp.ipc.clock cimport unix_ns
 from dynomite_mp.ipc.message_codec cimport COPY_BEHIND, COPY_DISORDERED, COPY_FORGOTTEN, COPY_SKIPPED, COPY_WIDE
 from dynomite_mp.proto.dnode.header cimport EXTENSION_FIRST, EXTENSION_RESENT, EXTENSION_STALE
 from dynomite_mp.proto.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEAD, KEYS_NONE, SPLIT_NONE, CommandRow, command_lookup,
+    ACCESS_WRITE, CONFLICT_LEAD, KEYS_NONE, KEYS_RANGE, SPLIT_NONE, CommandRow, command_lookup, is_of_unit,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span
 from dynomite_mp.proto.split_request cimport SplitRequest
@@ -95,6 +95,10 @@ cdef class Admission:
             if verdict != NOTE_APPLY:
                 if verdict == NOTE_SKIP_AND_COPY:
                     self.unsure.copy_keys(request, p, n, COPY_FORGOTTEN)
+                elif request.is_wide and is_of_unit(row) and request.mode != PLAN_LEAD and (
+                        request.stamp > self.stamps.recent.kept.contained):
+                    # Its id may have come with the value of one of its keys: the others lack it then.
+                    self.unsure.copy_keys(request, p, n, COPY_BEHIND)
                 elif klass == WRITE_ORDERED and coming == COMES_FIRST:
                     # Its coordinator gave up the lead and sent it to all, but the lead has executed it later.
                     self.unsure.copy_keys(request, p, n, COPY_DISORDERED)
@@ -148,6 +152,22 @@ cdef class Admission:
         if mark != 0 and mark != self.owners.table.dc_mark:
             return self.stamps.recent.newest_of(hash, mark, True, ~<uint64_t>0) > request.stamp
         return not (coming or self.unsure.is_fresh(request))
+
+    cdef bint is_key_by_key(self, const CommandRow* row, const char* p, RequestScan* scan, int keys) except -1:
+        """Whether it is a unit's writes, of which none reads another key. Were doubt to pass from one key to the next
+        there too, keys that are written together all the time would never be done with."""
+        cdef RequestScan inner
+        cdef bytes write
+        if not is_of_unit(row):
+            return False
+        for write in self.protocol.arguments(p, scan)[2 + keys:]:
+            memset(&inner, 0, sizeof(RequestScan))
+            if self.protocol.next_request(write, len(write), &inner) != FRAME_OK or inner.is_inline or not inner.argc:
+                return False
+            row = self.protocol.row_of(write, &inner, NULL)
+            if row == NULL or row.key_kind != KEYS_RANGE or (row.first_key != row.last_key and row.split == SPLIT_NONE):
+                return False
+        return True
 
     cdef int compare_before(self, Request* request, const char* p, size_t n) except -1:
         """The first effect of a key's new lead: whether this node had the same of the one before it."""
@@ -257,7 +277,8 @@ cdef class Admission:
             if (request.is_foreign or request.is_late or coming) and verdict == NOTE_SKIP_AND_COPY:
                 self.unsure.copy_keys(request, p, n, COPY_BEHIND if behind else COPY_SKIPPED)
             return verdict
-        if klass != WRITE_OVERWRITE and (old or self.unsure.is_unsure(request, p, keys)):
+        if klass != WRITE_OVERWRITE and (old or self.unsure.is_unsure(request, p, keys)) and not (
+                self.is_key_by_key(row, p, &scan, len(keys))):
             old = keys                              # what it makes of one depends on the others
         for off, size in old:
             self.owners.token(p + <size_t>off, size, &token)

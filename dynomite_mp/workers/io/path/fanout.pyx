@@ -437,8 +437,8 @@ cdef class Fanout:
             slot.place = self.numbers.place_of(self.stamps.recent, &request.id)
         if request.mode == PLAN_ONE_WRITE and self.path.holds_writes:
             request.primary_failed = True           # it is kept for later
-        if request.is_write:
-            if self.staleness.is_catching_up:
+        if request.is_write or request.mode == PLAN_PROBE:  # no write of the other protocol may pass a value's reading
+            if self.staleness.is_catching_up and request.is_write:
                 self.staleness.lacks(request, rack)
             slot.is_write = 2 if request.is_wide else 1
             slot.bucket = self.order.sent(request.group, order_bucket(request.token), request.is_wide)

@@ -26,10 +26,10 @@ from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
 from dynomite_mp.cluster.route cimport PLAN_LEAD, PLAN_LOCAL, PLAN_ONE_WRITE
-from dynomite_mp.ipc.message_codec cimport COPY_FORGOTTEN
+from dynomite_mp.ipc.message_codec cimport COPY_BEHIND, COPY_FORGOTTEN
 from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_append, buf_len, buf_ptr
 from dynomite_mp.proto.dnode.header cimport EXTENSION_LOCAL_ONLY
-from dynomite_mp.proto.command_lookup cimport KEYS_NONE, CommandRow, command_row
+from dynomite_mp.proto.command_lookup cimport KEYS_NONE, CommandRow, command_row, is_of_unit
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.fanout cimport Fanout
@@ -124,6 +124,12 @@ cdef class KeyHolds:
                 request.error_code = E_STATE
                 self.staleness.put_off(request, MISSING_MOMENT, NO_RACK)
                 return GOES_ELSEWHERE
+            if request.is_wide and is_of_unit(row) and request.mode != PLAN_LEAD and not (
+                    hold.writes or hold.commands or self.staleness.is_catching_up):
+                # A copy that has its write would keep the unit from its other keys; the lead's value comes in turn.
+                self.give_up(hold)
+                self.unsure.mend_key(request.token, hold.key, COPY_BEHIND)
+                continue
             write = HeldWrite.__new__(HeldWrite)
             write.request = request
             write.row = row

@@ -116,3 +116,15 @@ async def test_replies_may_be_left_out(stage):
         client.send(*line.split())
     await serve(stage, ("INCR n", b":1\r\n"))
     assert [await client.reply(), await client.reply()] == [b"b", b"OK"]
+
+
+async def test_the_key_that_has_changed_first_serves_all_its_waiters_first(stage):
+    waiters, writer = [await stage.client(), await stage.client()], await stage.client()
+    for waiter in waiters:
+        waiter.send("BLPOP", "a", "b", 0)
+        await serve(stage, ("LPOP a", NIL), ("LPOP b", NIL), ("TYPE a", b"+none\r\n"), ("TYPE b", b"+none\r\n"))
+    writer.send("RPUSH", "a", 1, 2)
+    writer.send("RPUSH", "b", 3)
+    await serve(stage, ("RPUSH a 1 2", None), ("RPUSH b 3", b":2\r\n:1\r\n"))
+    await serve(stage, ("LPOP a", b"$1\r\n1\r\n"), ("LPOP a", b"$1\r\n2\r\n"))
+    assert [await waiter.reply() for waiter in waiters] == [[b"a", b"1"], [b"a", b"2"]]
