@@ -80,7 +80,7 @@ ifneq ($(wildcard tests/sim/test_*.py),)
 	$(PYTEST) -q tests/sim
 endif
 ifneq ($(wildcard tests/e2e/test_*.py),)
-	$(PYTEST) -q -n 4 tests/e2e  # they wait more than they work
+	$(PYTEST) -q -n 4 --dist loadfile tests/e2e  # they wait more than they work; a file starts its clusters once
 endif
 
 .PHONY: accept

@@ -48,6 +48,8 @@ cdef class Admission:
     cdef bint is_poor(self, Request* request) noexcept
     cdef int put_off_value(self, Request* request, const char* p, size_t n) except -1
     cdef int admit(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
+    cdef int mend_skipped(self, Request* request, const CommandRow* row, int verdict, bint is_out_of_turn,
+                          const char* p, size_t n) except -1
     cdef int note_keys(self, Request* request, const CommandRow* row, int klass, int family, int coming,
                        const char* p, size_t n) except -1
     cdef int keep_new(self, const CommandRow* row, const char* p, RequestScan* scan, list is_old) except -1

@@ -93,15 +93,7 @@ cdef class Admission:
         if klass != WRITE_OVERWRITE:
             verdict = self.stamps.recent.seen(&request.id, request.stamp, coming == COMES_AGAIN)
             if verdict != NOTE_APPLY:
-                if verdict == NOTE_SKIP_AND_COPY:
-                    self.unsure.copy_keys(request, p, n, COPY_FORGOTTEN)
-                elif request.is_wide and is_of_unit(row) and request.mode != PLAN_LEAD and (
-                        request.stamp > self.stamps.recent.kept.contained):
-                    # Its id may have come with the value of one of its keys: the others lack it then.
-                    self.unsure.copy_keys(request, p, n, COPY_BEHIND)
-                elif klass == WRITE_ORDERED and coming == COMES_FIRST:
-                    # Its coordinator gave up the lead and sent it to all, but the lead has executed it later.
-                    self.unsure.copy_keys(request, p, n, COPY_DISORDERED)
+                self.mend_skipped(request, row, verdict, klass == WRITE_ORDERED and coming == COMES_FIRST, p, n)
                 return verdict
             # Its id is new for certain, but a value that was copied from another datacenter may have it before it comes
             if coming or request.is_late or (request.is_foreign and klass != WRITE_WHOLE):
@@ -240,6 +232,20 @@ cdef class Admission:
         self.path.slab.add(self.path.cells.restamped_writes, 1)
         self.note(request, row, p, n)
         return NOTE_APPLY
+
+    cdef int mend_skipped(self, Request* request, const CommandRow* row, int verdict, bint is_out_of_turn,
+                          const char* p, size_t n) except -1:
+        """The keys of a write whose id is known, or may be."""
+        if verdict == NOTE_SKIP_AND_COPY:
+            self.unsure.copy_keys(request, p, n, COPY_FORGOTTEN)
+        elif request.is_wide and is_of_unit(row) and request.mode != PLAN_LEAD and (
+                request.stamp > self.stamps.recent.kept.contained):
+            # Its id may have come with the value of one of its keys: the others lack it then.
+            self.unsure.copy_keys(request, p, n, COPY_BEHIND)
+        elif is_out_of_turn:
+            # Its coordinator gave up the lead and sent it to all, but the lead has executed it later.
+            self.unsure.copy_keys(request, p, n, COPY_DISORDERED)
+        return 0
 
     cdef int note_keys(self, Request* request, const CommandRow* row, int klass, int family, int coming,
                        const char* p, size_t n) except -1:
