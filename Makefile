@@ -80,7 +80,7 @@ ifneq ($(wildcard tests/sim/test_*.py),)
 	$(PYTEST) -q tests/sim
 endif
 ifneq ($(wildcard tests/e2e/test_*.py),)
-	$(PYTEST) -q -n 4 --dist loadfile tests/e2e  # they wait more than they work; a file starts its clusters once
+	$(PYTEST) -q -n 4 --dist worksteal tests/e2e  # they wait more than they work; neighbours share a cluster
 endif
 
 .PHONY: accept

@@ -125,6 +125,16 @@ def test_replicas_get_what_a_function_wrote(cluster, connect):
     cluster.wait_equal(database=1)
 
 
+def test_what_is_sorted_by_keys_that_a_replica_lacks_yet_ends_equal(cluster, connect):
+    client = connect(0, 1)
+    for node in cluster.owners(b"", "dc1", 1):
+        with node.store() as store:
+            replies(store, "SELECT 1 ; MSET w1 9 w2 8")
+    replies(client, "RPUSH l 1 2 ; SORT l BY w* GET w* STORE sorted ; DEL w1 w2")
+    cluster.wait_equal(database=1)
+    assert connect(-1, 1).call("LRANGE", "sorted", 0, -1) == [b"8", b"9"]
+
+
 def test_a_script_is_known_at_every_node(connect):
     assert connect(0).call("EVAL", "return 2", 0) == 2
     for number in (1, 2, 3, -1):

@@ -66,6 +66,8 @@ class Done:
     """That make an equal datastore equal again."""
     messages: list[Sequence[bytes]] = field(default_factory=list)
     """Requests that publish."""
+    by_value: Sequence[bytes] = ()
+    """Those of its keys that are made of unnamed ones, whose writes may reach a replica later: they are published."""
     is_unsure: bool = False
     """One of them is not in the table: it may have written any of the declared keys, and otherwise at a replica."""
     _selected: int | None = None
@@ -112,8 +114,11 @@ class Done:
             self._is_plain = self._is_plain and row.key_spec == "1:1:1"
         else:
             return
-        for key in frame_keys(asked).keys:
+        found = frame_keys(asked)
+        for key in found.keys:
             self.keys[named(self.selected, key)] = None
+        if found.refusal == "sort_by_other_keys":
+            self.by_value = [*self.by_value, *(named(self.selected, key) for key in found.keys[1:])]
 
     def effect(self, keys: Sequence[bytes]) -> bytes:
         """For the other replicas, by the way of these keys."""

@@ -104,6 +104,8 @@ cdef class StoreForms:
                 self.execution.strayed(done, key)
             elif self.owners.shard_of(token) == self.owners.shard_index:
                 written.append(key)
+                if recast.is_led and key in done.by_value:
+                    self.unsure.mend_key(token, key, COPY_DISORDERED)
                 if key in self.awaited:
                     self.execution.changed(key)
             else:
