@@ -1,13 +1,19 @@
 """A datastore that takes no writes for now, in one of three racks, or in all of them."""
 
+import asyncio
+import itertools
 import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import hiredis
 import pytest
 
-from tests.accept.cluster_parts import Cluster, running_cluster
+from dynomite_mp.proto.dnode.frames import ExtensionFields, pack_extension
+from dynomite_mp.proto.dnode.header import EXTENSION_LEAD
+from tests.accept.cluster_parts import Cluster, lead_first, many, running_cluster
+from tests.e2e.calls import address_of, with_calls
 from tests.e2e.harness import Node, Resp, wait_for
 
 KEYS = 50
@@ -71,6 +77,54 @@ def test_who_leads_gives_that_up_though_it_has_lost_sight_of_others_before(clust
                     assert client.call("INCR", f"{node.host}:{place}:{number}") == 1
     cluster.wait_quiet()
     wait_for(lambda: not cluster.replica_problems(), 10, "the replicas to be equal")
+
+
+def refused_values(node: Node) -> int:
+    with node.store() as store:
+        found = re.search(rb"cmdstat_restore:.*rejected_calls=(\d+)", store.call("INFO", "commandstats"))
+    return int(found[1]) if found else 0
+
+
+@pytest.mark.parametrize("way", ["published", "copied"])
+def test_a_value_that_it_refuses_stands_for_none_of_its_writes(cluster: Cluster, way: str) -> None:
+    """It leads again afterwards, and what it has then becomes the value of all."""
+    full, *others = lead_first(cluster.nodes)
+    keys = [f"{way}:{number}".encode() for number in range(KEYS)]
+    client, before = others[0].connect(), refused_values(full)
+
+    async def bring(calls) -> None:
+        if way == "copied":
+            await calls.call(address_of(full), "copy", keys, (), "", True, timeout_ms=20_000)
+            return
+        asked = [hiredis.pack_command((b"EXISTS", key)) for key in keys]
+        as_lead = [pack_extension(ExtensionFields(flags=EXTENSION_LEAD))] * KEYS
+        await asyncio.gather(*(calls.ask_many(address_of(node), asked, extensions=as_lead) for node in others))
+
+    assert many(client, [(b"INCR", key) for key in keys]) == [1] * KEYS
+    with refusing([full], "OOM"):
+        assert many(client, [(b"INCR", key) for key in keys]) == [2] * KEYS
+        with_calls(cluster.nodes, bring)
+        wait_for(lambda: refused_values(full) >= before + KEYS, 10, "the values to be refused")
+    cluster.wait_quiet()
+    cluster.wait_equal(timeout_s=10)
+    assert client.call("MGET", *keys) == [b"2"] * KEYS
+
+
+@pytest.mark.parametrize("command", ["SET", "MSET"])
+def test_a_refused_overwrite_counts_though_a_newer_write_comes_before_it(cluster: Cluster, command: str) -> None:
+    lead, full, _ = lead_first(cluster.nodes)
+    keys = [f"{command}:{number}".encode() for number in range(KEYS)]
+    pairs = [(key, b"10") for key in keys]
+    writes = [(b"SET", *pair) for pair in pairs] * 2 if command == "SET" else [(b"MSET", *itertools.chain(*pairs))]
+    client = lead.connect()
+    many(client, [(b"INCR", key) for key in keys])
+    with refusing([full], "OOM"):
+        assert set(many(client, writes)) == {b"OK"}
+        assert many(client, [(b"INCR", key) for key in keys]) == [11] * KEYS
+    assert many(client, [(b"INCR", key) for key in keys]) == [12] * KEYS
+    cluster.wait_quiet()
+    cluster.wait_equal(timeout_s=10)
+    assert client.call("MGET", *keys) == [b"12"] * KEYS
 
 
 def test_what_nobody_takes_is_forgotten(cluster: Cluster) -> None:

@@ -6,6 +6,8 @@ from dynomite_mp.cluster.replicas.write_table cimport WriteId, WriteTable
 
 # The datastore has refused the write: when it comes again it is new.
 cdef void take_back(WriteTable table, uint64_t hash, const WriteId* id) noexcept nogil
+# It has refused a published or copied value: the writes that came with it are known, and are not there.
+cdef void lacks_value(WriteTable table, uint64_t hash) noexcept nogil
 # It was executed, and has changed nothing: it is not to be executed again.
 cdef void leave_out(WriteTable table, uint64_t hash, const WriteId* id) noexcept nogil
 

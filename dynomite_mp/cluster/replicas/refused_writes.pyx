@@ -26,6 +26,13 @@ cdef void take_back(WriteTable table, uint64_t hash, const WriteId* id) noexcept
     leave_out(table, hash, id)
 
 
+cdef void lacks_value(WriteTable table, uint64_t hash) noexcept nogil:
+    cdef Bucket* bucket = &table.buckets[hash & table.bucket_mask]
+    cdef int way = table.find(bucket, hash)
+    if way >= 0:
+        bucket.entries[way].flags |= ENTRY_LACKING
+
+
 cdef void leave_out(WriteTable table, uint64_t hash, const WriteId* id) noexcept nogil:
     cdef Bucket* bucket = &table.buckets[hash & table.bucket_mask]
     cdef int way = table.find(bucket, hash)
@@ -42,6 +49,8 @@ cdef void leave_out(WriteTable table, uint64_t hash, const WriteId* id) noexcept
                 newer.back = recent.back if recent.back in (0, GONE) else newer.back + recent.back
             if bucket.entries[way].stamp == recent.stamp and bucket.entries[way].writer == recent.writer:
                 step_back(table, bucket, way, recent)
+            if bucket.entries[way].over_stamp == recent.stamp and bucket.entries[way].over_writer == recent.writer:
+                bucket.entries[way].over_stamp -= 1     # else it would count as applied when it comes again
             return
         newer = recent
         at = 0 if recent.back in (0, GONE) else at - recent.back

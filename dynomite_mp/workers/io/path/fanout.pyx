@@ -25,7 +25,6 @@ from libc.string cimport memset
 
 from dynomite_mp.cluster.replicas.past_numbers cimport NUMBER_AWAITED, NUMBER_KNOWN, NUMBER_UNKNOWN, PastNumbers
 from dynomite_mp.cluster.replicas.quorum cimport reply_set_new
-from dynomite_mp.cluster.replicas.refused_writes cimport take_back
 from dynomite_mp.cluster.replicas.write_table cimport NOTE_APPLY
 from dynomite_mp.cluster.route cimport (
     LEVEL_EACH_SAFE_QUORUM, NO_OWNER, PLAN_EACH_SAFE_QUORUM, PLAN_EFFECT, PLAN_LEAD, PLAN_LOCAL, PLAN_ONE_READ,
@@ -39,12 +38,12 @@ from dynomite_mp.proto.dnode.header cimport (
     EXTENSION_STALE, Extension, encode_extension,
 )
 from dynomite_mp.proto.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_COMMUTE, CONFLICT_OVERWRITE, EFFECT_KEYS, KEYS_NONE, ROUTING_ALL_NODES, ROUTING_LOCAL_NODE,
+    ACCESS_WRITE, CONFLICT_COMMUTE, CONFLICT_OVERWRITE, KEYS_NONE, ROUTING_ALL_NODES, ROUTING_LOCAL_NODE,
     ROUTING_RACK_OWNER, CommandRow, command_row,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan
 from dynomite_mp.proto.verdicts cimport (
-    FATE_AWAY, FATE_LARGE, FATE_MISFIT, FATE_OPEN, FATE_UNDONE, STAND_IN_NONE, STAND_IN_OK,
+    FATE_AWAY, FATE_LARGE, FATE_MISFIT, FATE_UNDONE, STAND_IN_NONE, STAND_IN_OK,
 )
 from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.completion cimport Answers
@@ -561,9 +560,8 @@ cdef class Fanout:
             return self.stand_in_came(slot, p, n)
         if is_error:
             what = OUT_ERROR
-            if request.stamp and isinstance(conn, DatastoreConn) and self.protocol.fate_of(p, n) & FATE_OPEN and (
-                    command_row(request.command).effect != EFFECT_KEYS):  # a script may have written before it failed
-                take_back(self.stamps.recent, request.key_hash, &request.id)
+            if request.stamp and isinstance(conn, DatastoreConn):
+                self.missed.unsure.refused(request, asked, asked_len, self.protocol.fate_of(p, n))
             if self.protocol.fate_of(p, n) & FATE_AWAY and (
                     self.owners.table.racks > 1 or self.owners.table.has_remote):
                 what = OUT_UNREACHABLE

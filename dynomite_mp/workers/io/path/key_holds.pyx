@@ -313,7 +313,7 @@ cdef class KeyHolds:
         cdef const char* p = command
         cdef size_t n = len(command)
         if conn is None or conn.is_silent:
-            return self.command_done(hold, b"the datastore does not answer")
+            return self.command_done(hold, WIRE_ERRORS["datastore_refused"].line)
         if n > self.fanout.values.largest and self.fanout.values.is_too_large(p, n):
             return self.command_done(hold, WIRE_ERRORS["store_takes_less"].line)
         if self.fanout.values.refused:
@@ -353,7 +353,9 @@ cdef class KeyHolds:
         hold.error = hold.error or error
         hold.awaited -= 1
         if hold.awaited == 0:
-            if not hold.error:                      # else this node has what it had, which may be nothing
+            if hold.error:                          # this node has what it had, which may be nothing
+                self.unsure.value_refused(hold.token, hold.key, self.protocol.fate_of(hold.error, len(hold.error)))
+            else:
                 self.unsure.publish_copied(hold.token, hold.key)
             self.on_applied(hold.copy_id, hold.key, hold.error or b"")
         return 0

@@ -56,6 +56,7 @@ cdef enum:
     KEYS_UNDER_WAY = 1024           # published, or asked for, at the same time: behind what clients have sent
     KEYS_A_TURN = 64                # of these, so that clients do not wait for long
     RESENT_NS = 100000000
+    REFUSED_NS = 500000000          # after a value that the datastore did not take
     CHORES_NS = 1000000             # so often, when nothing has asked for them
 
 cdef int REASON_DOUBT = messages.REASON_DOUBT
@@ -183,6 +184,7 @@ cdef class Publishing:
         cdef int most = min(<int>KEYS_UNDER_WAY - self.nobody.awaited, <int>KEYS_A_TURN)
         cdef list due
         if most < KEYS_A_TURN // 2 or self.staleness.is_store_closed or (
+                self.path.now_ns - self.unsure.refused_ns < REFUSED_NS) or (
                 self.staleness.is_catching_up and self.path.now_ns - self.admission.resent_ns < RESENT_NS) or (
                 self.leads.was_alone and not self.leads.sees_any()):
             return 0                                # of missed writes that still come many would make it ask again

@@ -1,6 +1,6 @@
 # The face of unsure_keys.pyx: keys whose replicas may differ, and how each is mended.
 cimport cython
-from libc.stdint cimport uint32_t
+from libc.stdint cimport uint32_t, uint64_t
 
 from dynomite_mp.cluster.replicas.key_mends cimport KeyMends
 from dynomite_mp.ipc.key_journal cimport KeyJournal
@@ -24,10 +24,13 @@ cdef class UnsureKeys:
     cdef KeyMends mends
     cdef int noted                  # keys in the journal of those that are wanted
     cdef bint mending               # keys may be due
+    cdef uint64_t refused_ns        # when the datastore last took no value
 
     cdef int note_late(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int copy_keys(self, Request* request, const char* p, size_t n, int reason) except -1
     cdef int executed_late(self, const char* p, size_t n) except -1
+    cdef int refused(self, Request* request, const char* p, size_t n, int fate) except -1
+    cdef int value_refused(self, uint32_t token, bytes key, int fate) except -1
     cdef int mend_keys(self, const CommandRow* row, Request* request, const char* p, size_t n, int reason) except -1
     cdef int mend_key(self, uint32_t token, bytes key, int reason) except -1
     cdef bint publishes(self, uint32_t token, bytes key, int reason) except -1

@@ -14,6 +14,7 @@ from libc.string cimport memset
 
 from dynomite_mp.cluster.leader cimport NO_LEAD
 from dynomite_mp.cluster.replicas.key_mends cimport KeyMends
+from dynomite_mp.cluster.replicas.refused_writes cimport lacks_value, take_back
 from dynomite_mp.cluster.replicas.restored_writes cimport settle_key
 from dynomite_mp.cluster.replicas.write_table cimport key_hash
 from dynomite_mp.cluster.route cimport NO_OWNER
@@ -21,8 +22,11 @@ from dynomite_mp.ipc.message_codec cimport (
     COPY_BEHIND, COPY_DISORDERED, COPY_FORGOTTEN, COPY_LARGE, COPY_READ, COPY_REFUSED, COPY_REFUSED_THERE,
 )
 from dynomite_mp.ipc.key_journal cimport LATE_NS
-from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_OVERWRITE, CommandRow, command_row
+from dynomite_mp.proto.command_lookup cimport (
+    ACCESS_WRITE, CONFLICT_OVERWRITE, CONFLICT_WHOLE, EFFECT_KEYS, CommandRow, command_row,
+)
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
+from dynomite_mp.proto.verdicts cimport FATE_LARGE, FATE_OPEN
 from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.stamps cimport Stamps
@@ -81,6 +85,35 @@ cdef class UnsureKeys:
         if row == NULL or row.conflict == CONFLICT_OVERWRITE:   # that was sent to all
             return 0
         return self.mend_keys(row, NULL, p, n, REASON_DOUBT)
+
+    cdef int refused(self, Request* request, const char* p, size_t n, int fate) except -1:
+        """The own datastore has answered an error to a write that the table has noted, under each of its keys."""
+        cdef const CommandRow* row = command_row(request.command)
+        cdef RequestScan scan
+        cdef KeyWalk walk
+        cdef Span key
+        cdef int64_t index
+        if request.conflict == CONFLICT_WHOLE and request.is_foreign:
+            self.value_refused(request.token, key_of(self.protocol, p, n), fate)
+        if not fate & FATE_OPEN or row.effect == EFFECT_KEYS:     # a script may have written before it failed
+            return 0
+        request_scan_reset(&scan)
+        if self.protocol.next_request(p, n, &scan) != FRAME_OK or self.protocol.walk_keys(&walk, p, &scan, row) < 0:
+            return 0
+        while self.protocol.walk_key(&walk, &key, &index):
+            take_back(self.stamps.recent, key_hash(p + key.off, key.len), &request.id)
+        return 0
+
+    cdef int value_refused(self, uint32_t token, bytes key, int fate) except -1:
+        """The writes that it has count as applied, and are skipped when they come by themselves: only another value
+        brings them, and until then nobody may take what this node has for the key."""
+        if self.stamps.recent is None or self.owners.remote is None:
+            return 0
+        lacks_value(self.stamps.recent, key_hash(key, len(key)))
+        if fate & (FATE_OPEN | FATE_LARGE) == FATE_OPEN:
+            self.refused_ns = self.path.now_ns
+            self.mend_key(token, key, COPY_FORGOTTEN)
+        return 0
 
     cdef int mend_keys(self, const CommandRow* row, Request* request, const char* p, size_t n, int reason) except -1:
         cdef RequestScan scan
