@@ -61,7 +61,10 @@ cdef void take_in(WriteTable table, uint64_t hash, const WriteId* id, uint64_t s
     cdef Bucket* bucket = &table.buckets[hash & table.bucket_mask]
     cdef int way = table.find(bucket, hash)
     cdef bint was_disordered = way >= 0 and bucket.entries[way].flags & ENTRY_DISORDERED
+    cdef uint64_t place = table.kept.recent_count
     table.note(hash, WRITE_ORDERED, FAMILY_MIXED, id, stamp, COMES_FIRST)
+    if table.kept.recent_count > place:
+        table.recents[place & table.recent_mask].is_answered = True
     bucket = &table.buckets[hash & table.bucket_mask]   # there may be more of them now
     way = table.find(bucket, hash)
     if way >= 0 and not was_disordered:

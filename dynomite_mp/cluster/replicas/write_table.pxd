@@ -77,6 +77,7 @@ cdef struct Recent:
     uint32_t back                   # so far in front of it stands the write of the same key before it; 0: gone, or none
     uint16_t writer
     uint16_t late                   # ms by which a write of the key that came before it is newer; LATEST: or more
+    uint8_t is_answered             # the datastore had executed it when it was noted, so its place tells no order
     uint8_t is_over                 # the rest is for the table of the next process: an overwrite,
     uint8_t family                  # and what the key's entry said with it
     uint8_t flags

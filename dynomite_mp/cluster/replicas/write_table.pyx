@@ -422,6 +422,7 @@ cdef class WriteTable:
         recent.back = <uint32_t>(back if back <= self.recent_mask else <uint64_t>GONE)
         recent.writer = writer
         recent.late = late
+        recent.is_answered = False
         recent.is_over = entry.over_stamp == stamp and entry.over_writer == writer
         recent.family = entry.family
         recent.flags = entry.flags

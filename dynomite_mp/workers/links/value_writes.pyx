@@ -66,10 +66,12 @@ cdef size_t value_len(const Protocol* protocol, int conflict, const char* p, siz
 
 
 cdef size_t tell_writes(WriteTable table, uint64_t hash, uint64_t until, char* out) noexcept nogil:
-    """Of the value that the datastore gave when the table had counted `until` writes. TOLD_ROOM bytes at most."""
+    """Of the value that the datastore has just given, and was asked for when the table had counted `until` writes.
+    TOLD_ROOM bytes at most."""
     cdef Bucket* bucket = &table.buckets[hash & table.bucket_mask]
     cdef int way = table.find(bucket, hash)
-    cdef uint64_t reach = max(bucket.floor, table.kept.first_floor)
+    cdef uint64_t horizon = max(bucket.floor, table.kept.first_floor)   # a copied key has that of its source instead
+    cdef uint64_t reach = 0
     cdef uint64_t reached = 0
     cdef uint64_t at, place
     cdef uint64_t overwritten = 0
@@ -82,16 +84,16 @@ cdef size_t tell_writes(WriteTable table, uint64_t hash, uint64_t until, char* o
         entry = &bucket.entries[way]
         overwritten = entry.over_stamp
         if entry.flags & ENTRY_UNTOLD:
-            reach = max(reach, entry.stamp)
+            reach = entry.stamp
         at = entry.recent
         for _i in range(LOOKED_AT):
             place = at
-            recent = table.before(&at, &reached, &reach)
+            recent = table.before(&at, &reached, &horizon)
             if recent == NULL:
                 break
             writer = &table.writers[recent.writer]
-            if place > until or table.is_unsure(writer, recent.sequence, False):    # it came behind the value, perhaps
-                if recent.stamp == overwritten:
+            if (place > until and not recent.is_answered) or table.is_unsure(writer, recent.sequence, False):
+                if recent.stamp == overwritten:     # it came behind the value, perhaps
                     overwritten = 0
                 continue
             if size + TOLD_BYTES > TOLD_ROOM - 8:
@@ -102,8 +104,7 @@ cdef size_t tell_writes(WriteTable table, uint64_t hash, uint64_t until, char* o
             size += TOLD_BYTES
         else:
             reach = max(reach, reached)
-    reach = max(reach, overwritten)
-    put_stamp(out, reach)
+    put_stamp(out, max(reach, horizon, overwritten))
     put_stamp(out + size, max(overwritten, max(bucket.floor, table.kept.first_floor)))
     return size + 8
 

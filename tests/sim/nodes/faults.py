@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from .node import REPLICATION, SimNode
 from .stage import Stage
-from .store import COMMAND_NS
+from .store import COMMAND_NS, FULL, READ_ONLY
 
 Mend = Callable[[], Any]
 Fault = Callable[[Stage, SimNode, SimNode, Random], Mend]
@@ -122,6 +122,20 @@ def _(_stage: Stage, victim: SimNode, _other: SimNode, rng: Random) -> Mend:
         victim.store.command_ns = COMMAND_NS
 
     return mend
+
+
+@fault("fill store")
+def _(_stage: Stage, victim: SimNode, _other: SimNode, _rng: Random) -> Mend:
+    """It takes only writes that need no memory."""
+    victim.store.refusals |= FULL
+    return victim.store.refusals.clear
+
+
+@fault("close store")
+def _(_stage: Stage, victim: SimNode, _other: SimNode, _rng: Random) -> Mend:
+    """It is read-only."""
+    victim.store.refusals |= READ_ONLY
+    return victim.store.refusals.clear
 
 
 @fault("slow disk")

@@ -2,8 +2,8 @@
 
     on_data --> queue --after the time that commands take--> Keys.execute --> replies
 
-It can be slow, stand still, crash with or without what it holds, and load after a start. What it is not: see
-store_commands for what commands do.
+It can be slow, stand still, refuse writes, crash with or without what it holds, and load after a start. What it is not:
+see store_commands for what commands do.
 """
 
 from collections import deque
@@ -20,6 +20,10 @@ from .wires import Wires
 
 COMMAND_NS: Final = 5_000
 LOADING: Final = b"-LOADING Redis is loading the dataset in memory\r\n"
+GROWING: Final = frozenset(b"SET INCR INCRBY APPEND LPUSH RPUSH HSET SADD RESTORE".split())
+WRITING: Final = GROWING | frozenset(b"DEL UNLINK LPOP RPOP SREM PEXPIREAT PERSIST FLUSHDB".split())
+FULL: Final = dict.fromkeys(GROWING, b"-OOM command not allowed when used memory > 'maxmemory'.\r\n")
+READ_ONLY: Final = dict.fromkeys(WRITING, b"-READONLY You can't write against a read only replica.\r\n")
 
 
 class Session:
@@ -45,6 +49,7 @@ class Store:
         self._is_still = False
         self._loaded_ns = 0
         self.command_ns = COMMAND_NS
+        self.refusals: dict[bytes, bytes] = {}
         self._databases: dict[int, Keys] = {}
         self.run_id = ""
         self.is_up = False
@@ -118,6 +123,8 @@ class Store:
             return OK
         if self._wires.world.now_ns < self._loaded_ns:
             return LOADING
+        if name in self.refusals:
+            return self.refusals[name]
         if name == b"PING":
             return b"+PONG\r\n"
         if name == b"INFO":

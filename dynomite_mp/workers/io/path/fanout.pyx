@@ -551,7 +551,9 @@ cdef class Fanout:
         if slot.place and self.protocol.read_number(p, n, &number):
             self.numbers.keep(slot.place, number)
         if request == NULL:
-            if slot.is_write and not is_error:
+            if slot.is_write and is_error:
+                self.missed.unsure.refused_late(asked, asked_len, self.protocol.fate_of(p, n))
+            elif slot.is_write:
                 self.missed.unsure.executed_late(asked, asked_len)
             return 0
         if is_error and request.command == self.protocol.restore and type(conn) is DatastoreConn:

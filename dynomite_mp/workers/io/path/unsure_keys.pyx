@@ -74,17 +74,20 @@ cdef class UnsureKeys:
     cdef int executed_late(self, const char* p, size_t n) except -1:
         """A write was given up, and the datastore has executed it after all. Where no other rack is near, nobody has
         told other datacenters."""
-        cdef RequestScan scan
-        cdef const CommandRow* row
+        cdef const CommandRow* row = row_of(self.protocol, p, n)
         if self.owners.table.racks > 1 or not self.owners.table.has_remote:
             return 0
-        request_scan_reset(&scan)
-        if self.protocol.next_request(p, n, &scan) != FRAME_OK:
-            return 0
-        row = self.protocol.row_of(p, &scan, NULL)
         if row == NULL or row.conflict == CONFLICT_OVERWRITE:   # that was sent to all
             return 0
         return self.mend_keys(row, NULL, p, n, REASON_DOUBT)
+
+    cdef int refused_late(self, const char* p, size_t n, int fate) except -1:
+        """A write was given up, and the datastore has refused it since. It counts as applied when it comes again, as it
+        may have already."""
+        cdef const CommandRow* row = row_of(self.protocol, p, n)
+        if not (self.stamps.is_stamping and fate & FATE_OPEN) or row == NULL or row.access != ACCESS_WRITE:
+            return 0
+        return self.mend_keys(row, NULL, p, n, COPY_FORGOTTEN)
 
     cdef int refused(self, Request* request, const char* p, size_t n, int fate) except -1:
         """The own datastore has answered an error to a write that the table has noted, under each of its keys."""
@@ -127,7 +130,9 @@ cdef class UnsureKeys:
         if self.protocol.walk_keys(&walk, p, &scan, row) < 0:
             return 0
         while self.protocol.walk_key(&walk, &key, &index):
-            if reason == COPY_FORGOTTEN:
+            if reason == COPY_FORGOTTEN and request == NULL:
+                lacks_value(self.stamps.recent, key_hash(p + key.off, key.len))
+            elif reason == COPY_FORGOTTEN:
                 self.stamps.recent.note_lacking(key_hash(p + key.off, key.len), request.conflict, &request.id,
                                                 request.stamp)
             self.owners.token(p + key.off, key.len, &token)
@@ -269,6 +274,12 @@ cdef class UnsureKeys:
     def lacks_keys(self):
         """Whether this node waits for values that their leads are to publish. Where nobody leads, all would wait."""
         return self.mends.wanted_count > 0 and self.leads.sees_lead()
+
+
+cdef const CommandRow* row_of(const Protocol* protocol, const char* p, size_t n) noexcept:
+    cdef RequestScan scan
+    request_scan_reset(&scan)
+    return protocol.row_of(p, &scan, NULL) if protocol.next_request(p, n, &scan) == FRAME_OK else NULL
 
 
 cdef bytes key_of(const Protocol* protocol, const char* p, size_t n):

@@ -1,0 +1,71 @@
+"""A value that a key's lead publishes names the writes that it has, so replicas take it the first time."""
+
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import hiredis
+import pytest
+
+from dynomite_mp.proto.dnode.frames import ExtensionFields, pack_extension
+from dynomite_mp.proto.dnode.header import EXTENSION_LEAD
+from tests.accept.cluster_parts import Cluster, figures, lead_first, many, running_cluster
+from tests.e2e.calls import address_of, with_calls
+from tests.e2e.harness import Node, wait_for
+
+WRITES = 200  # more than a value names
+KEYS = [b"undeclared:%d" % number for number in range(20)]
+SCRIPT = b"for _, key in ipairs(ARGV) do redis.call('incr', key) end"
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}) as running:
+        yield running
+
+
+def counted(nodes: list[Node], name: str) -> int:
+    return sum(figures(node)[name] for node in nodes)
+
+
+def test_of_a_key_that_the_lead_has_copied(cluster: Cluster) -> None:
+    lead, *others = lead_first(cluster.nodes)
+    many(lead.connect(), [(b"INCR", b"copied")] * WRITES)
+    skipped, published = counted(others, "skipped_writes"), counted([lead], "published_keys")
+
+    async def copy(calls) -> None:
+        assert not await calls.call(address_of(lead), "copy", [b"copied"], (), "", True, timeout_ms=20_000)
+
+    with_calls(cluster.nodes, copy)
+    wait_for(lambda: counted([lead], "published_keys") > published, 10, "the lead to publish its copy")
+    assert lead.call("INCR", "copied") == WRITES + 1  # it reaches the others behind the value
+    assert counted(others, "skipped_writes") == skipped
+
+
+def test_of_keys_that_scripts_write_without_declaring_them(cluster: Cluster) -> None:
+    lead, *others = lead_first(cluster.nodes)
+    skipped, published = counted(others, "skipped_writes"), counted([lead], "published_keys")
+    is_over = threading.Event()
+
+    def write() -> None:
+        with lead.connect() as client:
+            while not is_over.is_set():
+                assert many(client, [(b"EVAL", SCRIPT, b"1", b"declared", *KEYS)] * 10) == [None] * 10
+
+    async def publish(calls) -> None:
+        asked = [hiredis.pack_command((b"EXISTS", key)) for key in KEYS]
+        as_lead = [pack_extension(ExtensionFields(flags=EXTENSION_LEAD))] * len(KEYS)
+        await calls.ask_many(address_of(lead), asked, extensions=as_lead)
+
+    with ThreadPoolExecutor(3) as pool:
+        writers = [pool.submit(write) for _ in range(3)]
+        try:
+            wait_for(lambda: lead.call("EXISTS", *KEYS) == len(KEYS), 10, "the first script")
+            with_calls(cluster.nodes, publish)
+            wait_for(lambda: counted([lead], "published_keys") >= published + len(KEYS), 10, "the values")
+        finally:
+            is_over.set()
+    for writer in writers:
+        writer.result()
+    assert counted(others, "skipped_writes") == skipped
+    cluster.wait_equal(timeout_s=10)
