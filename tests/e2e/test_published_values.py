@@ -15,7 +15,7 @@ from tests.e2e.harness import Node, wait_for
 
 WRITES = 200  # more than a value names
 KEYS = [b"undeclared:%d" % number for number in range(20)]
-SCRIPT = b"for _, key in ipairs(ARGV) do redis.call('incr', key) end"
+SCRIPT = b"for _ = 1, 50000 do end for _, key in ipairs(ARGV) do redis.call('incr', key) end"  # it takes a while
 
 
 @pytest.fixture(scope="module")
@@ -53,9 +53,9 @@ def test_of_keys_that_scripts_write_without_declaring_them(cluster: Cluster) -> 
                 assert many(client, [(b"EVAL", SCRIPT, b"1", b"declared", *KEYS)] * 10) == [None] * 10
 
     async def publish(calls) -> None:
-        asked = [hiredis.pack_command((b"EXISTS", key)) for key in KEYS]
-        as_lead = [pack_extension(ExtensionFields(flags=EXTENSION_LEAD))] * len(KEYS)
-        await calls.ask_many(address_of(lead), asked, extensions=as_lead)
+        as_lead = [pack_extension(ExtensionFields(flags=EXTENSION_LEAD))]
+        for key in KEYS:  # each meets other scripts on their way
+            await calls.ask_many(address_of(lead), [hiredis.pack_command((b"EXISTS", key))], extensions=as_lead)
 
     with ThreadPoolExecutor(3) as pool:
         writers = [pool.submit(write) for _ in range(3)]
