@@ -263,6 +263,16 @@ _LATER: tuple[Row, ...] = (
     ),
     ("port_of_nodes", "-ERR dynomite-mp: this is the port of dyn_listen, for nodes; connect to that of listen"),
     ("no_tracking", "-ERR dynomite-mp: no whole rack says which keys change; see the log, or do without caching"),
+    (
+        "script_rules",
+        "-NOPERM dynomite-mp: the datastore checks what a script calls, and answers {name} to this user's rules; "
+        "name only commands that it has, or set acl_unchecked_scripts: true",
+    ),
+    (
+        "script_at_replicas",
+        "-NOPERM dynomite-mp: this script would run again at each replica, with all rights; use EVAL_RO or FCALL_RO, "
+        "do without _G, load, loadstring and getfenv, or set acl_unchecked_scripts: true",
+    ),
     ("no_aclfile", "-ERR dynomite-mp: this node has no file of users; set aclfile and restart it"),
     (
         "not_described",

@@ -236,8 +236,8 @@ class Config:
         default_doc="none", example="/etc/dynomite-mp/users.acl")
     acl_unchecked_scripts: bool = setting(
         "clients", read.read_bool, "false",
-        "Whether users who may not do everything may run scripts. Only the keys that a script declares are checked,"
-        " not what it calls.", live="workers")
+        "Whether scripts of all users run with all rights, which costs less. Only the keys that a script declares are"
+        " checked then, not what it calls.", live="workers")
     transactions: Transactions = setting(
         "clients", read.choice(Transactions), "whole",
         "MULTI with keys of several owners: whole (it is refused) or split (each owner's part is one unit).")

@@ -52,7 +52,7 @@ def test_a_user_has_its_rights_and_no_more(connect):
     root, app = connect("root"), connect("App")
     assert str(connect(None).call("GET", "app:1")).startswith("NOAUTH")
     assert str(app.call("AUTH", "root", "App")).startswith("WRONGPASS") and app.call("ACL", "WHOAMI") == b"App"
-    for words in (("GET", "k"), ("FLUSHALL",), ("SUBSCRIBE", "x"), ("EVAL", "return 1", 0), ("ACL", "LIST")):
+    for words in (("GET", "k"), ("FLUSHALL",), ("SUBSCRIBE", "x"), ("EVAL", "return 1", 1, "k"), ("ACL", "LIST")):
         assert str(app.call(*words)).startswith("NOPERM"), words
     assert "EXECABORT" in str(many(app, [("MULTI",), ("INCR", "app:1"), ("INCR", "k"), ("EXEC",)])[-1])
     assert app.call("INCR", "app:1") == 1

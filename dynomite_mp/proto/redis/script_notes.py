@@ -11,7 +11,7 @@ What it is not: it does not know which calls write, nor what replicas get for th
 
 import hashlib
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
@@ -26,6 +26,7 @@ QUOTED: Final = re.compile(rb"""(?<=['"])\w+(?=['"])""")
 TAIL_CALL: Final = re.compile(rb"return\s+(redis|server)\.call")
 WAY_AROUND: Final = re.compile(rb"\b(_G|[gs]etfenv|loadstring)\b|(?<![\w.:])load\(")
 CACHED_BYTES: Final = 64 * 1024
+IS_WHOLE: Final = b'assert(loadstring(table.remove(ARGV), "@user_script")) '
 
 BEFORE: Final = b"local redis, server local body = function(...) "
 # Reads that the text names are passed over here, as their replies may be large. error() with a level says the line.
@@ -78,11 +79,24 @@ def noting(text: bytes) -> bytes:
     return _noting(text) if len(text) <= CACHED_BYTES else _noting.__wrapped__(text)
 
 
+def noting_wary(words: Sequence[bytes]) -> list[bytes]:
+    """The EVAL of somebody who may not write everything. Text that is no Lua by itself could end the function around it
+    and make up notes, which replicas would execute."""
+    _, text, *rest = words
+    noted, begin = noting(text), _begin_of(text)
+    return [b"EVAL", noted[:begin] + IS_WHOLE + noted[begin:], *rest, b"\n" * bool(begin) + text[begin:]]
+
+
+def _begin_of(text: bytes) -> int:
+    """Of its Lua."""
+    return text.find(b"\n") + 1 if text.startswith(b"#!") else 0
+
+
 @lru_cache(256)
 def _noting(text: bytes) -> bytes:
     if WAY_AROUND.search(text):
         return b""
-    begin = text.find(b"\n") + 1 if text.startswith(b"#!") else 0
+    begin = _begin_of(text)
     reads = b",".join(sorted({b"%b=1" % word for word in QUOTED.findall(text) if word.lower() in READS}))
     return text[:begin] + BEFORE + text[begin:] + AFTER % (reads, len(text.splitlines()))
 

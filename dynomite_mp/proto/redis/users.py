@@ -3,7 +3,7 @@
     user alice on >secret ~app:* %R~shared:* &news.* +@all -@dangerous
 
 Invariants: a rule that is not understood refuses the whole file; no message repeats a rule, which may be a password.
-What it is not: it does not see what a script calls.
+What it is not: it does not see what a script calls (script_rights).
 """
 
 import hashlib

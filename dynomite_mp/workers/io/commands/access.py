@@ -26,10 +26,6 @@ from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 log = logging.getLogger("dynomite_mp.io")
 
 BITS_MOST: Final = 4096
-NO_SCRIPT: Final = (
-    "dynomite-mp: what a script calls is not checked against a user's rights; give this one ~* &* +@all, or set "
-    "acl_unchecked_scripts: true"
-)
 
 Answer = Callable[[Session, list[bytes]], Reply]
 Change = Callable[[Users, list[bytes]], bytes]
@@ -68,16 +64,12 @@ class Access:
         """Empty: it may."""
         if session.user is None:
             return b"" if row.name in FOR_ALL else error_line("no_auth")
-        why = "" if session.user.may_all else self._denial(session.user, row, words)
+        why = "" if session.user.may_all else session.user.denial(row, words)
         return b"-NOPERM %b\r\n" % why.encode() if why else b""
 
     def tick(self) -> None:
         if not self._sessions.users:  # nobody could say ACL LOAD
             self._load()
-
-    def _denial(self, user: User, row: Command, words: list[bytes]) -> str:
-        may_script = user.may_all or self._reach.config.acl_unchecked_scripts
-        return user.denial(row, words) or ("" if may_script or row.resp3_shape != "script" else NO_SCRIPT)
 
     def _begin(self, change: Change, _session: Session, words: list[bytes]) -> Later:
         return Later(self._change(change, words[2:]))
@@ -146,7 +138,7 @@ class Access:
             return Error(f"ERR Command {words[0].decode('latin-1')!a} not found")
         if not row.takes(words):
             return Error(f"ERR wrong number of arguments for '{row.name}' command")
-        return self._denial(user, row, words) or OK
+        return user.denial(row, words) or OK
 
 
 def _encoded(answer: Answer, session: Session, words: list[bytes]) -> bytes:

@@ -59,7 +59,7 @@ class Desk:
         self._oversight = Oversight(reach)
         self._channels = Channels(reach)
         self._blocked = BlockedClients(reach)
-        self._execution = Execution(reach, self._channels, Watches(reach, path, store))
+        self._execution = Execution(reach, self._channels, Watches(reach, path, store), store)
         self._events = KeyEvents(reach, store)
         self._functions = Functions(reach)
         self._newer = NewerCommands(reach)

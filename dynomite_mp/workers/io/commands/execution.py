@@ -13,13 +13,14 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis import script_notes, units
+from dynomite_mp.proto.redis import script_notes, script_rights, units
 from dynomite_mp.proto.redis.commands import COMMANDS
 from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.units import Done
+from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.reach import Reach
 from dynomite_mp.workers.io.commands.watches import Watches
@@ -47,10 +48,11 @@ class Plan(NamedTuple):
 class Execution:
     """Of one io worker."""
 
-    def __init__(self, reach: Reach, channels: Channels, watches: Watches) -> None:
+    def __init__(self, reach: Reach, channels: Channels, watches: Watches, store: DatastoreAddress | None) -> None:
         self._reach = reach
         self._channels = channels
         self._watches = watches
+        self._rights = script_rights.Rights(*((store.user, store.password) if store else (None, None)))
         self.awaited: dict[bytes, dict[str, float]] = {}  # key -> places of nodes, and when each has asked
         reach.hearing.handlers["written"] = self.changed
 
@@ -112,16 +114,21 @@ class Execution:
         if how == units.UNWATCH or (watch and not watching):
             self._watches.end(watch)
             return _answer(no_array(protocol))
+        rules = [b""] * len(requests)
+        for place, asked in enumerate(requests):
+            rules[place], requests[place] = script_rights.opened(asked)
         commands = [units.words_of(one) for one in requests] if is_noted else []
         for place, command in enumerate(commands):
             if _is_script(command):
-                requests[place] = _noting(command)
+                requests[place] = request(*script_notes.noting_wary(command)) if rules[place] else _noting(command)
 
         def gate(let_through: Opener) -> None:
             self._watches.end(watch, lambda is_same: let_through(b"" if is_same else DISCARD))
 
-        finish = partial(_executed, commands, database, protocol)
-        return Plan(EXEC, finish, [*watching, MULTI, *requests], gate if watch else None)
+        def finish(reply: bytes, refusal: bytes | None) -> Done:
+            return _executed(commands, database, protocol, script_rights.without_extras(rules, reply), refusal)
+
+        return Plan(EXEC, finish, [*watching, MULTI, *self._rights.around(rules, requests)], gate if watch else None)
 
     def _single(self, words: list[bytes], database: int, protocol: int) -> Plan:
         def finish(reply: bytes, _refusal: bytes | None) -> Done:

@@ -84,8 +84,12 @@ class Reach:
 
     async def at_lead(self, session: Session, asked: bytes) -> bytes:
         """As it is, in the datastore of its keys' lead; without keys, in that of its database."""
-        keys = [named(session.database, key) for key in frame_keys(asked).keys] or [anchor(session.database)]
-        return await self.send_unit(session, keys, units.SINGLE, [asked])
+        return await self.send_unit(session, self.keys_of(session, asked), units.SINGLE, [asked])
+
+    @staticmethod
+    def keys_of(session: Session, asked: bytes) -> list[bytes]:
+        """That say the way of a unit."""
+        return [named(session.database, key) for key in frame_keys(asked).keys] or [anchor(session.database)]
 
     async def reply_by(self, session: Session, verdict: bytes | Instead | Later) -> bytes:
         if isinstance(verdict, bytes):

@@ -10,15 +10,17 @@ from collections import OrderedDict
 from typing import Final
 
 from dynomite_mp.proto.dnode.questions import ALL_NODES
-from dynomite_mp.proto.redis.replies import encode_reply, is_error
+from dynomite_mp.proto.redis import script_rights, units
+from dynomite_mp.proto.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.script_notes import name_of
+from dynomite_mp.proto.redis.script_notes import name_of, noting
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
 
 KEPT_BYTES: Final = 64 << 20
 ENTRY_BYTES: Final = 300  # beside its text
+NO_SCRIPT: Final = b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
 WITH_TEXT: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
 
 
@@ -57,6 +59,30 @@ class Scripts:
         text = await self._text_of(words[1].lower()) if command else None
         return words if command is None or text is None else [command, text, *words[2:]]
 
+    def for_unit(self, session: Session, words: list[bytes]) -> bytes:
+        """Its request, with the rights of the client; or an error."""
+        if session.user is None:  # it was deleted meanwhile
+            return error_line("no_auth")
+        if not self._is_limited(session):
+            return request(*words)
+        name = words[0].lower()
+        if not self._reach.is_alone and (name == b"fcall" or (name == b"eval" and not noting(words[1]))):
+            return error_line("script_at_replicas")
+        if name == b"evalsha":  # no node has its text; a datastore may
+            return NO_SCRIPT
+        return script_rights.limited(session.user, words)
+
+    def _is_limited(self, session: Session) -> bool:
+        return not ((session.user and session.user.may_all) or self._reach.config.acl_unchecked_scripts)
+
+    async def _run_limited(self, session: Session, words: list[bytes]) -> bytes:
+        asked = self.for_unit(session, words)
+        if is_error(asked):
+            return asked
+        keys = self._reach.keys_of(session, request(*words))
+        reply = await self._reach.send_unit(session, keys, units.TOGETHER, [asked])
+        return reply if is_error(reply) else elements_of(reply)[0]
+
     async def _text_of(self, name: bytes) -> bytes | None:
         if name not in self._texts:
             for text in (await self._reach.hearing.ask(ALL_NODES, "script", name))[:1]:
@@ -91,8 +117,11 @@ class Scripts:
         return await (later.task if later else self._reach.ask(session, *words))
 
     def _run(self, session: Session, words: list[bytes]) -> Later | None:
-        """As a unit where its keys do not say the way: it has none, or a lone node's io workers share them out."""
+        """As a unit where it takes its user's rights along, or its keys do not say the way: it has none, or a lone
+        node's io workers share them out."""
         reach = self._reach
+        if self._is_limited(session):
+            return Later(self._run_limited(session, words))
         if words[2] == b"0":
             is_unit = bool(session.database) or not (reach.is_alone or reach.conversations.has_older_nodes)
         else:

@@ -183,12 +183,14 @@ class Transactions:
                 database = chosen
             elif row.name in ("eval", "script|load"):
                 self._scripts.keep(words[1 if row.name == "eval" else 2])
-            asked = request(*await self._scripts.with_text(words))
+            asked = request(*(whole := await self._scripts.with_text(words)))
             names = self._names_of(row, asked, database)
+            if row.resp3_shape == "script" and is_error(asked := self._scripts.for_unit(session, whole)):
+                return asked
             if names is None:
                 of_all_keys = of_all_keys or (words[0] if row.name in OF_ALL_KEYS else b"")
                 continue
-            is_as_asked = self._reach.is_alone or isinstance(row, Described)
+            is_as_asked = self._reach.is_alone or isinstance(row, Described) or row.resp3_shape == "script"
             pieces = [(names, asked if is_as_asked else expiry.absolute(asked, now_ms))]
             if len({self._owner_of(database, name) for name in names}) > 1:
                 if not (each := units.by_key(row, words)):

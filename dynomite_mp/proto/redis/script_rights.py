@@ -1,0 +1,71 @@
+"""Scripts of users who may not do everything. What a script calls only the datastore sees, so that checks it.
+
+    the client's node   limited(user, script)   one request of a unit, with the user's rules
+    the keys' lead      Rights.around           within MULTI: a user with these rules is made, runs it, and is deleted
+
+Invariant: whatever goes wrong, the script has no more rights than its user. A datastore that does not let the node make
+users refuses the whole transaction, and a rule that it does not know leaves a user who may do nothing.
+"""
+
+import secrets
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from dynomite_mp.proto.redis.replies import array_of, elements_of, error_line, is_error
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.units import words_of
+from dynomite_mp.proto.redis.users import ANY, User
+
+LIMITED: Final = b"DYNO:LIMITED"
+HEAD: Final = request(LIMITED, b"", b"").partition(LIMITED)[0] + LIMITED
+NAME: Final = b"dynomite-mp:script"
+# A script can call none of them but ECHO, which script_notes needs.
+OF_THE_NODE: Final = (b"+eval", b"+acl", b"+echo")
+BEFORE, AFTER = 3, 2  # requests around a script
+
+
+def limited(user: User, words: Sequence[bytes]) -> bytes:
+    keys = [b"~*"] if ANY in user.writable else user.key_rules
+    channels = [b"&*"] if ANY in user.channels else user.channel_rules
+    rules = *keys, *channels, *user.command_rules, *OF_THE_NODE, b"+" + words[0].lower()
+    return request(LIMITED, b" ".join(rules), request(*words))
+
+
+def opened(asked: bytes) -> tuple[bytes, bytes]:
+    """Of any request of a unit: its rules, empty if it has none, and the request itself."""
+    if not asked.startswith(HEAD):
+        return b"", asked
+    _, rules, inner = words_of(asked)
+    return rules, inner
+
+
+class Rights:
+    """Of one datastore, at which the node logs in with these."""
+
+    def __init__(self, user: str | None, password: str | None) -> None:
+        secret = secrets.token_hex(16).encode()  # others may log in while a script takes long
+        self._make = request(b"ACL", b"SETUSER", NAME, b"reset", b"resetchannels", b"on", b">" + secret)
+        self._become = request(b"AUTH", NAME, secret)
+        # Should the node's own password not hold any more, the second ends the connection, which is made anew.
+        self._end = request(b"AUTH", user or "default", password or "any"), request(b"ACL", b"DELUSER", NAME)
+
+    def around(self, rules: Sequence[bytes], requests: Sequence[bytes]) -> Iterator[bytes]:
+        for own, asked in zip(rules, requests, strict=True):
+            if own:
+                yield from (self._make, request(b"ACL", b"SETUSER", NAME, *own.split(b" ")), self._become)
+            yield asked
+            if own:
+                yield from self._end
+
+
+def without_extras(rules: Sequence[bytes], reply: bytes) -> bytes:
+    """The reply of EXEC, as if nothing had been around the scripts."""
+    if not (any(rules) and reply.startswith(b"*")) or reply.startswith(b"*-"):
+        return reply
+    replies, at, found = elements_of(reply), 0, []
+    for own in rules:
+        refusal = next(filter(is_error, replies[at : at + BEFORE]), None) if own else None
+        at += BEFORE if own else 0
+        found.append(error_line("script_rules", refusal[1:-2]) if refusal else replies[at])
+        at += 1 + (AFTER if own else 0)
+    return array_of(found)
