@@ -3,10 +3,12 @@
 import pytest
 
 from tests.accept.cluster_parts import lead_first, many, running_cluster
+from tests.e2e.harness import Resp
+from tests.load.bare_store import BareStore
 
 RULES = ("on", ">app", "~app:*", "%R~shared:*", "&news", "+@all", "-@dangerous", "-hset")
 CALL = "return redis.call(unpack(ARGV))"
-LIBRARY = "#!lua name=rights\nredis.register_function('write', function(_, args) return redis.call('incr', args[1]) end)"
+LIBRARY = "#!lua name=rights\nredis.register_function('write', function(_, a) return redis.call('incr', a[1]) end)"
 
 
 @pytest.fixture(scope="module", params=[{"r1": "o"}, {"r1": "o", "r2": "o"}], ids=["alone", "two racks"])
@@ -78,3 +80,16 @@ def test_a_rule_that_the_datastore_does_not_know_allows_nothing(app, cluster):
     for node in cluster.nodes:
         assert node.call("ACL", "SETUSER", "app", "-json.get") == b"OK"
     assert "json.get" in str(app.call("EVAL", CALL, 0, "SET", "app:hash", 1))
+
+
+def test_the_node_is_its_own_user_again_afterwards_and_runs_nothing_where_it_may_make_none(nodes):
+    with BareStore() as bare, Resp(bare.host, bare.port) as store:
+        assert store.call("ACL", "SETUSER", "node", "on", ">its own", "~*", "&*", "+@all") == b"OK"
+        assert store.call("ACL", "SETUSER", "default", "resetkeys") == b"OK"
+        login = {"datastore_user": "node", "datastore_password": "its own", "inherit_password": False}
+        node = nodes.start(servers=[f"{bare.host}:{bare.port}:1"], **login)
+        with node.connect() as app:
+            assert many(app, [("ACL", "SETUSER", "app", *RULES), ("AUTH", "app", "app")]) == [b"OK"] * 2
+            assert app.call("EVAL", CALL, 0, "INCR", "app:1") == 1 and node.call("INCR", "secret") == 1
+            assert store.call("ACL", "SETUSER", "node", "-acl") == b"OK"
+            assert "acl" in str(app.call("EVAL", CALL, 0, "INCR", "secret")) and node.call("GET", "secret") == b"1"

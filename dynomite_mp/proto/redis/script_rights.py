@@ -7,7 +7,6 @@ Invariant: whatever goes wrong, the script has no more rights than its user. A d
 users refuses the whole transaction, and a rule that it does not know leaves a user who may do nothing.
 """
 
-import secrets
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -40,10 +39,9 @@ def opened(asked: bytes) -> tuple[bytes, bytes]:
 
 
 class Rights:
-    """Of one datastore, at which the node logs in with these."""
+    """Of one datastore, at which the node logs in as `user`. `secret`: others can log in while a script takes long."""
 
-    def __init__(self, user: str | None, password: str | None) -> None:
-        secret = secrets.token_hex(16).encode()  # others may log in while a script takes long
+    def __init__(self, secret: bytes, user: str | None, password: str | None) -> None:
         self._make = request(b"ACL", b"SETUSER", NAME, b"reset", b"resetchannels", b"on", b">" + secret)
         self._become = request(b"AUTH", NAME, secret)
         # Should the node's own password not hold any more, the second ends the connection, which is made anew.

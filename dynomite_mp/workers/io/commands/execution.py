@@ -6,6 +6,7 @@ Here is also who wants to hear of the next write of a key, for clients that wait
 A lone io worker with nobody who waits or subscribes needs no notes, and leaves scripts as they are.
 """
 
+import secrets
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -52,7 +53,8 @@ class Execution:
         self._reach = reach
         self._channels = channels
         self._watches = watches
-        self._rights = script_rights.Rights(*((store.user, store.password) if store else (None, None)))
+        user, password = (store.user, store.password) if store else (None, None)
+        self._rights = script_rights.Rights(secrets.token_hex(16).encode(), user, password)
         self.awaited: dict[bytes, dict[str, float]] = {}  # key -> places of nodes, and when each has asked
         reach.hearing.handlers["written"] = self.changed
 
