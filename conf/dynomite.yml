@@ -114,8 +114,8 @@ dyn_o_mite:
   # Users and their rights, as Redis writes them: `user NAME RULES` a line. ACL LOAD reads it again. Default: none.
   #aclfile: /etc/dynomite-mp/users.acl
 
-  # Whether scripts of all users run with all rights, which costs less. Only the keys that a script declares are checked
-  # then, not what it calls.
+  # Whether scripts of all users run with all rights, which costs less. Only the keys that a script declares are
+  # checked then, not what it calls.
   #acl_unchecked_scripts: false
 
   # MULTI with keys of several owners: whole (it is refused) or split (each owner's part is one unit).
