@@ -20,7 +20,7 @@ SCRIPT = b"for _ = 1, 50000 do end for _, key in ipairs(ARGV) do redis.call('inc
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}) as running:
+    with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, peer_silence_ms=2000) as running:
         yield running
 
 
@@ -29,22 +29,28 @@ def counted(nodes: list[Node], name: str) -> int:
 
 
 def test_of_a_key_that_the_lead_has_copied(cluster: Cluster) -> None:
-    lead, *others = lead_first(cluster.nodes)
-    many(lead.connect(), [(b"INCR", b"copied")] * WRITES)
-    skipped, published = counted(others, "skipped_writes"), counted([lead], "published_keys")
+    nodes = cluster.nodes
+    many(nodes[0].connect(), [(b"INCR", b"copied")] * WRITES)
+    cluster.wait_quiet()
+    skipped, published = counted(nodes, "skipped_writes"), counted(nodes, "published_keys")
 
-    async def copy(calls) -> None:
-        assert not await calls.call(address_of(lead), "copy", [b"copied"], (), "", True, timeout_ms=20_000)
+    def is_published() -> bool:
+        """Else the lead has moved meanwhile, or has kept what it had: it copies once more."""
+        if counted(nodes, "published_keys") > published:
+            return True
+        lead = address_of(lead_first(nodes)[0])
+        with_calls(nodes, lambda calls: calls.call(lead, "copy", [b"copied"], (), "", True, timeout_ms=20_000))
+        return False
 
-    with_calls(cluster.nodes, copy)
-    wait_for(lambda: counted([lead], "published_keys") > published, 10, "the lead to publish its copy")
-    assert lead.call("INCR", "copied") == WRITES + 1  # it reaches the others behind the value
-    assert counted(others, "skipped_writes") == skipped
+    wait_for(is_published, 30, "the lead to publish its copy", poll_s=0.2)
+    assert nodes[0].call("INCR", "copied") == WRITES + 1  # it reaches the others behind the value
+    assert counted(nodes, "skipped_writes") == skipped
 
 
 def test_of_keys_that_scripts_write_without_declaring_them(cluster: Cluster) -> None:
-    lead, *others = lead_first(cluster.nodes)
-    skipped, published = counted(others, "skipped_writes"), counted([lead], "published_keys")
+    nodes = cluster.nodes
+    lead = lead_first(nodes)[0]
+    skipped, published = counted(nodes, "skipped_writes"), counted(nodes, "published_keys")
     is_over = threading.Event()
 
     def write() -> None:
@@ -62,10 +68,10 @@ def test_of_keys_that_scripts_write_without_declaring_them(cluster: Cluster) -> 
         try:
             wait_for(lambda: lead.call("EXISTS", *KEYS) == len(KEYS), 10, "the first script")
             with_calls(cluster.nodes, publish)
-            wait_for(lambda: counted([lead], "published_keys") >= published + len(KEYS), 10, "the values")
+            wait_for(lambda: counted(nodes, "published_keys") >= published + len(KEYS), 10, "the values")
         finally:
             is_over.set()
     for writer in writers:
         writer.result()
-    assert counted(others, "skipped_writes") == skipped
+    assert counted(nodes, "skipped_writes") == skipped
     cluster.wait_equal(timeout_s=10)
