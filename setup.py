@@ -3,12 +3,16 @@
 DYNOMITE_MP_SANITIZE=1 builds with the address and undefined-behaviour sanitizers (make asan).
 DYNOMITE_MP_NO_EXTENSIONS=1 builds none: the Makefile installs the commands first and compiles in place afterwards.
 
-Most of what a compiler gets from Cython is no code of ours: what imports a module, and support code that every module
-has. It is optimized less, which saves a third of the time; what requests pass is optimized fully.
+An extension module costs Cython and the compiler a second or two whatever it holds, so the .pyx files of a folder are
+compiled as one, `_joined`, and dynomite_mp/joined_parts.py lets Python import each by its own name. What is compiled
+are copies in build/cython whose cimports name the joined modules; a copy has the path and the lines of its original.
 """
 
+import contextlib
 import gc
 import os
+import re
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 from setuptools import Extension, setup
@@ -23,11 +27,13 @@ DIRECTIVES = {
     "embedsignature": False,
     "freethreading_compatible": True,
     "auto_pickle": False,
+    "emit_code_comments": False,
 }
 SUPPORT = "dynomite_mp._support"
 """Module of Cython's own functions, which the others share instead of each having them."""
 
 COMPILE = ["-O2", "-g0", "-fno-strict-aliasing", "-fno-plt", "-DCYTHON_CLINE_IN_TRACEBACK=0"]
+COMPILE += ["-Wno-sign-compare"]  # of Cython's own loops
 LINK: list[str] = []
 if os.environ.get("DYNOMITE_MP_SANITIZE"):
     # A load through NULL is caught by the address sanitizer; -fsanitize=null would also refuse offsetof by hand.
@@ -39,27 +45,75 @@ if os.environ.get("DYNOMITE_MP_SANITIZE"):
 JOBS = os.cpu_count() or 1
 SECTION = "/* #### Code section: {} ### */"
 LESS = {"init_module": "O0", "utility_code_def": "O1"}
-"""Sections of a generated file, and how they are optimized from there on."""
+"""Sections of a generated file that hold no code of ours, and how they are optimized from there on."""
+
+PACKAGE = Path("dynomite_mp")
+COPIES = Path("build/cython")
+APART = {PACKAGE / "proto"}
+"""Folders whose files stay modules of their own: those of proto/redis stand between them."""
+IMPORT = re.compile(r"^from (dynomite_mp[\w.]+) c?import (?:\([^)]*\)|.*)", re.MULTILINE)
+
+
+def dotted(path: Path) -> str:
+    return ".".join(path.with_suffix("").parts)
+
+
+def compiled_as() -> dict[Path, Path]:
+    """Each .pyx, and the one that Cython is given for it."""
+    sources = sorted(PACKAGE.rglob("*.pyx"))
+    return {path: path if path.parent in APART else path.with_stem("_joined") for path in sources}
 
 
 def extensions() -> list[Extension]:
-    """One extension per .pyx, named by its path."""
+    """The largest first, so that no core waits for it at the end."""
     if os.environ.get("DYNOMITE_MP_NO_EXTENSIONS"):
         return []
-    found = [Extension(SUPPORT, [], extra_compile_args=COMPILE, extra_link_args=LINK)]
-    for path in sorted(Path("dynomite_mp").rglob("*.pyx")):
-        name = ".".join(path.with_suffix("").parts)
-        found.append(
-            Extension(
-                name,
-                [str(path)],
-                include_dirs=["dynomite_mp/ipc"],
-                depends=[str(p) for p in Path("dynomite_mp").rglob("*.h")],
-                extra_compile_args=COMPILE,
-                extra_link_args=LINK,
-            )
-        )
-    return found
+    sizes: dict[Path, int] = {}
+    for path, whole in compiled_as().items():
+        sizes[whole] = sizes.get(whole, 0) + path.stat().st_size
+    how = {
+        "include_dirs": ["dynomite_mp/ipc"],
+        "extra_compile_args": COMPILE,
+        "extra_link_args": LINK,
+    }
+    found = [Extension(dotted(whole), [str(whole)], **how) for whole in sorted(sizes, key=sizes.get, reverse=True)]
+    return [*found, Extension(SUPPORT, [], **how)]
+
+
+def copies() -> dict[Path, str]:
+    """The texts that Cython gets, by their paths."""
+    wholes = compiled_as()
+    homes = {dotted(path): dotted(whole) for path, whole in wholes.items()}
+    texts = dict.fromkeys(PACKAGE.rglob("__init__.py"), "")
+    texts |= {path: path.read_text(encoding="utf-8") for path in PACKAGE.rglob("*.h")}
+    needs: dict[Path, list[Path]] = {path: [] for path in wholes}
+    for path in [*PACKAGE.rglob("*.pxd"), *wholes]:
+        part = path.with_suffix(".pyx")
+
+        def redirected(line: re.Match[str], part: Path = part) -> str:
+            home = homes.get(line[1])
+            if home is not None and home == homes.get(dotted(part)) and line[1] != home:
+                needs[part].append(part.with_stem(line[1].rpartition(".")[2]))
+                return "\n" * line[0].count("\n")
+            return line[0].replace(line[1], home or line[1], 1)
+
+        texts[path] = IMPORT.sub(redirected, path.read_text(encoding="utf-8"))
+    # A part stands behind those that it needs, as it would have been imported after them.
+    for part in TopologicalSorter({part: sorted(needs[part]) for part in wholes}).static_order():
+        for kind in (".pxd", ".pyx"):
+            if wholes[part] != part and part.with_suffix(kind) in texts:
+                whole = wholes[part].with_suffix(kind)
+                texts[whole] = texts.get(whole, "") + f'include "{part.with_suffix(kind).name}"\n'
+    return texts
+
+
+def write_copies() -> None:
+    """A copy that is right keeps its time: by that Cython knows what it has to do."""
+    for path, text in copies().items():
+        copy = COPIES / path
+        if not copy.exists() or copy.read_text(encoding="utf-8") != text:
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_text(text, encoding="utf-8")
 
 
 def optimize_less(path: Path) -> None:
@@ -87,22 +141,29 @@ class CompileOnce(build_ext):
         from Cython.Build import cythonize
 
         if self.extensions:
+            write_copies()
             # Cython keeps nearly all that it makes until a module is done; to look for garbage takes 40 % of its time.
             gc.disable()
-            self.extensions[:] = cythonize(
-                self.extensions,
-                build_dir="build/cython",
-                compiler_directives=DIRECTIVES,
-                nthreads=JOBS,
-                shared_utility_qualified_name=SUPPORT,
-                shared_utility_features_disabled=["MemoryView"],
-            )
+            with contextlib.chdir(COPIES):  # tracebacks name a file by its way from here
+                self.extensions[:] = cythonize(
+                    self.extensions,
+                    compiler_directives=DIRECTIVES,
+                    nthreads=JOBS,
+                    shared_utility_qualified_name=SUPPORT,
+                    shared_utility_features_disabled=["MemoryView"],
+                )
             gc.enable()
             for extension in self.extensions:
                 extension._needs_stub = False
+                extension.sources = [str(COPIES / source) for source in extension.sources]
+                extension.depends = [str(path) for path in PACKAGE.rglob("*.h")]
                 for source in extension.sources:
                     optimize_less(Path(source))
         super().run()
+
+    def get_source_files(self) -> list[str]:
+        """For a source distribution, to which MANIFEST.in brings the real ones."""
+        return []
 
 
 setup(ext_modules=extensions(), cmdclass={"build_ext": CompileOnce})

@@ -30,7 +30,7 @@ cdef struct Mark:
     uint64_t position
 
 
-cdef inline uint64_t stride_of(size_t n) noexcept nogil:
+cdef inline uint64_t entry_stride(size_t n) noexcept nogil:
     return (n + 4 + 7) & ~<uint64_t>7
 
 
@@ -52,7 +52,7 @@ cdef class KeyJournal:
         """Before the write leaves: a key that is not here is not looked at."""
         cdef uint64_t end = self.control.end
         cdef uint64_t at = end & (JOURNAL_DATA_BYTES - 1)
-        cdef uint64_t need = stride_of(n)
+        cdef uint64_t need = entry_stride(n)
         if n > KEY_BYTES_MOST:
             return
         if at + need > JOURNAL_DATA_BYTES:

@@ -48,7 +48,7 @@ cdef class KeyJournal:
         """The position behind the key there; its length, or PASSED_OVER."""
         cdef uint64_t at = position & (JOURNAL_DATA_BYTES - 1)
         length[0] = (<uint32_t*>(self.data + at))[0]
-        return position + (JOURNAL_DATA_BYTES - at if length[0] == PASSED_OVER else stride_of(length[0]))
+        return position + (JOURNAL_DATA_BYTES - at if length[0] == PASSED_OVER else entry_stride(length[0]))
 
     cdef void settle(self, uint64_t now_ns, uint64_t oldest_ns) noexcept nogil:
         """`oldest_ns`: when the oldest request left that is not answered yet."""

@@ -4,7 +4,7 @@ The mmap module keeps a duplicate of the descriptor for the life of the map. A w
 not in its list, so that number would later belong to something else, and the map would close it.
 """
 
-from cpython.buffer cimport PyBuffer_FillInfo
+from cpython.buffer cimport PyBuffer_FillInfo, Py_buffer
 from cpython.exc cimport PyErr_SetFromErrno
 from posix.mman cimport MAP_FAILED, MAP_SHARED, PROT_READ, PROT_WRITE, mmap, munmap
 

@@ -4,6 +4,8 @@ from libc.stdint cimport int16_t, int64_t, uint8_t, uint16_t, uint32_t
 
 
 cdef enum:
+    ROWS = 512                  # room in what is indexed by a command's id
+
     # CommandRow.access
     ACCESS_NONE = 0
     ACCESS_READ = 1

@@ -23,7 +23,6 @@ from dynomite_mp.proto.redis import commands as table
 cdef enum:
     SLOTS = 2048
     SLOT_MASK = 2047
-    ROWS = 512
     LONGEST_NAME = 32
 
 cdef uint64_t EVERY_LETTER = 0x2020202020202020

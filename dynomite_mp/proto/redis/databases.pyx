@@ -55,7 +55,7 @@ cdef int in_database(const char* p, RequestScan* s, const CommandRow* row, int d
 
 cdef int without_database(const char* p, size_t n, Buf* out) except -1:
     cdef RequestScan s
-    cdef const CommandRow* row = framed(p, n, &s)
+    cdef const CommandRow* row = framed_row(p, n, &s)
     cdef Span key
     cdef int database = NO_DATABASE
     cdef size_t rest = 0
@@ -80,7 +80,7 @@ cdef int put_select(Buf* out, int database) except -1:
     return 0
 
 
-cdef const CommandRow* framed(const char* p, size_t n, RequestScan* s) noexcept nogil:
+cdef const CommandRow* framed_row(const char* p, size_t n, RequestScan* s) noexcept nogil:
     request_scan_reset(s)
     if next_request(p, n, s) != FRAME_OK or s.argc == 0 or s.is_inline:
         return NULL
@@ -106,7 +106,7 @@ def anchor(int database):
 
 def addressed(bytes request, int database):
     cdef RequestScan s
-    cdef const CommandRow* row = framed(request, len(request), &s) if database else NULL
+    cdef const CommandRow* row = framed_row(request, len(request), &s) if database else NULL
     cdef ByteBuffer out
     if row == NULL:
         return request

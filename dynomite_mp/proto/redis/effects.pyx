@@ -32,7 +32,7 @@ from libc.string cimport memset
 
 from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_COMMUTE, CONFLICT_LEAD, CONFLICT_ORDERED, EFFECT_KEYS, CommandRow,
+    ACCESS_WRITE, CONFLICT_COMMUTE, CONFLICT_LEAD, CONFLICT_ORDERED, EFFECT_KEYS, ROWS, CommandRow,
 )
 from dynomite_mp.proto.redis.request_writer cimport put_arg, put_array, put_bulk, put_integer, put_word
 from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, KeyWalk, RequestScan, Span, arg_is, request_scan_reset
@@ -50,7 +50,6 @@ from dynomite_mp.errors import InternalError
 from dynomite_mp.proto.redis.commands import COMMAND_IDS, COMMANDS
 
 cdef enum:
-    ROWS = 512
     GONE_MS = -2                # what a datastore says of the expiry of a key that is not there
 
     # Rule.happened: which replies mean that something has changed
@@ -63,7 +62,7 @@ cdef enum:
     SOME = 6                    # :n, above 0
 
     # Rule.form: what the effect looks like
-    FORM_NONE = 0
+    NO_EFFECT = 0
     FORM_SAME = 1
     FORM_NAMED = 2              # .name, the arguments without the options that decide; .extra behind them
     FORM_KEY = 3                # .name and the key
@@ -146,7 +145,7 @@ _RULES = {
 }
 
 
-def _build():
+def _build_rules():
     cdef Rule* rule
     lead = {row.name for row in COMMANDS if row.routing == "normal" and (
         row.conflict in ("lead", "ordered", "commute") or row.lead_if)} - _APART
@@ -169,7 +168,7 @@ def _build():
 
 
 memset(RULE, 0, sizeof(RULE))
-_build()
+_build_rules()
 
 
 # ---------------------------------------------------------------------------------------------------- classes
@@ -209,7 +208,7 @@ cdef int conflict_of(const CommandRow* row, const char* p, const RequestScan* s)
 
 cdef int conflict_asked(const CommandRow* row, const char* p, const RequestScan* s, bint is_exact) noexcept nogil:
     cdef int conflict = conflict_of(row, p, s)
-    if conflict == CONFLICT_ORDERED or (conflict == CONFLICT_COMMUTE and is_exact and RULE[row.id].form != FORM_NONE):
+    if conflict == CONFLICT_ORDERED or (conflict == CONFLICT_COMMUTE and is_exact and RULE[row.id].form != NO_EFFECT):
         return CONFLICT_LEAD
     return conflict
 
@@ -235,7 +234,7 @@ cdef int effect_conflict(const char* p, size_t n) noexcept nogil:
 # ---------------------------------------------------------------------------------------------------- replies
 
 
-cdef bint says(const char* p, size_t n, const char* line, size_t len) noexcept nogil:
+cdef bint is_line(const char* p, size_t n, const char* line, size_t len) noexcept nogil:
     cdef size_t i
     if n < len:
         return False
@@ -265,7 +264,7 @@ cdef bint was_set(const char* p, const RequestScan* s, const char* reply, size_t
             differs = not same
             walk_next(&w, &compared)
     if not gets:
-        return says(reply, n, b"+OK", 3)
+        return is_line(reply, n, b"+OK", 3)
     if absent:
         return is_null
     if not same and not differs:
@@ -287,13 +286,13 @@ cdef bint has_happened(const Rule* rule, const char* p, const RequestScan* s,
     if n == 0:
         return False
     if reply[0] == c"-" or reply[0] == c"!":
-        return rule.happened == SCRIPT_REPLY and not says(reply, n, b"-NOSCRIPT", 9)
+        return rule.happened == SCRIPT_REPLY and not is_line(reply, n, b"-NOSCRIPT", 9)
     if rule.happened == SOME:
-        return not (says(reply, n, b":0\r", 3) or says(reply, n, b":-", 2))
+        return not (is_line(reply, n, b":0\r", 3) or is_line(reply, n, b":-", 2))
     if rule.happened == ONE:
-        return says(reply, n, b":1\r", 3)
+        return is_line(reply, n, b":1\r", 3)
     if rule.happened == OK:
-        return says(reply, n, b"+OK", 3)
+        return is_line(reply, n, b"+OK", 3)
     if rule.happened == PRESENT:
         return count_leaves(reply, n) > 0
     if rule.happened == SET_REPLY:
@@ -305,7 +304,8 @@ cdef bint has_happened(const Rule* rule, const char* p, const RequestScan* s,
 # ---------------------------------------------------------------------------------------------------- the forms
 
 
-cdef int named(const CommandRow* row, const Rule* rule, const char* p, const RequestScan* s, Buf* out) noexcept nogil:
+cdef int of_keys(const CommandRow* row, const Rule* rule, const char* p, const RequestScan* s,
+                 Buf* out) noexcept nogil:
     # .name and the arguments; first counted, then written, without the options that decided.
     cdef ArgWalk w
     cdef Span arg
@@ -453,12 +453,12 @@ cdef int effect_of(const CommandRow* row, const char* p, RequestScan* s, const c
                    Buf* out) noexcept nogil:
     cdef const Rule* rule = &RULE[row.id]
     cdef Span key
-    if rule.form == FORM_NONE or rule.form == FORM_DUMP or not has_happened(rule, p, s, reply, reply_len):
+    if rule.form == NO_EFFECT or rule.form == FORM_DUMP or not has_happened(rule, p, s, reply, reply_len):
         return EFFECT_NOTHING
     if rule.form == FORM_SAME:
         return EFFECT_SAME
     if rule.form == FORM_NAMED:
-        return named(row, rule, p, s, out)
+        return of_keys(row, rule, p, s, out)
     if rule.form == FORM_KEY:
         if not nth_arg(p, s, 1, &key) or put_array(out, 2) < 0 or put_word(out, rule.name) < 0 or put_arg(
                 out, p, &key) < 0:
@@ -532,7 +532,7 @@ cdef int effect_of_probes(const CommandRow* row, const char* p, RequestScan* s, 
                 probed, probed_len, &pos, &ttl, &is_null):
             return EFFECT_FAILED
         if probed[dump.off - 1] == c"-" or probed[ttl.off - 1] == c"-":
-            has_expiretime = has_expiretime and not says(probed + ttl.off, ttl.len, b"ERR unknown command", 19)
+            has_expiretime = has_expiretime and not is_line(probed + ttl.off, ttl.len, b"ERR unknown command", 19)
             return EFFECT_FAILED                    # the next time it is asked otherwise
         if is_absent or (arg_integer(probed, &ttl, &ttl_ms) and ttl_ms == GONE_MS):     # it expired in between
             if put_array(out, 2) < 0 or put_word(out, b"DEL") < 0 or put_arg(out, p, &keys[i]) < 0:

@@ -18,7 +18,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memset
 
 from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport CommandRow, command_lookup, command_row
+from dynomite_mp.proto.command_lookup cimport ROWS, CommandRow, command_lookup, command_row
 from dynomite_mp.proto.redis.request_writer cimport put_arg, put_array, put_integer, put_word
 from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, RequestScan, Span, arg_is
 from dynomite_mp.proto.redis.resp cimport arg_integer, has_word, next_request, walk_args, walk_next
@@ -28,8 +28,6 @@ from dynomite_mp.errors import InternalError
 from dynomite_mp.proto.redis.commands import COMMAND_IDS, COMMANDS
 
 cdef enum:
-    ROWS = 512
-
     # How a command says when the key ends
     FORM_NONE = 0
     FORM_OPTION = 1             # EX n or PX n among its options
@@ -63,7 +61,7 @@ _FORMS = {
 }
 
 
-def _build():
+def _build_forms():
     cdef Form* form
     named = {row.name for row in COMMANDS if row.replicate == "effect:expire_at"}
     if named != _FORMS.keys():
@@ -79,7 +77,7 @@ def _build():
 
 
 memset(FORM, 0, sizeof(FORM))
-_build()
+_build_forms()
 
 
 cdef bint moment(const char* p, const Span* arg, int64_t unit_ms, bint may_be_past, int64_t now_ms,

@@ -58,12 +58,11 @@ from dynomite_mp.proto.command_lookup cimport (
 from dynomite_mp.proto.frames cimport (
     FRAME_ERROR, FRAME_MORE, FRAME_OK, ArgWalk, ReplyScan, RequestScan, Span, reply_scan_reset, request_scan_reset,
 )
-from dynomite_mp.proto.redis.resp cimport arg_integer, next_reply, next_request, walk_args, walk_next
+from dynomite_mp.proto.redis.resp cimport LF, arg_integer, next_reply, next_request, walk_args, walk_next
 from dynomite_mp.proto.redis.wire_errors cimport append_error
 from dynomite_mp.proto.split_request cimport SPLIT_BUILT, SPLIT_NO_MEMORY, SPLIT_UNFIT
 
 cdef enum:
-    LF = 10
     HEAD_BYTES = 24             # more than "*18446744073709551615\r\n" and the NUL of snprintf
 
 cdef uint16_t E_PART_FAILED = WIRE_ERRORS["part_failed"].code
@@ -128,16 +127,16 @@ cdef size_t behind_attributes(const char* p, size_t n) noexcept nogil:
     return pos
 
 
-cdef inline const char* value_of(const Part* part, size_t* n) noexcept nogil:
+cdef inline const char* part_value(const Part* part, size_t* n) noexcept nogil:
     # The reply of a part behind its attributes; no bytes if it has not replied.
     n[0] = part.reply_len - part.value_at
     return part.reply + part.value_at
 
 
-cdef bint is_error(const Part* part) noexcept nogil:
+cdef bint is_failed(const Part* part) noexcept nogil:
     # One whole error; a piece of one would leave the client waiting for the rest.
     cdef size_t n
-    cdef const char* p = value_of(part, &n)
+    cdef const char* p = part_value(part, &n)
     cdef ReplyScan s
     if n == 0 or (p[0] != c'-' and p[0] != c'!'):
         return False
@@ -148,7 +147,7 @@ cdef bint is_error(const Part* part) noexcept nogil:
 cdef bint open_array(Part* part) noexcept nogil:
     # Sets the cursor at the first element of an array that announces one element a key.
     cdef size_t n, head
-    cdef const char* p = value_of(part, &n)
+    cdef const char* p = part_value(part, &n)
     cdef const char* end
     cdef ReplyScan s
     if n == 0 or p[0] != c'*':
@@ -337,7 +336,7 @@ cdef class Fragments:
         # The first part that answered an error, -1 for none.
         cdef int i
         for i in range(self.parts):
-            if is_error(&self.part_table[i]):
+            if is_failed(&self.part_table[i]):
                 return i
         return -1
 
@@ -379,7 +378,7 @@ cdef class Fragments:
         cdef int64_t total = 0
         cdef int i
         for i in range(self.parts):
-            p = value_of(&self.part_table[i], &n)
+            p = part_value(&self.part_table[i], &n)
             if n < 4 or p[0] != c':' or memcmp(p + n - 2, b"\r\n", 2) != 0:
                 return False
             digits.off = 1
@@ -397,7 +396,7 @@ cdef class Fragments:
         cdef size_t n
         cdef int i
         for i in range(self.parts):
-            p = value_of(&self.part_table[i], &n)
+            p = part_value(&self.part_table[i], &n)
             if n != 5 or memcmp(p, b"+OK\r\n", 5) != 0:
                 return False
         buf_append(out, b"+OK\r\n", 5)

@@ -8,14 +8,15 @@ What it is not: no parser. It may be wrong, or give up where one would not, and 
 
 from libc.stdint cimport uint8_t
 
+from dynomite_mp.proto.redis.resp cimport CR
+
 cdef enum:
-    CR = 13
     LINE_LEAST = 4                  # bytes of a line with one digit
     NAME_AT = 8                     # where the name begins, if it is behind such lines
     DIGITS_MOST = 3
 
 
-cdef inline size_t short_number(const char* p, size_t n, size_t* at, char kind) noexcept nogil:
+cdef inline size_t peek_number(const char* p, size_t n, size_t* at, char kind) noexcept nogil:
     """Of a line of that kind, which is passed over; 0 for none, and for long ones."""
     cdef size_t i = at[0]
     cdef size_t number = 0
@@ -39,13 +40,13 @@ cdef bint peek_key(const char* p, size_t n, Span* key) noexcept nogil:
     cdef size_t size
     if n > NAME_AT and p[NAME_AT] | 32 == c'g':
         return False                                # nearly always decided here, so that reads pay next to nothing
-    if short_number(p, n, &at, c'*') < 2:
+    if peek_number(p, n, &at, c'*') < 2:
         return False
-    size = short_number(p, n, &at, c'$')
+    size = peek_number(p, n, &at, c'$')
     if size == 0 or n < at + size + 2 or p[at] | 32 == c'g':
         return False
     at += size + 2
-    size = short_number(p, n, &at, c'$')
+    size = peek_number(p, n, &at, c'$')
     if size == 0 or n < at + size:
         return False
     key.off, key.len = at, size

@@ -48,14 +48,14 @@ cdef Beginning[BEGINNINGS_MOST] BEGINNINGS
 cdef int COUNT = 0
 
 
-def _build():
+def _build_refusals():
     global COUNT
     for place, (text, fate) in enumerate(_BEGINNINGS):
         BEGINNINGS[place] = Beginning(<const char*>text, len(text), fate)
     COUNT = len(_BEGINNINGS)
 
 
-_build()
+_build_refusals()
 
 
 cdef bint is_error(const char* p, size_t n) noexcept nogil:

@@ -8,10 +8,7 @@ What it is not: it knows no command (effects).
 from libc.string cimport memchr
 
 from dynomite_mp.proto.frames cimport Span
-from dynomite_mp.proto.redis.resp cimport arg_integer
-
-cdef enum:
-    LF = 10
+from dynomite_mp.proto.redis.resp cimport LF, arg_integer
 
 
 cdef bint next_leaf(const char* p, size_t n, size_t* pos, Span* leaf, bint* is_null) noexcept nogil:

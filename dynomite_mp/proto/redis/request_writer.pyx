@@ -13,18 +13,18 @@ from dynomite_mp.proto.buffer cimport Buf, buf_append, buf_free, buf_init, buf_l
 from dynomite_mp.proto.command_lookup cimport CommandRow, command_row
 
 cdef enum:
-    HEAD_BYTES = 32             # more than "*9223372036854775807\r\n" and the NUL of snprintf
+    HEAD_ROOM = 32             # more than "*9223372036854775807\r\n" and the NUL of snprintf
 
 
 cdef int put_array(Buf* out, int64_t argc) noexcept nogil:
-    cdef char[HEAD_BYTES] head
-    cdef int n = snprintf(head, HEAD_BYTES, b"*%lld\r\n", <long long>argc)
+    cdef char[HEAD_ROOM] head
+    cdef int n = snprintf(head, HEAD_ROOM, b"*%lld\r\n", <long long>argc)
     return buf_append(out, head, n)
 
 
 cdef int put_bulk(Buf* out, const char* p, size_t n) noexcept nogil:
-    cdef char[HEAD_BYTES] head
-    cdef int written = snprintf(head, HEAD_BYTES, b"$%zu\r\n", n)
+    cdef char[HEAD_ROOM] head
+    cdef int written = snprintf(head, HEAD_ROOM, b"$%zu\r\n", n)
     if buf_append(out, head, written) < 0 or buf_append(out, p, n) < 0:
         return -1
     return buf_append(out, b"\r\n", 2)
@@ -35,8 +35,8 @@ cdef int put_word(Buf* out, const char* word) noexcept nogil:
 
 
 cdef int put_integer(Buf* out, int64_t value) noexcept nogil:
-    cdef char[HEAD_BYTES] digits
-    cdef int n = snprintf(digits, HEAD_BYTES, b"%lld", <long long>value)
+    cdef char[HEAD_ROOM] digits
+    cdef int n = snprintf(digits, HEAD_ROOM, b"%lld", <long long>value)
     return put_bulk(out, digits, n)
 
 

@@ -6,6 +6,11 @@ from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport ArgWalk, KeyWalk, ReplyScan, RequestScan, Span
 
 
+cdef enum:
+    CR = 13
+    LF = 10
+
+
 cdef int next_request(const char* p, size_t n, RequestScan* s) noexcept nogil
 cdef int next_reply(const char* p, size_t n, ReplyScan* s) noexcept nogil
 

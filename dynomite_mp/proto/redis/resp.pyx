@@ -41,8 +41,6 @@ from dynomite_mp.proto.command_lookup cimport (
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, SCAN_ARGS, arg_is
 
 cdef enum:
-    CR = 13
-    LF = 10
     MOST_ARGS = 1024 * 1024
     LONGEST_INLINE = 64 * 1024
     MOST_DIGITS = 18            # a longer number is out of every range, and 18 digits fit int64
@@ -79,7 +77,7 @@ cdef int64_t MOST_COUNT = (1 << 32) - 1
 
 cdef uint16_t E_MULTIBULK = WIRE_ERRORS["protocol_multibulk_length"].code
 cdef uint16_t E_BULK = WIRE_ERRORS["protocol_bulk_length"].code
-cdef uint16_t E_EXPECTED_BULK = WIRE_ERRORS["protocol_expected_bulk"].code
+cdef uint16_t E_NO_BULK = WIRE_ERRORS["protocol_expected_bulk"].code
 cdef uint16_t E_BULK_END = WIRE_ERRORS["protocol_bulk_end"].code
 cdef uint16_t E_INLINE = WIRE_ERRORS["protocol_inline_too_big"].code
 cdef uint16_t E_QUOTES = WIRE_ERRORS["protocol_quotes"].code
@@ -102,7 +100,7 @@ cdef void set_max_bulk(int64_t size_bytes) noexcept nogil:
 # ---------------------------------------------------------------------------------------------------- lengths
 
 
-cdef inline int read_number(
+cdef inline int scan_number(
     const char* p, size_t n, size_t* at, uint64_t* number, uint8_t* digits, uint8_t* negative
 ) noexcept nogil:
     # A decimal number and its CRLF, by Redis's strict rule: no plus, no leading zero, no "-0". Resumable; at, number,
@@ -192,7 +190,7 @@ cdef inline int open_request(const char* p, size_t n, RequestScan* s) noexcept n
             return FRAME_OK
         pos = 1
         s.phase = AT_COUNT
-    got = read_number(p, n, &pos, &s.number, &s.digits, &s.negative)
+    got = scan_number(p, n, &pos, &s.number, &s.digits, &s.negative)
     s.pos = pos
     if got == NUMBER_MORE:
         return FRAME_MORE
@@ -220,7 +218,7 @@ cdef int next_request(const char* p, size_t n, RequestScan* s) noexcept nogil:
                 break
             if p[pos] != c'$':
                 s.number = <uint8_t>p[pos]
-                return refuse(s, E_EXPECTED_BULK)
+                return refuse(s, E_NO_BULK)
             pos += 1
             s.number = 0
             s.digits = 0
@@ -228,7 +226,7 @@ cdef int next_request(const char* p, size_t n, RequestScan* s) noexcept nogil:
         if s.phase == AT_SIZE:
             size = short_number(p, n, &pos) if s.digits == 0 and not s.negative else -1
             if size < 0:
-                got = read_number(p, n, &pos, &s.number, &s.digits, &s.negative)
+                got = scan_number(p, n, &pos, &s.number, &s.digits, &s.negative)
                 if got == NUMBER_MORE:
                     break
                 if got == NUMBER_BAD or s.negative:
@@ -494,7 +492,7 @@ cdef int next_reply(const char* p, size_t n, ReplyScan* s) noexcept nogil:
         if phase == IN_NUMBER:
             left = short_number(p, n, &pos) if s.digits == 0 else -1
             if left < 0:
-                got = read_number(p, n, &pos, &s.number, &s.digits, &s.negative)
+                got = scan_number(p, n, &pos, &s.number, &s.digits, &s.negative)
                 if got == NUMBER_MORE:
                     break
                 if got == NUMBER_BAD:

@@ -24,7 +24,7 @@ from dynomite_mp.errors import StoreError
 cdef enum:
     MAGIC = 9                   # "REDIS" and the version
     KINDS = 22                  # of values
-    FOOTER = 10                 # version and checksum of a value
+    TRAILER = 10                # version and checksum of a value
     EXPIRY_S = 253
     EXPIRY_MS = 252
     DATABASE = 254
@@ -37,7 +37,7 @@ cdef uint64_t POLYNOMIAL = 0x95AC9329AC4BC9B5           # of the checksum, lowes
 # s  text               l  length or number       f  score as text      1 4 8  so many bytes     i  id of a stream entry
 # (..)  a number, and that many times what is between        m  what a module wrote
 _STREAM_ENDS = "(s ll l (i8l) (s %s (i)))"
-_FORMS = {
+_TYPE_FORMS = {
     0: "s",                                         # string
     1: "(s)", 2: "(s)", 3: "(sf)", 4: "(ss)", 5: "(s8)",        # list, set, sorted set, hash, sorted set
     7: "lm",                                        # of a module
@@ -50,7 +50,7 @@ _FORMS = {
     244: "lll", 245: "s", 247: "lllm", 248: "l", 249: "1", 250: "ss", 251: "ll",
     EXPIRY_MS: "8", EXPIRY_S: "4", DATABASE: "l", END: "8",
 }
-_texts = {what: (("s" if what < KINDS else "") + form.replace(" ", "")).encode() for what, form in _FORMS.items()}
+_texts = {what: (("s" if what < KINDS else "") + form.replace(" ", "")).encode() for what, form in _TYPE_FORMS.items()}
 cdef const char* FORMS[256]
 memset(FORMS, 0, sizeof(FORMS))
 for _what, _text in _texts.items():                 # which live as long as this
@@ -370,8 +370,8 @@ cdef class Snapshot:
         cdef uint64_t sum
         cdef int is_short = put_array(out, 6 if self.expiry_ms else 5) + put_word(out, "RESTORE")
         is_short += put_bulk(out, key, len(key)) + put_integer(out, <int64_t>self.expiry_ms)
-        head = b"$%d\r\n" % (size + FOOTER)
-        is_short += buf_append(out, head, len(head)) + buf_reserve(out, size + FOOTER)
+        head = b"$%d\r\n" % (size + TRAILER)
+        is_short += buf_append(out, head, len(head)) + buf_reserve(out, size + TRAILER)
         if is_short:
             raise MemoryError
         buf_append(out, p, 1)

@@ -20,7 +20,7 @@ from libc.stdio cimport snprintf
 from libc.string cimport memchr, memset
 
 from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_append, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport command_lookup
+from dynomite_mp.proto.command_lookup cimport ROWS, command_lookup
 from dynomite_mp.proto.redis.request_writer cimport put_arg, put_array, put_word
 from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, RequestScan, Span
 from dynomite_mp.proto.redis.resp cimport next_request, walk_args, walk_next
@@ -30,15 +30,14 @@ from dynomite_mp.errors import InternalError
 from dynomite_mp.proto.redis.commands import COMMAND_IDS
 
 cdef enum:
-    ROWS = 512
     TEXT_ROOM = 32
 
-cdef struct Form:
+cdef struct Shape:
     uint8_t kind
     uint8_t second              # argument of the write that is the read's second one, 0: none
     const char* read            # name of the read
 
-cdef Form FORM[ROWS]
+cdef Shape SHAPE[ROWS]
 
 _NOTHING_CHANGED = (
     "setbit pfadd expire expireat pexpire pexpireat persist hdel hset hsetex lrem sadd srem zadd zrem zremrangebylex"
@@ -54,18 +53,18 @@ _READS = {
     b"EXISTS": ((STAND_IN_NONE, 0, _NOTHING_CHANGED),),
 }
 
-memset(FORM, 0, sizeof(FORM))
-_names = list(_READS)           # what FORM points to lives as long as this
+memset(SHAPE, 0, sizeof(SHAPE))
+_names = list(_READS)           # what SHAPE points to lives as long as this
 for _read in _names:
     for _kind, _second, _writes in _READS[_read]:
         for _write in _writes.split():
-            FORM[<int>COMMAND_IDS[_write]] = Form(_kind, _second, <const char*><bytes>_read)
+            SHAPE[<int>COMMAND_IDS[_write]] = Shape(_kind, _second, <const char*><bytes>_read)
 
 
 cdef uint8_t stand_in(uint16_t command, const char* p, RequestScan* s, Buf* out) noexcept nogil:
-    cdef const Form* form = &FORM[command]
+    cdef const Shape* form = &SHAPE[command]
     cdef ArgWalk walk
-    cdef Span arg, key, second
+    cdef Span arg, key = Span(0, 0), second = Span(0, 0)
     cdef int at = 0
     if form.read == NULL:
         return form.kind

@@ -14,11 +14,10 @@ from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, ReplyScan, RequestScan, Span, arg_is, reply_scan_reset
 from dynomite_mp.proto.redis.reply_leaves cimport next_leaf
 from dynomite_mp.proto.redis.request_writer cimport put_arg, put_array, put_word
-from dynomite_mp.proto.redis.resp cimport next_reply, walk_args, walk_next
+from dynomite_mp.proto.redis.resp cimport LF, next_reply, walk_args, walk_next
 from dynomite_mp.proto.verdicts cimport EFFECT_FAILED, EFFECT_NOTHING, EFFECT_WRITTEN
 
 cdef enum:
-    LF = 10
     FIRST_CLAIMED = 5           # where the ids of an XCLAIM begin
     OPTIONS_AT = 2              # of XADD
 

@@ -35,7 +35,7 @@ cdef enum:
 cdef const char* TEXT[MOST_ROWS]
 cdef uint16_t TEXT_LEN[MOST_ROWS]
 cdef uint8_t CLOSES[MOST_ROWS]
-cdef uint16_t ROWS = 0
+cdef uint16_t CODES = 0
 _TEXTS = [row.text.encode() for row in WIRE_ERRORS_BY_CODE]
 
 # The texts of Redis that are completed, cut at what completes them.
@@ -55,20 +55,20 @@ cdef const char* EXPECTED_TAIL = _EXPECTED[1]
 cdef uint16_t E_EXPECTED_BULK = WIRE_ERRORS["protocol_expected_bulk"].code
 
 
-def _build():
-    global ROWS
+def _build_texts():
+    global CODES
     for place, row in enumerate(WIRE_ERRORS_BY_CODE):
         TEXT[place + 1] = <const char*>_TEXTS[place]
         TEXT_LEN[place + 1] = len(_TEXTS[place])
         CLOSES[place + 1] = row.closes
-    ROWS = len(WIRE_ERRORS_BY_CODE)
+    CODES = len(WIRE_ERRORS_BY_CODE)
 
 
-_build()
+_build_texts()
 
 
 cdef const char* error_text(uint16_t code, size_t* n) noexcept nogil:
-    if code == 0 or code > ROWS:
+    if code == 0 or code > CODES:
         n[0] = 0
         return b""
     n[0] = TEXT_LEN[code]
@@ -76,7 +76,7 @@ cdef const char* error_text(uint16_t code, size_t* n) noexcept nogil:
 
 
 cdef bint error_closes(uint16_t code) noexcept nogil:
-    return 0 < code <= ROWS and CLOSES[code]
+    return 0 < code <= CODES and CLOSES[code]
 
 
 cdef int append_error(Buf* out, uint16_t code) noexcept nogil:

@@ -4,6 +4,11 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from dynomite_mp.proto.buffer cimport Buf
 
 cdef extern from "<sys/epoll.h>" nogil:
+    enum:
+        EPOLLIN
+        EPOLLOUT
+        EPOLLRDHUP
+    unsigned int EPOLLET
     ctypedef union epoll_data_t:
         void* ptr
     cdef struct epoll_event:
@@ -15,6 +20,7 @@ cdef enum:
     READ_CHUNK_BYTES = 65536        # at most this is received per connection and turn
     REQUESTS_PER_TURN = 512         # and at most this many requests are handled
     ACCEPTS_PER_TURN = 64
+    KEEP_BYTES = 1048576            # an emptied buffer above this goes back at once
 
 
 cdef class PollSet:

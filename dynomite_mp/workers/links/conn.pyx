@@ -47,11 +47,8 @@ from dynomite_mp.proto.buffer cimport (
 
 cdef extern from "<sys/epoll.h>" nogil:
     enum:
-        EPOLLIN
-        EPOLLOUT
         EPOLLERR
         EPOLLHUP
-        EPOLLRDHUP
         EPOLL_CTL_ADD
         EPOLL_CTL_MOD
         EPOLL_CTL_DEL
@@ -91,7 +88,6 @@ log = logging.getLogger("dynomite_mp.io")
 cdef enum:
     EVENTS_PER_TURN = 1024
     FIRST_READ_BYTES = 16384
-    KEEP_BYTES = 1048576            # an emptied buffer above this goes back at once
     LINGER_NS = 5000000             # so long the event loop's own events may have to wait
     STALL_NS = 400000000            # less than what others take for silence
     WINDOW_NS = 1000000             # so long sources are counted before the next rest is set

@@ -30,6 +30,7 @@ from dynomite_mp.proto.dnode.header cimport (
     put_batch_length, put_origin, put_step,
 )
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
+from dynomite_mp.workers.links.conn cimport KEEP_BYTES
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport SLOT_HANDSHAKE, SLOT_PROBE, SLOT_REQUEST, Request, Slot, slots_len
 from dynomite_mp.workers.links.target_conn cimport TargetConn
@@ -38,7 +39,6 @@ from dynomite_mp.workers.links.value_writes cimport TOLD_ROOM
 log = logging.getLogger("dynomite_mp.io")
 
 cdef enum:
-    KEEP_BYTES = 1048576            # an emptied buffer above this goes back at once
     HEAD_ROOM = 512 + TOLD_ROOM
     AWAY_NS = 1000000000            # one that leads would have to stop for less
     BATCH_MOST = 262144             # bytes of a batch; and of a write in it:

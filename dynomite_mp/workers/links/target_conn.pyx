@@ -26,15 +26,10 @@ from libc.string cimport memcpy
 
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.proto.buffer cimport buf_clear, buf_consume, buf_len, buf_ptr, buf_reserve
-from dynomite_mp.workers.links.conn cimport Conn, socket_error
+from dynomite_mp.workers.links.conn cimport EPOLLIN, EPOLLOUT, Conn, socket_error
 from dynomite_mp.workers.links.request cimport (
     SLOT_HANDSHAKE, SLOT_REQUEST, Slot, request_fetch, slots_at, slots_free, slots_init, slots_len, slots_push,
 )
-
-cdef extern from "<sys/epoll.h>" nogil:
-    enum:
-        EPOLLIN
-        EPOLLOUT
 
 cdef extern from "<sys/ioctl.h>" nogil:
     int ioctl(int fd, unsigned long request, int* value)

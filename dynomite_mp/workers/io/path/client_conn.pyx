@@ -10,16 +10,10 @@ protocol error it lingers until the other side closes, lest a reset take the err
 
 from dynomite_mp.proto.buffer cimport buf_clear, buf_consume, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, request_scan_reset
-from dynomite_mp.workers.links.conn cimport REQUESTS_PER_TURN
+from dynomite_mp.workers.links.conn cimport EPOLLET, EPOLLIN, EPOLLRDHUP, KEEP_BYTES, REQUESTS_PER_TURN
 from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_AWAITED, DataPath
 from dynomite_mp.workers.links.request cimport queue_len
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
-
-cdef extern from "<sys/epoll.h>" nogil:
-    enum:
-        EPOLLIN
-        EPOLLRDHUP
-    unsigned int EPOLLET
 
 cdef extern from "<sys/socket.h>" nogil:
     enum:
@@ -28,7 +22,6 @@ cdef extern from "<sys/socket.h>" nogil:
 
 cdef enum:
     LINGER_NS = 2000000000
-    KEEP_BYTES = 1048576            # an emptied buffer above this goes back at once
 
 
 cdef class ClientConn(SourceConn):

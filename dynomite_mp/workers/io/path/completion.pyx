@@ -18,6 +18,7 @@ from libc.string cimport memcpy
 from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport CLASS_NONE
 from dynomite_mp.proto.split_request cimport SplitRequest
+from dynomite_mp.workers.io.path.codes cimport E_DATASTORE_TIMEOUT, E_PEER_LOST, E_PEER_TIMEOUT, E_UNKNOWN
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder
@@ -26,13 +27,6 @@ from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_HELD, TAKEN, DataPath
 from dynomite_mp.workers.links.request cimport (
     REQUEST_ANSWERED, REQUEST_DONE, REQUEST_WAITING, Request, queue_len, queue_push, request_new,
 )
-
-from dynomite_mp.errors import WIRE_ERRORS
-
-cdef uint16_t E_DATASTORE_TIMEOUT = WIRE_ERRORS["datastore_timeout"].code
-cdef uint16_t E_PEER_LOST = WIRE_ERRORS["peer_refused"].code
-cdef uint16_t E_PEER_TIMEOUT = WIRE_ERRORS["peer_timeout"].code
-cdef uint16_t E_UNKNOWN = WIRE_ERRORS["outcome_unknown"].code
 
 
 cdef class Answers:

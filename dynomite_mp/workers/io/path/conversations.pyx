@@ -10,7 +10,7 @@ Invariants: a task begins when the client's earlier requests are answered, and i
 ended, unless it may overlap; turns do not linger while tasks may wait for the event loop.
 """
 
-from libc.stdint cimport uint16_t, uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t
 
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport (
@@ -18,20 +18,17 @@ from dynomite_mp.proto.command_lookup cimport (
     SESSION_DESK,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, request_scan_reset
+from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
 from dynomite_mp.workers.io.path.placing cimport LEVEL_SHIFT
 from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, PAUSE_AWAITED, TAKEN
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, queue_len, queue_push, request_new, request_release
 from dynomite_mp.workers.links.target_conn cimport oldest_asked
 
 from dynomite_mp.enums import NodeState
-from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
     BUSY_TURNS = 8                  # more than the longest chain of callbacks between a reply and the next request
     OVERLAP_MOST = 256              # tasks of one client
-
-cdef uint16_t E_OLDER_NODES = WIRE_ERRORS["older_nodes"].code
-cdef uint16_t E_TOO_LARGE = WIRE_ERRORS["value_too_large"].code
 
 
 cdef class Conversations:

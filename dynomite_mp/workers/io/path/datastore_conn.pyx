@@ -20,14 +20,12 @@ from libc.string cimport memcpy
 
 from dynomite_mp.proto.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
+from dynomite_mp.workers.links.conn cimport KEEP_BYTES
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport SLOT_HANDSHAKE, SLOT_PART, SLOT_SELECT, Slot, slots_at, slots_len
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 log = logging.getLogger("dynomite_mp.io")
-
-cdef enum:
-    KEEP_BYTES = 1048576            # an emptied buffer above this goes back at once
 
 
 cdef class DatastoreConn(TargetConn):

@@ -10,12 +10,13 @@ other datacenter: an old value is better than none. Only who has just come back 
 come into sight one after another.
 """
 
-from libc.stdint cimport uint16_t, uint64_t
+from libc.stdint cimport uint64_t
 
 from dynomite_mp.cluster.route cimport LEVEL_EACH_SAFE_QUORUM, NO_OWNER, PLAN_ONE_READ, PLAN_ONE_WRITE
 from dynomite_mp.ipc.message_codec cimport ACK_ANY
 from dynomite_mp.proto.command_lookup cimport CONFLICT_OVERWRITE, CommandRow, command_row
 from dynomite_mp.proto.verdicts cimport FATE_AWAY, FATE_UNDONE
+from dynomite_mp.workers.io.path.codes cimport E_DATASTORE_DOWN, E_PEER_TIMEOUT, E_UNKNOWN, STATE_NORMAL, STATE_STANDBY
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.staleness cimport Staleness
@@ -25,17 +26,9 @@ from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport ERRAND_BACK, REQUEST_WAITING, Request
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
-from dynomite_mp.enums import NodeState
-from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
     SIGHT_NS = 2000000000           # so long may a read wait until another datacenter is in sight
-
-cdef int STATE_STANDBY = NodeState.STANDBY
-cdef int STATE_NORMAL = NodeState.NORMAL
-cdef uint16_t E_DATASTORE_DOWN = WIRE_ERRORS["datastore_refused"].code
-cdef uint16_t E_PEER_TIMEOUT = WIRE_ERRORS["peer_timeout"].code
-cdef uint16_t E_UNKNOWN = WIRE_ERRORS["outcome_unknown"].code
 
 
 cdef class Errands:

@@ -46,6 +46,10 @@ from dynomite_mp.proto.verdicts cimport (
     FATE_AWAY, FATE_LARGE, FATE_MISFIT, FATE_UNDONE, STAND_IN_NONE, STAND_IN_OK,
 )
 from dynomite_mp.workers.io.path.admission cimport Admission
+from dynomite_mp.workers.io.path.codes cimport (
+    E_DATASTORE_DOWN, E_DATASTORE_TIMEOUT, E_NO_MEMORY, E_NO_OWNER, E_PEER_DOWN, E_PEER_LOST, E_PEER_TIMEOUT, E_STATE,
+    E_TAKES_LESS, E_UNKNOWN, STATE_NORMAL, STATE_RESUMING, STATE_STANDBY, STATE_WRITES_ONLY,
+)
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.errands cimport Errands
@@ -72,26 +76,9 @@ from dynomite_mp.workers.links.request cimport (
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 from dynomite_mp.workers.links.value_writes cimport TOLD_FIELD, has_told
 
-from dynomite_mp.enums import NodeState
-from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
     RESTAMPS_MOST = 3               # times that one write is sent again with a newer stamp
-
-cdef uint16_t E_STATE = WIRE_ERRORS["state_forbids"].code
-cdef int STATE_STANDBY = NodeState.STANDBY
-cdef int STATE_WRITES_ONLY = NodeState.WRITES_ONLY
-cdef int STATE_RESUMING = NodeState.RESUMING
-cdef int STATE_NORMAL = NodeState.NORMAL
-cdef uint16_t E_DATASTORE_DOWN = WIRE_ERRORS["datastore_refused"].code
-cdef uint16_t E_DATASTORE_TIMEOUT = WIRE_ERRORS["datastore_timeout"].code
-cdef uint16_t E_PEER_DOWN = WIRE_ERRORS["peer_not_connected"].code
-cdef uint16_t E_PEER_LOST = WIRE_ERRORS["peer_refused"].code
-cdef uint16_t E_PEER_TIMEOUT = WIRE_ERRORS["peer_timeout"].code
-cdef uint16_t E_UNKNOWN = WIRE_ERRORS["outcome_unknown"].code
-cdef uint16_t E_NO_OWNER = WIRE_ERRORS["no_owner"].code
-cdef uint16_t E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
-cdef uint16_t E_TAKES_LESS = WIRE_ERRORS["store_takes_less"].code
 
 
 cdef class Fanout:

@@ -22,7 +22,7 @@ Invariants:
 - while nothing is held this costs the data path one comparison a write.
 """
 
-from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.string cimport memset
 
 from dynomite_mp.cluster.route cimport PLAN_LEAD, PLAN_LOCAL, PLAN_ONE_WRITE
@@ -31,6 +31,7 @@ from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_append, buf_len, buf_
 from dynomite_mp.proto.dnode.header cimport EXTENSION_LOCAL_ONLY
 from dynomite_mp.proto.command_lookup cimport KEYS_NONE, CommandRow, command_row, is_of_unit
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span
+from dynomite_mp.workers.io.path.codes cimport E_STATE
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.fanout cimport Fanout
 from dynomite_mp.workers.io.path.leads cimport Leads
@@ -55,8 +56,6 @@ cdef enum:
     HELD_BYTES = 4194304            # of one key; also HELD_WRITES of it
 
     HELD_WRITES = 10000
-
-cdef uint16_t E_STATE = WIRE_ERRORS["state_forbids"].code
 
 
 cdef class HeldWrite:

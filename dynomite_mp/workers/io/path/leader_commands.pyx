@@ -49,6 +49,7 @@ from dynomite_mp.proto.frames cimport RequestScan, request_scan_reset
 from dynomite_mp.proto.verdicts cimport (
     EFFECT_FAILED, EFFECT_SAME, EFFECT_WRITTEN, EXPIRY_ABSOLUTE, FATE_AWAY, FATE_LARGE, FATE_UNDONE,
 )
+from dynomite_mp.workers.io.path.codes cimport E_NOT_LEAD, E_NO_LEAD, E_NO_MEMORY, E_NO_OWNER, E_UNKNOWN, REASON_DOUBT
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.errands cimport Errands
@@ -71,20 +72,10 @@ from dynomite_mp.workers.links.request cimport (
 )
 from dynomite_mp.workers.links.target_conn cimport TargetConn, oldest_asked
 
-from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.ipc import messages
-
-cdef int REASON_DOUBT = messages.REASON_DOUBT
 
 cdef enum:
     RETRY_EVERY_NS = 20000000       # while no rack wants to lead, or to be read
     REFUSED_NS = 500000000          # so long others may take the lead from one whose datastore takes no writes
-
-cdef uint16_t E_NOT_LEAD = WIRE_ERRORS["not_lead"].code
-cdef uint16_t E_NO_LEAD = WIRE_ERRORS["no_lead"].code
-cdef uint16_t E_NO_OWNER = WIRE_ERRORS["no_owner"].code
-cdef uint16_t E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
-cdef uint16_t E_UNKNOWN = WIRE_ERRORS["outcome_unknown"].code
 
 
 cdef class LaterRequest:

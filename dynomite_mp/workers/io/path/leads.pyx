@@ -14,20 +14,20 @@ from libc.stdint cimport uint32_t, uint64_t
 
 from dynomite_mp.cluster.leader cimport NO_LEAD
 from dynomite_mp.cluster.route cimport NO_OWNER
+from dynomite_mp.workers.io.path.codes cimport STATE_NORMAL
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport slots_len
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
-from dynomite_mp.enums import Lead, NodeState
+from dynomite_mp.enums import Lead
 
 cdef enum:
     LOSS_NS = 5000000000            # connections to one node end one after another within that
     GIVE_UP_NS = 300000000          # so long others may lead, and have writes for this node then
-    RETRY_EVERY_NS = 20000000       # while no rack wants to lead, or to be read
+    TELL_EVERY_NS = 20000000        # of doubts
 
-cdef int STATE_NORMAL = NodeState.NORMAL
 cdef uint64_t ASKS = Lead.ASKS
 
 
@@ -98,7 +98,7 @@ cdef class Leads:
         does, on which it is asked when nothing else is."""
         cdef PeerOutConn conn, other
         cdef int at
-        if self.doubted and self.on_doubt is not None and self.path.now_ns - self.doubts_told_ns > RETRY_EVERY_NS:
+        if self.doubted and self.on_doubt is not None and self.path.now_ns - self.doubts_told_ns > TELL_EVERY_NS:
             self.doubts_told_ns = self.path.now_ns
             for address in self.doubted:
                 self.on_doubt(address.decode())

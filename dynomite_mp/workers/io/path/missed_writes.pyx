@@ -18,15 +18,13 @@ from libc.stdint cimport uint64_t
 from dynomite_mp.cluster.route cimport NO_OWNER
 from dynomite_mp.ipc.message_codec cimport COPY_LARGE, COPY_REFUSED
 from dynomite_mp.proto.command_lookup cimport command_row
+from dynomite_mp.workers.io.path.codes cimport RACKS_WATCHED
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport UNFIT_SIZE, Request
 from dynomite_mp.workers.links.target_conn cimport TargetConn
-
-cdef enum:
-    RACKS_WATCHED = 64              # racks whose refusal is remembered until another one has taken the write
 
 
 cdef class MissedWrites:

@@ -9,7 +9,7 @@ it goes on to another rack.
 What it is not: it sends nothing itself; what is to be sent once more, it asks of the path (steps).
 """
 
-from libc.stdint cimport uint8_t, uint16_t, uint64_t
+from libc.stdint cimport uint8_t, uint64_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
@@ -22,6 +22,7 @@ from dynomite_mp.cluster.route cimport PLAN_LEAD, PLAN_ONE_READ, PLAN_ONE_WRITE,
 from dynomite_mp.ipc.message_codec cimport COPY_READ
 from dynomite_mp.proto.command_lookup cimport command_row
 from dynomite_mp.proto.verdicts cimport FATE_OPEN
+from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NO_QUORUM, E_PEER_LOST, E_UNKNOWN
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.owners cimport Owners
@@ -31,16 +32,10 @@ from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, request_release
 
-from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
     SAME_DIGEST = 1                 # of a write that one of our nodes says it applied
     TEXT_ROOM = 320
-
-cdef uint16_t E_PEER_LOST = WIRE_ERRORS["peer_refused"].code
-cdef uint16_t E_UNKNOWN = WIRE_ERRORS["outcome_unknown"].code
-cdef uint16_t E_NO_QUORUM = WIRE_ERRORS["no_quorum"].code
-cdef uint16_t E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
 
 
 cdef class Outcomes:

@@ -32,7 +32,7 @@ from dynomite_mp.proto.dnode.header cimport (
     encode_dnode, next_dnode, step_len, take_step,
 )
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, request_scan_reset
-from dynomite_mp.workers.links.conn cimport REQUESTS_PER_TURN, Conn
+from dynomite_mp.workers.links.conn cimport EPOLLET, EPOLLIN, KEEP_BYTES, REQUESTS_PER_TURN, Conn
 from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, DataPath
 from dynomite_mp.workers.links.request cimport (
     REQUEST_ANSWERED, REQUEST_DONE, REQUEST_WAITING, Request, queue_free, queue_head, queue_init, queue_len, queue_push,
@@ -42,15 +42,9 @@ from dynomite_mp.workers.io.path.source_conn cimport SourceConn, detach_all
 
 from dynomite_mp.errors import WIRE_ERRORS
 
-cdef extern from "<sys/epoll.h>" nogil:
-    enum:
-        EPOLLET
-        EPOLLIN
-
 log = logging.getLogger("dynomite_mp.io")
 
 cdef enum:
-    KEEP_BYTES = 1048576            # an emptied buffer above this goes back at once
     MORE = -1
     BROKEN = -2
     DROPPED = 0

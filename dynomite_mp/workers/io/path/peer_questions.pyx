@@ -17,6 +17,7 @@ from libc.stdint cimport uint64_t
 
 from dynomite_mp.proto.buffer cimport buf_len, buf_ptr
 from dynomite_mp.proto.frames cimport RequestScan, arg_is
+from dynomite_mp.workers.io.path.codes cimport E_CALL_LOST, E_NO_MEMORY
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
@@ -24,11 +25,8 @@ from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.links.hooks cimport TAKEN, DataPath
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, queue_push, request_new
 
-from dynomite_mp.errors import WIRE_ERRORS
 
 cdef uint64_t CALL_NS = 3000000000  # the other side answers within a fraction of this, if only that it goes on
-cdef unsigned short E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
-cdef unsigned short E_CALL_LOST = WIRE_ERRORS["call_lost"].code
 
 
 cdef class PeerQuestions:

@@ -6,7 +6,7 @@ class of a write. Keys may travel together when one io worker serves them and th
 What it is not: it sends nothing and splits nothing.
 """
 
-from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc
 
 from dynomite_mp.cluster.route cimport LEVEL_EACH_SAFE_QUORUM
@@ -15,13 +15,9 @@ from dynomite_mp.proto.command_lookup cimport (
     CommandRow,
 )
 from dynomite_mp.proto.frames cimport KeyWalk, RequestScan, Span
+from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_SEVERAL_NODES
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.stamps cimport Stamps
-
-from dynomite_mp.errors import WIRE_ERRORS
-
-cdef uint16_t E_SEVERAL_NODES = WIRE_ERRORS["keys_span_nodes"].code
-cdef uint16_t E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
 
 
 cdef class Placing:

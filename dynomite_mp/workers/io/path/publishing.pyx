@@ -36,6 +36,7 @@ from dynomite_mp.ipc.message_codec cimport COPY_LACKING
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_LEAD, CommandRow, command_row
 from dynomite_mp.workers.io.path.admission cimport Admission
+from dynomite_mp.workers.io.path.codes cimport ALL_RACKS, E_NOT_LEAD, E_UNKNOWN, REASON_DOUBT
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.leader_commands cimport LeaderCommands
 from dynomite_mp.workers.io.path.leads cimport Leads
@@ -49,20 +50,13 @@ from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, REFUSED, TAKEN, DataPa
 from dynomite_mp.workers.links.request cimport REQUEST_ANSWERED, Request, request_new, request_release, untold_racks
 from dynomite_mp.workers.links.target_conn cimport oldest_asked
 
-from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.ipc import messages
 
 cdef enum:
     KEYS_UNDER_WAY = 1024           # published, or asked for, at the same time: behind what clients have sent
     KEYS_A_TURN = 64                # of these, so that clients do not wait for long
     RESENT_NS = 100000000
-    REFUSED_NS = 500000000          # after a value that the datastore did not take
+    UNFIT_NS = 500000000            # after a value that the datastore did not take
     CHORES_NS = 1000000             # so often, when nothing has asked for them
-
-cdef int REASON_DOUBT = messages.REASON_DOUBT
-cdef uint64_t ALL_RACKS = ~<uint64_t>0
-cdef unsigned short E_NOT_LEAD = WIRE_ERRORS["not_lead"].code
-cdef unsigned short E_UNKNOWN = WIRE_ERRORS["outcome_unknown"].code
 
 
 cdef class Nobody(SourceConn):
@@ -184,7 +178,7 @@ cdef class Publishing:
         cdef int most = min(<int>KEYS_UNDER_WAY - self.nobody.awaited, <int>KEYS_A_TURN)
         cdef list due
         if most < KEYS_A_TURN // 2 or self.staleness.is_store_closed or (
-                self.path.now_ns - self.unsure.refused_ns < REFUSED_NS) or (
+                self.path.now_ns - self.unsure.refused_ns < UNFIT_NS) or (
                 self.staleness.is_catching_up and self.path.now_ns - self.admission.resent_ns < RESENT_NS) or (
                 self.leads.was_alone and not self.leads.sees_any()):
             return 0                                # of missed writes that still come many would make it ask again

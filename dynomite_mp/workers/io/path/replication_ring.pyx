@@ -20,16 +20,13 @@ from dynomite_mp.ipc.message_codec cimport (
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.ipc.ring cimport SpscRing
 from dynomite_mp.proto.command_lookup cimport CONFLICT_WHOLE, CommandRow
+from dynomite_mp.workers.io.path.codes cimport MS, POSITION_BITS
 from dynomite_mp.workers.links.request cimport (
     REQUEST_WAITING, Request, Slot, contained, request_of, request_release, slots_at, slots_free, slots_init, slots_len,
     slots_push,
 )
 
 from dynomite_mp.ipc.messages import encode
-
-cdef enum:
-    POSITION_BITS = 48
-    MS = 1000000
 
 
 cdef class RemoteLane:

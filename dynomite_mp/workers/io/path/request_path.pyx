@@ -56,6 +56,7 @@ from dynomite_mp.proto.verdicts cimport EXPIRY_ABSOLUTE
 from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
+from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_SEVERAL_NODES, E_SPILL_FAILED, MS
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.conversations cimport Conversations
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
@@ -96,14 +97,7 @@ from dynomite_mp.workers.links.request cimport (
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 from dynomite_mp.cluster.token import hash_kind
-from dynomite_mp.errors import WIRE_ERRORS
 
-cdef enum:
-    MS = 1000000
-
-cdef uint16_t E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
-cdef uint16_t E_SEVERAL_NODES = WIRE_ERRORS["keys_span_nodes"].code
-cdef uint16_t E_SPILL_FAILED = WIRE_ERRORS["spill_failed"].code
 
 log = logging.getLogger("dynomite_mp.io")
 

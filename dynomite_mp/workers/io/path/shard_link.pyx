@@ -29,6 +29,7 @@ from dynomite_mp.ipc.ring cimport SPILL_BIT, SpscRing
 from dynomite_mp.proto.buffer cimport buf_append, buf_consume, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport CONFLICT_WHOLE
 from dynomite_mp.proto.protocol cimport protocol_of
+from dynomite_mp.workers.io.path.codes cimport POSITION_BITS
 from dynomite_mp.workers.links.request cimport (
     Request, Slot, contained, has_contained, request_is_stamped, request_new, request_of, set_contained, slots_at,
     slots_free, slots_init, slots_len, slots_push,
@@ -38,7 +39,6 @@ from dynomite_mp.workers.links.value_writes cimport has_told, keep_told, value_l
 from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
-    POSITION_BITS = 48
     SPILL_RECORD_BYTES = 64         # more than the record that names a spill file takes
 
 cdef bytes SPILL_FAILED = WIRE_ERRORS["spill_failed"].line

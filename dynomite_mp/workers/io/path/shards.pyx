@@ -15,6 +15,7 @@ What it is not: it does not know which key is whose (owners), nor how a ring wor
 from libc.stdint cimport uint8_t, uint16_t
 
 from dynomite_mp.proto.command_lookup cimport ACCESS_READ, ACCESS_WRITE, CommandRow, command_row
+from dynomite_mp.workers.io.path.codes cimport E_SHARD_LOST, E_SHARD_TIMEOUT, E_SPILL_FAILED
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.placing cimport Place
@@ -29,14 +30,9 @@ from dynomite_mp.workers.links.conn cimport REQUESTS_PER_TURN
 from dynomite_mp.workers.links.hooks cimport HOLD, REFUSED, TAKEN, DataPath
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, request_release
 
-from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
     SHARD_GRACE_NS = 200000000      # beyond the target's own time-out at the other io worker
-
-cdef uint16_t E_SHARD_LOST = WIRE_ERRORS["shard_unreachable"].code
-cdef uint16_t E_SHARD_TIMEOUT = WIRE_ERRORS["shard_timeout"].code
-cdef uint16_t E_SPILL_FAILED = WIRE_ERRORS["spill_failed"].code
 
 
 cdef class Shards:

@@ -23,6 +23,7 @@ from dynomite_mp.proto.command_lookup cimport (
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.proto.verdicts cimport EFFECT_SAME, FATE_AWAY
+from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NO_QUORUM
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.fanout cimport Fanout
 from dynomite_mp.workers.io.path.leads cimport TERM_NS, Leads
@@ -37,13 +38,9 @@ from dynomite_mp.workers.links.request cimport (
     REQUEST_WAITING, Request, request_new, request_release, set_contained, untold_racks,
 )
 
-from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
-    TEXT_ROOM = 256
-
-cdef uint16_t E_NO_QUORUM = WIRE_ERRORS["no_quorum"].code
-cdef uint16_t E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
+    TALLY_ROOM = 256
 
 
 cdef class Shipping:
@@ -259,7 +256,7 @@ cdef class Shipping:
 
     cdef int finish_lead(self, Request* request, const char* reply, size_t reply_len) except -1:
         """The reply, if as many racks have it as the level asks for."""
-        cdef char[TEXT_ROOM] text
+        cdef char[TALLY_ROOM] text
         cdef const char* sentence
         cdef size_t n
         cdef int written
@@ -279,10 +276,10 @@ cdef class Shipping:
                 self.outcomes.keep_reserve(request, reply, reply_len)
             return 0
         sentence = self.protocol.error_text(E_NO_QUORUM, &n)
-        written = snprintf(text, TEXT_ROOM, b"%.*s (%d of %d racks applied it)\r\n", <int>n, sentence, applied, racks)
+        written = snprintf(text, TALLY_ROOM, b"%.*s (%d of %d racks applied it)\r\n", <int>n, sentence, applied, racks)
         self.path.slab.add(self.path.cells.no_quorum_writes, 1)
         self.path.slab.add(self.path.cells.error_responses, 1)
-        return self.answers.complete(request, text, min(written, <int>TEXT_ROOM - 1))
+        return self.answers.complete(request, text, min(written, <int>TALLY_ROOM - 1))
 
     cdef void tell_before(self, Request* effect) noexcept:
         """The first effect of a key that another node led a moment ago says what this one had of it before."""

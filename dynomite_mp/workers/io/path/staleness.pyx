@@ -13,6 +13,7 @@ from dynomite_mp.cluster.route cimport NO_OWNER, PLAN_LEAD, PLAN_LOCAL, PLAN_ONE
 from dynomite_mp.proto.dnode.header cimport EXTENSION_CATCHING_UP, EXTENSION_FORCE_READ, EXTENSION_LOCAL_ONLY
 from dynomite_mp.proto.command_lookup cimport CONFLICT_OVERWRITE
 from dynomite_mp.workers.io.path.admission cimport Admission
+from dynomite_mp.workers.io.path.codes cimport E_STATE, RACKS_WATCHED
 from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites
 from dynomite_mp.workers.io.path.owners cimport Owners
@@ -22,13 +23,9 @@ from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport ERRAND_HERE, Request
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
-from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
-    RACKS_WATCHED = 64              # racks whose refusal is remembered until another one has taken the write
     LANE_WAIT_NS = 1000000000       # a read waits so long for a replica to get what it missed
-
-cdef uint16_t E_STATE = WIRE_ERRORS["state_forbids"].code
 
 
 cdef class Staleness:

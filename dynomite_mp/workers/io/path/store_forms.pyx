@@ -18,11 +18,8 @@ from dynomite_mp.cluster.route cimport PLAN_LEAD
 from dynomite_mp.ipc.message_codec cimport COPY_DISORDERED
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
+from dynomite_mp.workers.io.path.codes cimport REASON_DOUBT
 from dynomite_mp.workers.links.request cimport SLOT_PART, SLOT_SELECT
-
-from dynomite_mp.ipc import messages
-
-cdef int REASON_DOUBT = messages.REASON_DOUBT
 
 
 cdef class Recast:

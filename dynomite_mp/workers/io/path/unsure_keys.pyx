@@ -27,20 +27,16 @@ from dynomite_mp.proto.command_lookup cimport (
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.proto.verdicts cimport FATE_LARGE, FATE_OPEN
+from dynomite_mp.workers.io.path.codes cimport ALL_RACKS, REASON_DOUBT
 from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport UNFIT_KIND, Request, untold_racks
 
-from dynomite_mp.ipc import messages
-
-cdef int REASON_DOUBT = messages.REASON_DOUBT
 
 cdef enum:
     WANTED_MOST = 1000              # in the journal, besides those that are wanted still
-
-cdef uint64_t ALL_RACKS = ~<uint64_t>0
 
 
 cdef class UnsureKeys:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dynomite_mp.cluster.replicas.hints import DirtyReason
-from dynomite_mp.workers.replication import write_log as hint_log
+from dynomite_mp.workers.replication import _joined as hint_log
 from dynomite_mp.workers.replication.write_log import RECORD_HEAD_BYTES, SEGMENT_HEAD_BYTES, HintLog
 
 ROOM = 1 << 30
