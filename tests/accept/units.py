@@ -14,6 +14,8 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
+from typing import NamedTuple
 
 import hiredis
 
@@ -26,10 +28,19 @@ TOPIC = "units"
 TITLE = "transactions and scripts are whole and happen once while nodes are killed"
 ACCOUNTS, LISTS = 50, 200
 SCRIPT = b"redis.call('decr', ARGV[1]) redis.call('incr', ARGV[2]) return redis.call('rpush', ARGV[3], ARGV[4])"
+SHOWN = 10
 
 
-def transfer(nodes: Sequence[Node], seed: int, numbers: Iterator[int], is_over: threading.Event) -> dict[int, bool]:
-    """Whether each was acknowledged."""
+class Outcome(NamedTuple):
+    is_acknowledged: bool
+    story: str = ""
+
+
+def clock() -> str:
+    return datetime.now().time().isoformat("milliseconds")
+
+
+def transfer(nodes: Sequence[Node], seed: int, numbers: Iterator[int], is_over: threading.Event) -> dict[int, Outcome]:
     rng, outcomes = random.Random(seed), {}
     for node in itertools.islice(itertools.cycle(nodes), seed, None):
         if is_over.is_set():
@@ -43,24 +54,29 @@ def transfer(nodes: Sequence[Node], seed: int, numbers: Iterator[int], is_over: 
                     entry = b"list:%d" % (number % LISTS), b"%d" % number
                     unit = [(b"MULTI",), (b"DECR", source), (b"INCR", target), (b"RPUSH", *entry), (b"EXEC",)]
                     script = [(b"EVAL", SCRIPT, b"1", b"bank", source, target, *entry)]
-                    outcomes[number] = False
+                    outcomes[number], began = Outcome(False), clock()
                     reply = many(client, rng.choice((unit, script)))[-1]
-                    outcomes[number] = not isinstance(reply, hiredis.ReplyError)
+                    story = f"{began} to {clock()} at {node.host}: {entry[0].decode()}, {reply!r}"
+                    outcomes[number] = Outcome(not isinstance(reply, hiredis.ReplyError), story)
         except OSError:
             continue  # its node was killed: on at the next one
     return outcomes
 
 
-def judge(cluster: Cluster, outcomes: dict[int, bool], findings: Findings) -> None:
+def judge(cluster: Cluster, outcomes: dict[int, Outcome], findings: Findings) -> None:
     cluster.wait_equal(database=1, timeout_s=60)
     with cluster.nodes[0].connect(30) as client:
         client.call("SELECT", 1)
         lists = many(client, [(b"LRANGE", b"list:%d" % place, b"0", b"-1") for place in range(LISTS)])
         total = sum(int(one or 0) for one in client.call("MGET", *(f"account:{place}" for place in range(ACCOUNTS))))
     times = Counter(int(number) for one in lists for number in one)
-    lost = sum(is_acknowledged and not times[number] for number, is_acknowledged in outcomes.items())
-    doubled, unknown = sum(count > 1 for count in times.values()), list(outcomes.values()).count(False)
-    line = f"{len(outcomes)} units, {unknown} of unknown outcome: {lost} lost, {doubled} doubled, replicas equal"
+    lost = [number for number, outcome in sorted(outcomes.items()) if outcome.is_acknowledged and not times[number]]
+    doubled = [number for number, count in times.items() if count > 1]
+    for number in lost[:SHOWN] + doubled[:SHOWN]:
+        print(f"     unit {number} is there {times[number]} times: {outcomes[number].story}")
+    unknown = sum(not outcome.is_acknowledged for outcome in outcomes.values())
+    line = f"{len(outcomes)} units, {unknown} of unknown outcome: {len(lost)} lost, {len(doubled)} doubled"
+    line += ", replicas equal"
     findings.check(not (lost or doubled), line)
     findings.check(total == 0, f"the accounts add up to {total}")
 
@@ -80,10 +96,11 @@ def main(argv: Sequence[str]) -> int:
                 for victim in itertools.islice(itertools.cycle(cluster.owners(b"", database=1)), options.kills):
                     time.sleep(3)  # of load with all nodes
                     victim.kill()
+                    print(f"     {clock()} {victim.host} is killed", flush=True)
                     time.sleep(2)  # and without this one
                     victim.start()
                     wait_for(lambda victim=victim: is_normal(victim), 60, "a node that has what it missed")
             finally:
                 is_over.set()
-        judge(cluster, {number: good for one in clients for number, good in one.result().items()}, findings)
+        judge(cluster, dict(pair for one in clients for pair in one.result().items()), findings)
     return findings.code

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
@@ -74,3 +75,22 @@ def test_what_is_opted_in_is_told_to_another_connection(cluster):
 
         assert wait_for(named, 30) == [b"kept"]
         assert reader.call("RESET") == b"RESET" and reader.call("CLIENT", "GETREDIR") == -1
+
+
+def test_info_counts_the_clients_of_the_node_and_their_keys(cluster):
+    def counts():
+        text = cache.call("INFO")
+        names = b"clients", b"total_keys", b"total_prefixes"
+        return [int(re.search(rb"tracking_%b:(\d+)" % name, text)[1]) for name in names]
+
+    with cluster.nodes[1].connect(30) as one, cluster.nodes[1].connect(30) as other:
+        cache = Cache(one)
+        Cache(other, "BCAST", "PREFIX", "a", "PREFIX", "b")
+        wait_for(lambda: cache.call("MGET", "unwritten", "too") and counts() == [2, 2, 2], 30)
+
+
+@pytest.mark.parametrize(("first", "second"), [("ab", "a"), ("a", "ab")])
+def test_prefixes_that_overlap_are_named_in_the_order_given(cluster, first, second):
+    with cluster.nodes[0].connect(30) as client:
+        reply = client.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", first, "PREFIX", second)
+    assert f"Prefix '{first}' overlaps with another prefix '{second}'" in str(reply)

@@ -94,6 +94,20 @@ def test_paused_writes_wait_and_reads_go_on(connect):
     assert many(root, [("CLIENT", "PAUSE", 20), ("DEL", "paused")]) == [b"OK", 1]
 
 
+def test_scripts_that_say_that_they_do_not_write_pass_a_pause_of_writes(connect):
+    root, reader, writer = (connect("root") for _ in range(3))
+    script = "#!lua flags=allow-oom,no-writes\nreturn 7"
+    function = "{function_name='seven', callback=function() return 7 end, flags={'no-writes'}}"
+    assert root.call("FUNCTION", "LOAD", f"#!lua name=paused\nredis.register_function{function}") == b"paused"
+    name = root.call("SCRIPT", "LOAD", script)
+    assert root.call("CLIENT", "PAUSE", 600_000, "WRITE") == b"OK"
+    writer.send("EVAL", "return 8 -- flags=no-writes\n", 0)
+    assert many(reader, [("EVAL", script, 0), ("EVALSHA", name, 0), ("FCALL", "seven", 0)]) == [7, 7, 7]
+    assert many(reader, [("MULTI",), ("EVALSHA", name, 0), ("EXEC",)])[-1] == [7]
+    wait_for(lambda: b"blocked_clients:1" in root.call("INFO", "clients"), 20, "the other script to wait")
+    assert root.call("CLIENT", "UNPAUSE") == b"OK" and writer.reply() == 8
+
+
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_command_tells_what_both_the_datastore_and_the_node_serve(connect, node, protocol):
     client = connect("root")

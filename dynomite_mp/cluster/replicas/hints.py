@@ -45,6 +45,7 @@ class DirtyReason(IntEnum):
     OVERFLOW = 6
     MACHINE = 7
     MOVED = 8
+    SCRIPT = 9
 
 
 DIRTY_TEXTS: dict[DirtyReason, str] = {
@@ -55,6 +56,7 @@ DIRTY_TEXTS: dict[DirtyReason, str] = {
     DirtyReason.DAMAGED: "the log was damaged",
     DirtyReason.UNSENDABLE: "writes that must not be sent twice were lost on the way",
     DirtyReason.OVERFLOW: "the ring to the replication process overflowed",
+    DirtyReason.SCRIPT: "a process was killed while a script ran, which may have written keys that it did not name",
     DirtyReason.MACHINE: "the machine failed, and the datastore lacks what was not on its disk",
     DirtyReason.MOVED: "the node has another address, and what was kept for it may have gone elsewhere",
 }

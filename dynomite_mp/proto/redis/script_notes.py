@@ -87,6 +87,11 @@ def noting_wary(words: Sequence[bytes]) -> list[bytes]:
     return [b"EVAL", noted[:begin] + IS_WHOLE + noted[begin:], *rest, b"\n" * bool(begin) + text[begin:]]
 
 
+def says_no_writes(text: bytes) -> bool:
+    """In its first line; the datastore holds it to that."""
+    return b"no-writes" in re.split(rb"[\s=,]", text[: _begin_of(text)])
+
+
 def _begin_of(text: bytes) -> int:
     """Of its Lua."""
     return text.find(b"\n") + 1 if text.startswith(b"#!") else 0

@@ -36,14 +36,15 @@ class Tracking:
 
 def asked_for(options: Sequence[bytes], before: Tracking | None) -> Tracking:
     """By the words behind ON; ProtocolError, whose detail is the error for the client."""
-    flags, prefixes, redirect, words = {b"on"}, set(), 0, iter(options)
+    flags, redirect, words = {b"on"}, 0, iter(options)
+    prefixes: list[bytes] = []
     for word in map(bytes.lower, words):
         if word in MODES:
             flags.add(word)
         elif word not in (b"prefix", b"redirect") or (value := next(words, None)) is None:
             raise ProtocolError("ERR syntax error")
         elif word == b"prefix":
-            prefixes.add(value)
+            prefixes.append(value)
         elif redirect:
             raise ProtocolError("ERR A client can only redirect to a single other client")
         else:
@@ -61,5 +62,6 @@ def asked_for(options: Sequence[bytes], before: Tracking | None) -> Tracking:
         raise ProtocolError(f"ERR {why}")
     for shorter, longer in pairwise(ordered if prefixes else ()):
         if longer.startswith(shorter):
-            raise ProtocolError(f"ERR Prefix {repr(longer)[1:]} overlaps with another prefix {repr(shorter)[1:]}.")
+            first, second = (repr(one)[1:] for one in sorted((shorter, longer), key=[*prefixes, *had.prefixes].index))
+            raise ProtocolError(f"ERR Prefix {first} overlaps with another prefix {second}.")
     return Tracking(flags, ordered, redirect)

@@ -14,7 +14,7 @@ What it is not: no io worker waits for it, except for DC_EACH_SAFE_QUORUM.
 import asyncio
 import gc
 import logging
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Iterable, Sequence
 from itertools import chain
 from typing import Any
 
@@ -189,6 +189,7 @@ class ReplicationWorker(Worker):
     async def start(self) -> None:
         self.repairs.tell_compared = self._tell_compared
         self.repairs.tell_settled = self._tell_settled
+        self.repairs.rounds.on_unproven = self._doubt
         self.repairs.doubted.is_early = self._is_behind
         self.repairs.rounds.has_writes = self.returning.has_writes
         self._loop.add_reader(self._path.fd, self._path.turn)
@@ -288,15 +289,23 @@ class ReplicationWorker(Worker):
         if reason == COPY_UNHEARD:
             self.repairs.unheard.want(key)
             return
-        self._unfinished.note(key)
-        if reason == messages.REASON_DOUBT:
-            self.repairs.doubted.want(key)
+        if key == messages.ANY_KEY:
+            self.hints.lane(self.calls.local_address).log.mark_dirty(DirtyReason.SCRIPT, now_ms())
             return
+        if reason == messages.REASON_DOUBT:
+            self._doubt((key,))
+            return
+        self._unfinished.note(key)
         self.slab.count("key_copies_received")
         if reason in (COPY_FORGOTTEN, COPY_LACKING):
             self.copies.want_lacking((key,), is_again=reason == COPY_LACKING)
             return
         self.copies.want((key,), is_order=reason in (COPY_DISORDERED, COPY_SKIPPED))
+
+    def _doubt(self, keys: Iterable[bytes]) -> None:
+        for key in keys:
+            self._unfinished.note(key)
+            self.repairs.doubted.want(key)
 
     def on_control_set(self, setting: tuple[str, Any]) -> None:
         super().on_control_set(setting)

@@ -19,6 +19,7 @@ from dynomite_mp.workers.replication.catch_up.warm_up import WarmUp
 from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.hint_lane import HintLane
 from dynomite_mp.workers.replication.leader_handover import Leadership
+from dynomite_mp.workers.replication.repair.repairs import Repairs
 from tests.sim.mutants import mutant
 
 BACK = ("node-stopped", "datastore-hurt", "node-killed")
@@ -123,3 +124,8 @@ def _(right: Any) -> Any:
         right(self, replace(config, read_consistency=Consistency.DC_ONE, write_consistency=Consistency.DC_ONE))
 
     return configure
+
+
+@mutant("starting_is_equal", "a replica that starts is not compared", ("doubt-outlasts-start",), Repairs, "_look_again")
+def _(right: Any) -> Any:
+    return lambda self, keys, found: right(self, keys, replace(found, unfilled=set()))

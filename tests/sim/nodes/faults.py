@@ -176,4 +176,4 @@ def _(stage: Stage, victim: SimNode, _other: SimNode, _rng: Random) -> Mend:
 def _(stage: Stage, victim: SimNode, _other: SimNode, rng: Random) -> Mend:
     """Between it and the other nodes, but not so much that they would take it for silence."""
     stage.late_ns[victim.place.host] = rng.randrange(5_000_000, 100_000_000)
-    return partial(stage.late_ns.pop, victim.place.host)
+    return partial(stage.late_ns.pop, victim.place.host, 0)

@@ -3,6 +3,7 @@
     a name
         nodes    dc1: a b c              racks by datacenter; `a*2` has two nodes; datacenters are parted by `;`
         clients  6 for 4 s               each asks one thing after the other
+        tellers  4                       clients that send transactions, as long; they need hash_tag
         with     read_consistency=DC_QUORUM
         clocks   2000 ms                 apart at most
         at 1..2  kill node any for 0.5..3 s
@@ -39,6 +40,7 @@ HISTORY_LINES: Final = 400
 CHECKS: dict[str, Callable[[Stage], Iterator[str]]] = {
     "equal": Stage.not_settled,  # all replicas, within SETTLE_S of the last answer; every node knows that it is whole
     "exact": Stage.lost_or_doubled,  # nothing lost that was acknowledged, nothing there twice
+    "whole": Stage.half_done,  # of no transaction only a part is there
     "right": Stage.wrong_replies,  # no client reads less than it was told before
     "answered": Stage.errors,  # no client gets an error
 }
@@ -60,6 +62,7 @@ class Scenario:
     name: str
     layout: dict[str, dict[str, int]] = field(default_factory=dict)
     clients: int = 6
+    tellers: int = 0
     lasts_s: float = 4.0
     settings: dict[str, str] = field(default_factory=dict)
     clocks_apart_ms: int = 0
@@ -113,6 +116,7 @@ def _span(text: str) -> tuple[float, float]:
 _READERS: dict[str, Callable[[Scenario, str], None]] = {
     "nodes": _read_nodes,
     "clients": _read_clients,
+    "tellers": lambda scenario, text: setattr(scenario, "tellers", int(text)),
     "with": lambda scenario, text: scenario.settings.update(one.split("=") for one in text.split()),
     "clocks": lambda scenario, text: setattr(scenario, "clocks_apart_ms", int(text.split()[0])),
     "at": _read_event,
@@ -141,8 +145,9 @@ def _play(scenario: Scenario, seed: int) -> Report:
         for event in scenario.events:
             stage.world.after(rng.uniform(*event.at_s), partial(begin, stage, event, rng))
         stage.add_clients(scenario.clients, PAUSE_S)
+        stage.add_tellers(scenario.tellers, PAUSE_S)
         stage.world.run(scenario.lasts_s)
-        for client in stage.clients:
+        for client in (*stage.clients, *stage.tellers):
             client.finish()
         if not stage.world.run_until(lambda: stage.is_over, ANSWER_S):
             stage.complain("clients wait for answers that do not come")
@@ -155,6 +160,8 @@ def _play(scenario: Scenario, seed: int) -> Report:
         report.nodes = len(stage.nodes)
         report.requests = sum(client.answered + client.failed for client in stage.clients)
         report.answered = sum(client.answered for client in stage.clients)
+        report.requests += stage.bank.asked
+        report.answered += len(stage.bank.acknowledged)
         report.simulated_s = stage.world.now_s
     return report
 
@@ -164,7 +171,7 @@ def begin(stage: Stage, event: Event, rng: Random) -> None:
     if event.request:
         node = next(node for node in stage.nodes if is_named(node, event.victim))
         stage.ask(node, event.request)
-    elif stage.clients:
+    elif stage.clients or stage.tellers:
         stage.ambush(partial(strike, stage, event, rng))
     else:
         strike(stage, event, rng)

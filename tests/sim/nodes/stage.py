@@ -4,6 +4,7 @@ What it is not: it decides no fault (faults.py) and reads no scenario (script.py
 """
 
 import os
+import re
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -22,6 +23,7 @@ from .clients import SHARED, Client
 from .logs import kept
 from .node import CLIENTS, Place, SimNode
 from .stand_ins import played_by
+from .tellers import ACCOUNTS, Bank, Teller
 from .told import Told
 from .wires import Wires
 from .world import World
@@ -67,6 +69,8 @@ class Stage:
         self.places = places_of(layout)
         self._hosts = {place.host for place in self.places}
         self.clients: list[Client] = []
+        self.tellers: list[Teller] = []
+        self.bank = Bank()
         self.nodes: list[SimNode] = []
         self._settings = settings
         self._clocks_apart_ms = clocks_apart_ms
@@ -129,16 +133,24 @@ class Stage:
             node.boot()
 
     def add_clients(self, count: int, pause_s: float) -> None:
-        """Each has a node of its own, and knows the others of its datacenter."""
         for number in range(count):
-            own = self.places[number % len(self.places)]
-            near = [place for place in self.places if place.dc == own.dc and place is not own]
-            self.rng.shuffle(near)
-            addresses = [f"{place.host}:{CLIENTS}" for place in (own, *near)]
-            host = f"{own.host.rpartition('.')[0]}.{100 + number}"
+            host, addresses = self._seat(number)
             client = Client(number, host, self.wires, addresses, self.rng, self.note_wrong, self._on_ask, self._told)
             self.clients.append(client)
             client.start(pause_s)
+
+    def add_tellers(self, count: int, pause_s: float) -> None:
+        for number in range(len(self.clients), len(self.clients) + count):
+            host, addresses = self._seat(number)
+            self.tellers.append(Teller(self.bank, host, self.wires, addresses, self.rng, self._on_ask))
+            self.tellers[-1].start(pause_s)
+
+    def _seat(self, number: int) -> tuple[str, list[str]]:
+        """A client's host, and its nodes: one of its own, then the others of its datacenter."""
+        own = self.places[number % len(self.places)]
+        near = [place for place in self.places if place.dc == own.dc and place is not own]
+        self.rng.shuffle(near)
+        return f"{own.host.rpartition('.')[0]}.{100 + number}", [f"{place.host}:{CLIENTS}" for place in (own, *near)]
 
     def ambush(self, strike: Callable[[], Any]) -> None:
         """While the next request of any client is on its way: that is when most can go wrong."""
@@ -171,7 +183,7 @@ class Stage:
     @property
     def is_over(self) -> bool:
         """No fault is left, and no client waits."""
-        return not self.faults and all(client.is_done for client in self.clients)
+        return not self.faults and all(client.is_done for client in (*self.clients, *self.tellers))
 
     @property
     def is_calm(self) -> bool:
@@ -191,7 +203,8 @@ class Stage:
 
     def owners(self, key: bytes) -> Iterator[SimNode]:
         """The first token at or above the key's, in each rack."""
-        token = hash_key("murmur", key)
+        tag = re.search(rb"\{(.+?)\}", key) if "hash_tag" in self._settings else None
+        token = hash_key("murmur", tag[1] if tag else key)
         racks: dict[tuple[str, str], list[SimNode]] = {}
         for node in self.nodes:
             racks.setdefault((node.place.dc, node.place.rack), []).append(node)
@@ -223,6 +236,12 @@ class Stage:
                 count = int(node.store.keys.get(key) or 0)
                 if not least <= count <= most:
                     yield f"{node.place.name}: {key!r} is {count}, not {least} to {most}"
+        for node in self.owners(ACCOUNTS[0]) if self.tellers else ():
+            yield from (f"{node.place.name}: {problem}" for problem in self.bank.lost_or_doubled(node.store.keys))
+
+    def half_done(self) -> Iterator[str]:
+        for node in self.owners(ACCOUNTS[0]):
+            yield from (f"{node.place.name}: {problem}" for problem in self.bank.halves(node.store.keys))
 
 
 def dc_of(host: str) -> str:

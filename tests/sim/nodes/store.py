@@ -20,6 +20,7 @@ from .wires import Wires
 
 COMMAND_NS: Final = 5_000
 LOADING: Final = b"-LOADING Redis is loading the dataset in memory\r\n"
+ABORTED: Final = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
 GROWING: Final = frozenset(b"SET INCR INCRBY APPEND LPUSH RPUSH HSET SADD RESTORE".split())
 WRITING: Final = GROWING | frozenset(b"DEL UNLINK LPOP RPOP SREM PEXPIREAT PERSIST FLUSHDB".split())
 FULL: Final = dict.fromkeys(GROWING, b"-OOM command not allowed when used memory > 'maxmemory'.\r\n")
@@ -33,6 +34,8 @@ class Session:
         self.parser = hiredis.Reader()
         self.protocol = 2
         self.database = 0
+        self.queued: list[list[bytes]] | None = None
+        self.is_spoilt = False
 
 
 class Store:
@@ -121,10 +124,20 @@ class Store:
         if name == b"SELECT":
             session.database = int(words[1])
             return OK
-        if self._wires.world.now_ns < self._loaded_ns:
-            return LOADING
-        if name in self.refusals:
-            return self.refusals[name]
+        if name == b"MULTI":
+            session.queued, session.is_spoilt = [], False
+            return OK
+        if name == b"EXEC" and session.queued is not None:
+            queued, session.queued = session.queued, None
+            if session.is_spoilt:
+                return ABORTED
+            return b"*%d\r\n" % len(queued) + b"".join([self._answer(plug, one) for one in queued])
+        if refusal := LOADING if self._wires.world.now_ns < self._loaded_ns else self.refusals.get(name):
+            session.is_spoilt = True
+            return refusal
+        if session.queued is not None:
+            session.queued.append(words)
+            return b"+QUEUED\r\n"
         if name == b"PING":
             return b"+PONG\r\n"
         if name == b"INFO":

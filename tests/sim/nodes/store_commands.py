@@ -8,12 +8,18 @@ import ast
 from collections.abc import Callable, Sequence
 from typing import Any
 
+import msgpack
+
+from dynomite_mp.proto.redis.script_notes import noting
+
 Words = Sequence[bytes]
 Value = Any
 OK = b"+OK\r\n"
 NIL = {2: b"$-1\r\n", 3: b"_\r\n"}
 WRONG_TYPE = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n"
 DIGITS_MOST = 18
+EACH_ARGUMENT = b"for _, call in ipairs(ARGV) do redis.call(call:match('(%S+) (%S+) (%S+)')) end return 1"
+"""A script: each argument is a command of three words whose reply is a number."""
 """Of a number that commands add to."""
 COMMANDS: dict[bytes, Callable[..., bytes]] = {}
 
@@ -301,6 +307,17 @@ def _restore(keys: Keys, key: bytes, ttl: bytes, dump: bytes, *options: bytes) -
 
 
 # ---- the whole keyspace
+
+
+@command("EVAL")
+def _eval(keys: Keys, text: bytes, count: bytes, *words: bytes) -> bytes:
+    """Only the one script, as a node sends it."""
+    if text != noting(EACH_ARGUMENT):
+        raise Unsupported(f"the script {text!r}")
+    calls = [call.split() for call in words[int(count) :]]
+    replies = [int(keys.execute(call, keys.now_ms, keys.protocol)[1:]) for call in calls]
+    notes = b"".join(msgpack.packb(call) + msgpack.packb(reply) for call, reply in zip(calls, replies, strict=True))
+    return b"*2\r\n" + bulk(notes) + number(1)
 
 
 @command("DBSIZE")

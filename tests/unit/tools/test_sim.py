@@ -11,7 +11,7 @@ GOSSIP_SEEDS = 3
 REQUEST_SEEDS = 8  # of scenarios without load
 MUTANT_SEEDS = 60
 OF_GOSSIP = [name for name in SCENARIOS if name not in OF_NODES and name != "large"]
-QUICK_MUTANTS = ("no_refute", "place_by_force", "silent_leave", "missed_is_lost", "stays_empty")
+QUICK_MUTANTS = ("no_refute", "place_by_force", "silent_leave", "missed_is_lost", "stays_empty", "starting_is_equal")
 """Some seconds of processor time; tests.accept.sim_seeds looks for all of them, with more seeds."""
 
 
@@ -23,7 +23,7 @@ def test_scenario_of_gossip(scenario):
 
 @pytest.mark.parametrize("scenario", OF_NODES)
 def test_scenario_of_nodes(scenario):
-    clients = NODE_SCENARIOS[scenario].clients
+    clients = NODE_SCENARIOS[scenario].clients + NODE_SCENARIOS[scenario].tellers
     for seed in range(1 if clients else REQUEST_SEEDS):
         report = SCENARIOS[scenario](seed)
         assert not report.complaints, f"{report}\nagain: python -m tests.sim --scenario {scenario} --seed {seed}"

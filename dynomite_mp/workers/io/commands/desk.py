@@ -56,7 +56,6 @@ class Desk:
         self.reach = reach = Reach(path.conversations, hearing, config)
         self._sessions = sessions
         self._access = Access(reach, sessions)
-        self._oversight = Oversight(reach)
         self._channels = Channels(reach)
         self._blocked = BlockedClients(reach)
         self._execution = Execution(reach, self._channels, Watches(reach, path, store), store)
@@ -66,6 +65,7 @@ class Desk:
         self._replicas = ReplicaCount(reach)
         self._tracked = TrackedClients(reach, sessions, store)
         scripts = Scripts(reach, self._functions)
+        self._oversight = Oversight(reach, scripts)
         self._transactions = Transactions(reach, sessions, scripts, self._reply_to)
         self._handlers: Handlers = {
             **self._access.handlers,
@@ -73,7 +73,7 @@ class Desk:
             **Catalogue(reach, self._newer, self._by_table).handlers,
             **self._replicas.handlers,
             **self._tracked.handlers,
-            **Info(reach).handlers,
+            **Info(reach, self._tracked.figures).handlers,
             **self._channels.handlers,
             **self._blocked.handlers,
             **self._functions.handlers,
@@ -116,7 +116,7 @@ class Desk:
             if row.name == "exec":
                 self._transactions.forget(session)
             return self._refuse(session, refusal)
-        if self.reach.conversations.attends_all and self._oversight.holds(session, row):
+        if self.reach.conversations.attends_all and self._oversight.may_hold(session, row, words):
             return Later(self._after_pause(session, row, words))
         if session.unanswered and row.name not in ALWAYS_ANSWERED:
             return Later(self._without_reply(session, row, words))
@@ -167,7 +167,7 @@ class Desk:
         return refusal
 
     async def _after_pause(self, session: Session, row: Command, words: list[bytes]) -> bytes:
-        await self._oversight.wait(session)
+        await self._oversight.wait(session, row, words)
         if session.conn is None or session.is_leaving:  # it has given up, and may have asked another node
             session.close()
             return b""

@@ -66,6 +66,12 @@ class Functions:
         text = script_of(*function) if function and words[2].isdigit() else b""
         return [b"EVAL", text, *words[2:]] if text and noting(text) else words
 
+    async def says_no_writes(self, name: bytes) -> bool:
+        """As the own datastore has it now."""
+        listed = await self._listed()
+        function = None if is_error(listed) else _functions(listed).get(name.lower())
+        return function is not None and b"no-writes" in function[2]
+
     def _outdate(self) -> None:
         self._listing = None
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.proto.dnode.questions import OWN_NODE
@@ -14,8 +15,9 @@ RACK_S: Final = 0.5  # clients ask for INFO when they connect: a node that is aw
 
 
 class Info:
-    def __init__(self, reach: Reach) -> None:
+    def __init__(self, reach: Reach, tracked: Callable[[], dict[str, int]]) -> None:
         self._reach = reach
+        self._tracked = tracked
         reach.hearing.handlers["count_clients"] = self._own_clients
         self.handlers: Handlers = {"info": lambda session, words: Later(self._info(session, words))}
 
@@ -25,10 +27,10 @@ class Info:
         if is_error(reply):
             return reply
         text = text_of(reply).removeprefix(b"txt:")
-        if b"connected_clients:" in text:
+        if b"# Clients" in text or b"# Stats" in text:
             found = await reach.hearing.ask(OWN_NODE, "count_clients")
-            for name, *counts in zip((b"connected_clients", b"blocked_clients"), *found, strict=True):
-                text = re.sub(rb"(?m)^%b:\d+" % name, b"%b:%d" % (name, sum(counts)), text)
+            for name in found[0] if found else ():
+                text = re.sub(rb"(?m)(?<=^%b:)\d+" % name.encode(), b"%d" % sum(one[name] for one in found), text)
         if not (reach.has_one_owner or reach.conversations.has_older_nodes) and KEYSPACE.search(text):
             text = await self._with_all_keys(text)
         return plain_text(text, session.protocol)
@@ -42,6 +44,7 @@ class Info:
         rows = (tuple(int(one[1:]) for one in elements_of(row)) for row in elements_of(told.result()))
         return KEYSPACE.sub(b"".join(b"db%d:keys=%d,expires=%d,avg_ttl=%d\r\n" % row for row in rows), text)
 
-    def _own_clients(self) -> tuple[int, int]:
+    def _own_clients(self) -> dict[str, int]:
         sessions = self._reach.conversations.open_sessions()
-        return len(sessions), sum(session.is_blocked for session in sessions)
+        blocked = sum(session.is_blocked for session in sessions)
+        return {"connected_clients": len(sessions), "blocked_clients": blocked, **self._tracked()}

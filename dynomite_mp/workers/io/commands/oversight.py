@@ -16,6 +16,7 @@ from dynomite_mp.proto.redis.replies import OK_LINE
 from dynomite_mp.proto.redis.requests import integer_of
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.scripts import Scripts
 
 MONITORED_S: Final = 3.0
 SHOWN_BYTES: Final = 64 * 1024  # of a request: more would hold up other clients
@@ -29,8 +30,9 @@ ESCAPES: Final = {
 class Oversight:
     """Of one io worker."""
 
-    def __init__(self, reach: Reach) -> None:
+    def __init__(self, reach: Reach, scripts: Scripts) -> None:
         self._reach = reach
+        self._scripts = scripts
         self._monitors: set[Session] = set()
         self._monitored_until_s = 0.0
         self._paused_until_s = 0.0
@@ -88,13 +90,14 @@ class Oversight:
 
     # ---- pauses
 
-    def holds(self, session: Session, row: Command) -> bool:
-        if self._reach.loop.time() >= self._paused_until_s:
-            return False
-        rows = [one for one, _ in session.queued.commands] if row.name == "exec" and session.queued else [row]
-        return self._pauses_reads or any(one.access == "write" or one.name in LIKE_WRITES for one in rows)
+    def may_hold(self, session: Session, row: Command, words: list[bytes]) -> bool:
+        is_paused = self._reach.loop.time() < self._paused_until_s
+        return is_paused and (self._pauses_reads or bool(_writes(session, row, words)))
 
-    async def wait(self, session: Session) -> None:
+    async def wait(self, session: Session, row: Command, words: list[bytes]) -> None:
+        are_reads = [await self._scripts.says_no_writes(one) for one in _writes(session, row, words)]
+        if all(are_reads) and not self._pauses_reads:
+            return
         session.is_blocked = True
         while self._reach.loop.time() < self._paused_until_s:
             with contextlib.suppress(TimeoutError):
@@ -123,6 +126,12 @@ class Oversight:
         self._paused_until_s = max(self._paused_until_s, now_s + lasts_s)
         self._unpaused.clear()
         self._follow()
+
+
+def _writes(session: Session, row: Command, words: list[bytes]) -> list[list[bytes]]:
+    """What a request has that may write."""
+    commands = session.queued.commands if row.name == "exec" and session.queued else [(row, words)]
+    return [its_words for one, its_words in commands if one.access == "write" or one.name in LIKE_WRITES]
 
 
 def _redacted(row: Command, words: list[bytes]) -> list[bytes]:

@@ -13,7 +13,7 @@ from dynomite_mp.proto.dnode.questions import ALL_NODES
 from dynomite_mp.proto.redis import script_rights, units
 from dynomite_mp.proto.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.script_notes import name_of, noting
+from dynomite_mp.proto.redis.script_notes import name_of, noting, says_no_writes
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
@@ -58,6 +58,13 @@ class Scripts:
         command = WITH_TEXT.get(words[0].lower())
         text = await self._text_of(words[1].lower()) if command else None
         return words if command is None or text is None else [command, text, *words[2:]]
+
+    async def says_no_writes(self, words: list[bytes]) -> bool:
+        """Of any request: whether it is a script or a function with that flag."""
+        if words[0].lower() == b"fcall":
+            return await self._functions.says_no_writes(words[1])
+        words = await self.with_text(words)
+        return words[0].lower() == b"eval" and says_no_writes(words[1])
 
     def for_unit(self, session: Session, words: list[bytes]) -> bytes:
         """Its request, with the rights of the client; or an error."""

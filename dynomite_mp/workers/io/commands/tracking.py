@@ -31,7 +31,8 @@ class TrackedClients:
         self._clients: set[Session] = set()
         self._prefixes: dict[Session, tuple[bytes, ...]] = {}
         self._readers: OrderedDict[bytes, set[int]] = OrderedDict()  # ids, also of those that have left
-        self._size_bytes = 0
+        self._items = 0  # ids in these
+        self._keys_bytes = 0
         reach.hearing.handlers |= {"has_client": self._sessions.__contains__, "invalid": self._on_redirected}
         self.handlers: Handlers = {
             "client|tracking": lambda session, words: Later(self._switch(session, words[2].lower(), words[3:])),
@@ -42,6 +43,15 @@ class TrackedClients:
 
     def tick(self) -> None:
         self._changes.tick(is_wanted=bool(self._clients))
+
+    def figures(self) -> dict[str, int]:
+        """By their names in INFO."""
+        return {
+            "tracking_clients": len(self._clients),
+            "tracking_total_keys": len(self._readers),
+            "tracking_total_items": self._items,
+            "tracking_total_prefixes": len({prefix for prefixes in self._prefixes.values() for prefix in prefixes}),
+        }
 
     def forget(self, session: Session) -> None:
         session.tracking = None
@@ -68,7 +78,7 @@ class TrackedClients:
         for key in written if b"noloop" not in tracking.flags else ():
             if session.id in self._readers.get(key, ()):
                 self._readers[key].remove(session.id)
-                self._size_bytes -= ENTRY_BYTES
+                self._items -= 1
                 self._tell(session, [key])
 
     async def _switch(self, session: Session, how: bytes, options: list[bytes]) -> bytes:
@@ -97,16 +107,16 @@ class TrackedClients:
         for key in keys:
             if key not in self._readers:
                 self._readers[key] = set()
-                self._size_bytes += len(key) + ENTRY_BYTES
-            self._size_bytes += ENTRY_BYTES * (reader not in self._readers[key])
+                self._keys_bytes += len(key) + ENTRY_BYTES
+            self._items += reader not in self._readers[key]
             self._readers[key].add(reader)
-        while self._size_bytes > KEPT_BYTES:
+        while self._keys_bytes + ENTRY_BYTES * self._items > KEPT_BYTES:
             self._call_back(next(iter(self._readers)))
 
     def _changed(self, keys: Keys) -> None:
         if keys is None:
             self._readers.clear()
-            self._size_bytes = 0
+            self._items = self._keys_bytes = 0
             for session in list(self._clients):
                 self._tell(session, None)
             return
@@ -119,7 +129,8 @@ class TrackedClients:
 
     def _call_back(self, key: bytes) -> None:
         readers = self._readers.pop(key)
-        self._size_bytes -= len(key) + ENTRY_BYTES * (1 + len(readers))
+        self._keys_bytes -= len(key) + ENTRY_BYTES
+        self._items -= len(readers)
         for session in map(self._sessions.get, readers):
             if session is not None and session not in self._prefixes:
                 self._tell(session, [key])

@@ -21,6 +21,8 @@ from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, requ
 from dynomite_mp.workers.io.path.codes cimport REASON_DOUBT
 from dynomite_mp.workers.links.request cimport SLOT_PART, SLOT_SELECT
 
+from dynomite_mp.ipc.messages import ANY_KEY
+
 
 cdef class Recast:
     """What a slot keeps of its request where the bytes in the output are others."""
@@ -71,6 +73,8 @@ cdef class StoreForms:
             enqueue_part(conn, buf_ptr(&self.select), buf_len(&self.select)).kind = SLOT_SELECT
             conn.database = database
         if recast.plan is not None:
+            if self.has_undeclared and recast.is_led and self.stamps.journal is not None:
+                self.stamps.journal.note_key(ANY_KEY)
             for part in recast.plan.parts:
                 enqueue_part(conn, part, len(part)).kind = SLOT_PART
             if recast.plan.gate is not None:
@@ -127,6 +131,7 @@ cdef class StoreForms:
             if key not in keys:
                 leave_out(self.stamps.recent, key_hash(key, len(key)), &request.id)
         for key in keys.keys() - declared if request.stamp else ():
+            self.has_undeclared = True
             take_in(self.stamps.recent, self.stamps.begin_write(key, len(key), True), &request.id, request.stamp)
         return done.effect(list(keys)) if done.writes else b""
 

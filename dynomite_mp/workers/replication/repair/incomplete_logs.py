@@ -109,13 +109,14 @@ class DirtyLanes:
 
 
 def who_compares(topology: Topology, name: str) -> tuple[list[Node], list[str]]:
-    """For the lane of a replica's address or a datacenter's name: these nodes, with the replicas in these datacenters;
-    nobody for one that has left."""
+    """For the lane of a replica's address or a datacenter's name: these nodes, with the replicas in these datacenters,
+    or in all if none is named; nobody for one that has left."""
     datacenter = topology.datacenter(name)
     if datacenter is not None:
         return list(datacenter.racks[0].nodes), []
     here = topology.local_dc
-    return [node for rack in here.racks for node in rack.nodes if node.address == name], [here.name]
+    nodes = [node for rack in here.racks for node in rack.nodes if node.address == name]
+    return nodes, [here.name] if len(here.racks) > 1 else []
 
 
 def who_lacks(topology: Topology, names: Sequence[str]) -> set[str]:

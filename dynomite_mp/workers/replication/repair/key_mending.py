@@ -87,6 +87,9 @@ class Found:
     """Of those the ones that may have something to say another time: not the nodes of C Dynomite, nor one that gets all
     of its keys from the others."""
 
+    unfilled: set[str] = field(default_factory=set)
+    """Those that get all keys from the others, or have just started and do not know yet whether they will."""
+
     unproven: list[bytes] = field(default_factory=list)
     """Keys whose replicas are not known to be equal yet: those that still differ or did a moment ago, those that never
     stood still, of which writes that not all replicas remember could not be compared, and, where proof is needed, those
@@ -281,7 +284,9 @@ class KeyMending:
         except DynomiteError as problem:
             self.found.left_out[address] = str(problem)
             is_filled = BEING_FILLED in str(problem)
-            if not isinstance(problem, CNodeError) and not is_filled:
+            if is_filled:
+                self.found.unfilled.add(address)
+            elif not isinstance(problem, CNodeError):
                 self.found.silent.add(address)
             log.log(logging.DEBUG if is_filled else logging.WARNING, "comparison with %s: %s", address, problem)
             if forever:

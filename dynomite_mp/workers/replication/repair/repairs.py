@@ -96,13 +96,14 @@ class Repairs:
         if found.settled and not found.silent:
             self.tell_settled(found.settled)
         now_s = asyncio.get_running_loop().time()
-        if found.silent:
-            self.doubted.want_when_back(keys, found.silent, self._silent.next(now_s))
+        absent = found.silent | found.unfilled
+        if absent:
+            self.doubted.want_when_back(keys, absent, self._silent.next(now_s))
         else:
             self._silent.end()
         if not found.unproven:
             self._restless.end()
-        elif not found.silent:
+        elif not absent:
             self.doubted.want_when_still(found.unproven, self._restless.next(now_s))
 
     def swap(self, topology: Topology) -> None:

@@ -82,6 +82,9 @@ class RepairRounds:
         self._row: RepairRow | None = None
         self._read_before = 0
         self.lacking: Callable[[], Collection[str]] = frozenset  # addresses of replicas
+        self.on_unproven: Callable[[list[bytes]], None] = lambda _keys: None
+        """Keys that never stood still while this node's own datastore was in doubt: what it knows of their writes says
+        nothing about their values then."""
         self.has_writes: Callable[[], Awaitable[bool]] = _yes  # whether this node has what others keep for it
 
     def swap(self, topology: Topology) -> None:
@@ -181,6 +184,8 @@ class RepairRounds:
         try:
             await comparison.run()
             state, text = "done", left_out_text(comparison.found)
+            if self._topology is not None and self._topology.local.address in self.lacking():
+                self.on_unproven(comparison.found.unproven)
         except DynomiteError as problem:
             text = str(problem)
             log.warning("comparison (%s): %s", row.why, problem)

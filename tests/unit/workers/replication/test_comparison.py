@@ -147,7 +147,7 @@ def test_a_peer_that_is_being_filled_has_nothing_that_others_lack(cluster: Clust
     cluster.filled.add(empty)
     found = cluster.run()
     assert set(found.left_out) == {empty, dead}
-    assert found.silent == {dead}
+    assert (found.silent, found.unfilled) == ({dead}, {empty})
 
 
 def test_only_the_compared_peer_makes_a_tree_but_all_are_judged(cluster: Cluster) -> None:

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from dynomite_mp.cluster.topology import Node, Topology
-from dynomite_mp.workers.replication.repair.incomplete_logs import DirtyLanes
+from dynomite_mp.workers.replication.repair.incomplete_logs import DirtyLanes, who_compares
 
 LOST = "127.0.0.2:8101"
 
@@ -66,3 +66,10 @@ async def test_nothing_is_compared_while_what_was_kept_is_brought() -> None:
         while not asked:
             await asyncio.sleep(0)
     dirty.close()
+
+
+def test_a_node_without_another_rack_compares_with_other_datacenters() -> None:
+    own, far = Node("dc", "r1", "127.0.0.2", 8101, (0,), is_local=True), Node("far", "r1", "127.0.0.3", 8101, (0,))
+    near = Node("dc", "r2", "127.0.0.1", 8101, (0,))
+    assert who_compares(Topology.build([own, far], version=1), LOST) == ([own], [])
+    assert who_compares(Topology.build([own, near, far], version=1), LOST) == ([own], ["dc"])
