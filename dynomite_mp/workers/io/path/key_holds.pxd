@@ -36,6 +36,8 @@ cdef class KeyHold:
     cdef size_t held_bytes
     cdef size_t awaited             # replies to `commands` that have not come
     cdef bytes error                # the first error among them
+    cdef bint meets_script          # one was at the datastore when it began
+    cdef object newest              # the id of the key's last write then
 
 
 @cython.final
@@ -62,6 +64,9 @@ cdef class KeyHolds:
     cdef object on_applied          # (copy id, key, error or b"")
     cdef CopySource copy_source
     cdef KeyHold passing            # whose write is just going on
+    cdef KeyHold of_scripts         # in which scripts wait, and behind them all that this node leads
+    cdef KeyHold last_hold          # in which the last write came to wait,
+    cdef Request* last_held         # and that one; not counted
 
     cdef bint is_busy(self, bytes key) noexcept
     cdef bint is_mine(self, bytes key) noexcept
@@ -72,6 +77,11 @@ cdef class KeyHolds:
     cdef int command_done(self, KeyHold hold, bytes reply) except -1
 
     cdef int meets(self, Request* request, int rack, const CommandRow* row, const char* p, size_t n) except -1
+    cdef KeyHold hold_for_led(self, Request* request, const CommandRow* row)
+    cdef int wait_in(self, KeyHold hold, Request* request, int rack, const CommandRow* row,
+                     const char* p, size_t n) except -1
+    cdef newest_id(self, bytes key)
+    cdef bint is_overtaken(self, KeyHold hold, known) except -1
     cdef int drain(self) except -1
     cdef bint drain_one(self, KeyHold hold) except -1
     cdef int send_command(self, KeyHold hold, bytes command) except -1

@@ -14,6 +14,8 @@ Which of the held writes the copy contains already, the write table knows when t
 A read of a key that has writes in the queue goes to another rack: one of these may have acknowledged them. When it has
 nowhere else to go, it waits behind them.
 
+A script may write any key of its lead, so there it waits for all held ones. No more are held until it has run.
+
 What it is not: it fetches nothing and does not know whether a copy is right. No other reads are held.
 
 Invariants:
@@ -25,11 +27,11 @@ Invariants:
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.cluster.route cimport PLAN_LEAD, PLAN_LOCAL, PLAN_ONE_WRITE
+from dynomite_mp.cluster.route cimport PLAN_LEAD, PLAN_LOCAL, PLAN_ONE_WRITE, PLAN_PROBE
 from dynomite_mp.ipc.message_codec cimport COPY_BEHIND, COPY_FORGOTTEN
 from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_append, buf_len, buf_ptr
 from dynomite_mp.proto.dnode.header cimport EXTENSION_LOCAL_ONLY
-from dynomite_mp.proto.command_lookup cimport KEYS_NONE, CommandRow, command_row, is_of_unit
+from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, KEYS_NONE, CommandRow, command_row, is_of_unit
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span
 from dynomite_mp.workers.io.path.codes cimport E_STATE
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
@@ -45,6 +47,7 @@ from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
 from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, TAKEN, DataPath
 from dynomite_mp.workers.links.request cimport REQUEST_ANSWERED, Request, Slot, request_new, request_release
+from dynomite_mp.workers.links.target_conn cimport oldest_asked
 
 from dynomite_mp.errors import WIRE_ERRORS
 
@@ -107,11 +110,17 @@ cdef class KeyHolds:
         cdef Span key
         cdef int64_t index
         cdef KeyHold hold
-        cdef HeldWrite write
         memset(&scan, 0, sizeof(RequestScan))
+        if request.mode == PLAN_PROBE and request.parent == self.last_held:    # it reads what that has written
+            return self.wait_in(self.last_hold, request, rack, row, p, n)
+        self.last_held = NULL
         if not request.is_write and (self.owners.table.racks < 2 or request.mode >= PLAN_LEAD
                                      or request.marks & EXTENSION_LOCAL_ONLY):
             return NOT_HELD
+        if request.mode == PLAN_LEAD and not request.is_foreign and row.access == ACCESS_WRITE:
+            hold = self.hold_for_led(request, row)
+            if hold is not None:
+                return self.wait_in(hold, request, rack, row, p, n)
         if (row.key_kind == KEYS_NONE or self.protocol.next_request(p, n, &scan) != FRAME_OK
                 or self.protocol.walk_keys(&walk, p, &scan, row) <= 0):
             return NOT_HELD
@@ -129,21 +138,42 @@ cdef class KeyHolds:
                 self.give_up(hold)
                 self.unsure.mend_key(request.token, hold.key, COPY_BEHIND)
                 continue
-            write = HeldWrite.__new__(HeldWrite)
-            write.request = request
-            write.row = row
-            write.rack = rack
-            write.payload = p[:n]
-            request.refs += 1
-            hold.writes.append(write)
-            hold.held_bytes += n
-            if hold.held_bytes > HELD_BYTES or len(hold.writes) > HELD_WRITES:
-                self.give_up(hold)
-            request.is_late = request.is_write and request.mode != PLAN_LEAD
-            if request.mode == PLAN_ONE_WRITE and self.staleness.is_catching_up:
-                request.primary_failed = True
-            return IS_HELD
+            return self.wait_in(hold, request, rack, row, p, n)
         return NOT_HELD
+
+    cdef KeyHold hold_for_led(self, Request* request, const CommandRow* row):
+        """The hold in which a write waits at its lead, whatever keys it names; None: there is none."""
+        cdef KeyHold hold
+        cdef uint64_t owners
+        if self.of_scripts is not None and self.of_scripts is not self.passing:
+            return self.of_scripts
+        if not row.is_planned:
+            return None
+        owners = self.owners.table.signature(request.token, True)
+        for hold in self.holds.values():
+            if hold.commands != [] and self.owners.table.signature(hold.token, True) == owners:
+                self.of_scripts = hold
+                return hold
+        return None
+
+    cdef int wait_in(self, KeyHold hold, Request* request, int rack, const CommandRow* row,
+                     const char* p, size_t n) except -1:
+        cdef HeldWrite write = HeldWrite.__new__(HeldWrite)
+        write.request = request
+        write.row = row
+        write.rack = rack
+        write.payload = p[:n]
+        request.refs += 1
+        hold.writes.append(write)
+        hold.held_bytes += n
+        if hold.held_bytes > HELD_BYTES or len(hold.writes) > HELD_WRITES:
+            self.give_up(hold)
+        request.is_late = request.is_write and request.mode != PLAN_LEAD
+        if request.mode == PLAN_ONE_WRITE and self.staleness.is_catching_up:
+            request.primary_failed = True
+        if row.access == ACCESS_WRITE:
+            self.last_hold, self.last_held = hold, request
+        return IS_HELD
 
     # ---- from the replication process
 
@@ -152,7 +182,11 @@ cdef class KeyHolds:
         cdef KeyHold hold
         cdef uint32_t token
         cdef list mine = []
+        cdef bint meets_script
+        if self.of_scripts is not None:
+            return mine
         self.path.read_clock()
+        meets_script = self.fanout.forms.led_ns >= oldest_asked(self.owners.datastores, self.path.now_ns)
         for key in keys:
             self.owners.token(key, len(key), &token)
             if self.owners.shard_of(token) != self.owners.shard_index or key in self.holds:
@@ -163,6 +197,8 @@ cdef class KeyHolds:
             hold.copy_id = copy_id
             hold.since_ns = self.path.now_ns
             hold.writes = []
+            hold.meets_script = meets_script
+            hold.newest = self.newest_id(key) if meets_script else None
             self.holds[key] = hold
             mine.append(key)
         self.fanout.holds_keys = bool(self.holds)
@@ -230,6 +266,9 @@ cdef class KeyHolds:
         cdef KeyHold hold = self.holds.get(key)
         if hold is None or hold.copy_id != copy_id or hold.commands is not None:
             return False
+        if hold.meets_script and self.is_overtaken(hold, known):
+            self.give_up(hold)
+            return False
         if known and known[0] and self.stamps.recent is not None:
             stamp, origin, flags, ids, overwrite, *rest = known
             self.stamps.recent.put(key, stamp, origin, flags, ids, *overwrite, *rest)
@@ -240,6 +279,18 @@ cdef class KeyHolds:
         self.path.read_clock()
         self.drain()
         return True
+
+    cdef newest_id(self, bytes key):
+        found = self.known_since(key, 1, 0)
+        return found[3][0] if found is not None and found[3] else None
+
+    cdef bint is_overtaken(self, KeyHold hold, known) except -1:
+        """Whether a script that had left before the hold may have written what the copy lacks."""
+        self.path.read_clock()
+        if oldest_asked(self.owners.datastores, self.path.now_ns) <= hold.since_ns:
+            return True
+        newest = self.newest_id(hold.key)
+        return newest != hold.newest and not (known and newest in map(tuple, known[3]))
 
     def release_keys(self, uint64_t copy_id):
         cdef KeyHold hold
@@ -281,6 +332,10 @@ cdef class KeyHolds:
         for hold in draining:
             if self.drain_one(hold):
                 del self.holds[hold.key]
+                if hold is self.of_scripts:
+                    self.of_scripts = None
+                if hold is self.last_hold:
+                    self.last_hold, self.last_held = None, NULL
             else:
                 self.draining.append(hold)
         self.fanout.holds_keys = bool(self.holds)

@@ -36,6 +36,7 @@ cdef class StoreForms:
     cdef dict awaited               # keys at whose next write somebody wants to be told
     cdef object done                # of the led request whose reply is at hand, until its effect is taken
     cdef list written               # and its keys, as far as they travel with it
+    cdef uint64_t led_ns            # when the last request with a plan was sent that this node leads
     cdef bint has_undeclared        # some script has written a key that it had not named
     cdef dict messages              # address of a request -> what it has published, until all racks have its effect
 

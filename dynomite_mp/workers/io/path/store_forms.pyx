@@ -73,6 +73,8 @@ cdef class StoreForms:
             enqueue_part(conn, buf_ptr(&self.select), buf_len(&self.select)).kind = SLOT_SELECT
             conn.database = database
         if recast.plan is not None:
+            if recast.is_led:
+                self.led_ns = self.path.now_ns
             if self.has_undeclared and recast.is_led and self.stamps.journal is not None:
                 self.stamps.journal.note_key(ANY_KEY)
             for part in recast.plan.parts:
