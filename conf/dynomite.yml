@@ -147,7 +147,8 @@ dyn_o_mite:
   #hash: murmur
 
   # Two characters; only what stands between them in a key is hashed, so "{}" keeps {user1}:a and {user1}:b
-  # together. Default: none, the whole key is hashed.
+  # together. As in Dynomite, a key with nothing between them stays at the asked node, without a replica. Default:
+  # none, the whole key is hashed.
   #hash_tag: "{}"
 
   # How many replicas answer a read before the client is answered: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or

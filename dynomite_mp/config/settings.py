@@ -269,7 +269,8 @@ class Config:
     hash_tag: bytes = c_setting(
         "consistency", read.read_hash_tag, None,
         'Two characters; only what stands between them in a key is hashed, so "{}" keeps {user1}:a and {user1}:b'
-        " together.", default_doc="none, the whole key is hashed", example='"{}"', absent=b"")
+        " together. As in Dynomite, a key with nothing between them stays at the asked node, without a replica.",
+        default_doc="none, the whole key is hashed", example='"{}"', absent=b"")
     read_consistency: Consistency = c_setting(
         "consistency", read.starts_with(CONSISTENCIES, ignore_case=True), "DC_ONE",
         "How many replicas answer a read before the client is answered: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or"

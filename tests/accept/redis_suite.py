@@ -1,8 +1,12 @@
-"""Redis' own tests: of those that a bare server passes, a node in front of the same server passes all but a few.
+"""Redis' own tests: of those that a bare server passes, nodes in front of the same servers pass all but those listed.
 
 REDIS_SOURCE names the source tree of the installed redis-server (7.0); tclsh runs its tests, each file at a new server.
-A test that hangs has failed, and its file runs again without it. Those that play a follower (SYNC) are not run, nor
-those that the suite calls slow.
+A test that fails or hangs often spoils the connections of those behind it, so its file runs again without it; those of
+docs/redis-suite.md are left out from the start. Those that play a follower (SYNC) are not run, nor those that the suite
+calls slow.
+
+With `--cluster` every connection begins with SELECT 1, at the one of three racks of two nodes that leads that database:
+the tests set and look at things that only one datastore has.
 """
 
 from __future__ import annotations
@@ -15,16 +19,17 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
+from tests.accept.chaos import LAYOUTS
 from tests.accept.cluster_parts import running_cluster
 from tests.accept.one_node import Findings
-from tests.e2e.harness import CLIENT_PORT
+from tests.e2e.harness import CLIENT_PORT, Node, Resp
 from tests.load.bare_store import BareStore
 
 TOPIC = "redis_suite"
-TITLE = "one node passes what a bare server passes of Redis' own tests"
+TITLE = "nodes pass what a bare server passes of Redis' own tests"
 UNITS = (
     *(f"type/{name}" for name in ("string", "incr", "hash", "list", "list-3", "set", "zset")),
     *("type/stream", "type/stream-cgroups"),
@@ -33,25 +38,63 @@ UNITS = (
     *("latency-monitor", "pause", "tracking"),
 )
 FAILURES_MOST = 19
-HANGS_MOST = 3
-SPINNING = "test (function|script) kill|Timedout|function stats$|script timeout"
-"""These wait until PING answers BUSY, which that of a node never does, and leave their script running."""
-TEST_S, FILE_S = 30, 400
+RUNS_MOST = 12
+LISTED = Path(__file__).resolve().parents[2] / "docs" / "redis-suite.md"
+TEST_S, FILE_S = 15, 400
+STORE_OPTIONS = ("--enable-debug-command", "yes", "--enable-protected-configs", "yes")
+MARK = (b"tcp-keepalive", b"301")
+SELECTING = """
+rename redis redis_as_it_is
+proc redis {args} {
+    set client [redis_as_it_is {*}$args]
+    puts -nonewline [$client channel] "SELECT 1\\r\\n"
+    flush [$client channel]
+    gets [$client channel]
+    return $client
+}
+"""
+
+Server = Callable[[], contextlib.AbstractContextManager[tuple[str, int]]]
 
 
 @contextlib.contextmanager
-def server(is_node: bool) -> Iterator[tuple[str, int]]:
-    with BareStore(options=("--enable-debug-command", "yes", "--enable-protected-configs", "yes")) as bare:
-        if not is_node:
-            yield bare.host, bare.port
-            return
-        settings = {"servers": [f"{bare.host}:{bare.port}:1"], "admin_commands": "true"}
+def bare_server() -> Iterator[tuple[str, int]]:
+    with BareStore(options=STORE_OPTIONS) as bare:
+        yield bare.host, bare.port
+
+
+@contextlib.contextmanager
+def one_node() -> Iterator[tuple[str, int]]:
+    with bare_server() as (host, port):
+        settings = {"servers": [f"{host}:{port}:1"], "admin_commands": "true"}
         with running_cluster({"dc1": {"r1": "o"}}, **settings) as cluster:
             yield cluster.nodes[0].host, CLIENT_PORT
 
 
-def output_of(source: Path, unit: str, is_node: bool, skipped: Sequence[str]) -> str:
-    with server(is_node) as (host, port), tempfile.TemporaryFile("w+", errors="replace") as log:
+@contextlib.contextmanager
+def six_nodes() -> Iterator[tuple[str, int]]:
+    with contextlib.ExitStack() as stack:
+        stores: dict[str, tuple[str, int]] = {}
+
+        def prepare(nodes: list[Node]) -> None:
+            for node in nodes:
+                stores[node.host] = stack.enter_context(bare_server())
+                node.conf["servers"] = ["{}:{}:1".format(*stores[node.host])]
+
+        cluster = stack.enter_context(running_cluster(LAYOUTS["3x2"], prepare=prepare, admin_commands="true"))
+        with cluster.nodes[0].connect(30) as client:
+            client.call("SELECT", 1)
+            client.call("CONFIG", "SET", *MARK)  # it goes to the lead
+        yield next(host for host, store in stores.items() if is_marked(*store)), CLIENT_PORT
+
+
+def is_marked(host: str, port: int) -> bool:
+    with Resp(host, port) as store:
+        return bool(store.call("CONFIG", "GET", MARK[0]) == list(MARK))
+
+
+def output_of(source: Path, unit: str, server: Server, skipped: Sequence[str]) -> str:
+    with server() as (host, port), tempfile.TemporaryFile("w+", errors="replace") as log:
         options = f"--host {host} --port {port} --singledb --durable --clients 1 --timeout {TEST_S}"
         options += f" --single unit/{unit}"
         skips = [word for name in skipped for word in ("--skiptest", name)]
@@ -67,35 +110,46 @@ def output_of(source: Path, unit: str, is_node: bool, skipped: Sequence[str]) ->
         return log.read()
 
 
-def outcomes(source: Path, unit: str, is_node: bool) -> dict[str, str]:
+def outcomes(source: Path, unit: str, server: Server, listed: Sequence[str] = ()) -> dict[str, str]:
     """Why each test has failed, by its name; empty for one that has passed."""
-    hung: list[str] = []
-    left_out = ["/" + SPINNING] if is_node else []
+    own_faults: dict[str, str] = {}
     while True:
-        text = output_of(source, unit, is_node, left_out + hung)
-        hanging = re.findall(r"\(IN PROGRESS\) (.*)", text)
-        hung += hanging
-        if not hanging or len(hung) > HANGS_MOST:
-            passed = dict.fromkeys(re.findall(r"(?m)^\[ok\]: (.*) \(\d+ ms\)$", text), "")
-            failed = re.findall(r"(?m)^\[err\]: (.*) in tests/.*\n+(.*)", text)
-            return passed | dict(failed) | dict.fromkeys(hung, "it hangs")
+        text = output_of(source, unit, server, [*listed, *own_faults])
+        passed = dict.fromkeys(re.findall(r"(?m)^\[ok\]: (.*) \(\d+ ms\)$", text), "")
+        failed = dict(re.findall(r"(?m)^\[err\]: (.*) in tests/.*\n+(.*)", text))
+        failed |= dict.fromkeys(re.findall(r"\(IN PROGRESS\) (.*)", text), "it hangs")
+        if not failed or (server is bare_server and "it hangs" not in failed.values()) or len(own_faults) == RUNS_MOST:
+            return passed | failed | own_faults
+        first = next(iter(failed))
+        if first in own_faults:  # two tests of one name
+            return passed | failed | own_faults
+        own_faults[first] = failed[first]
 
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
     parser.add_argument("--short", action="store_true", help="the first file")
     parser.add_argument("--only", choices=UNITS, nargs="+", default=UNITS)
+    parser.add_argument("--cluster", action="store_true", help="database 1 of three racks of two nodes")
     options = parser.parse_args(argv)
     source, findings = Path(os.environ.get("REDIS_SOURCE", "")), Findings()
     if not ((source / "tests" / "test_helper.tcl").exists() and shutil.which("tclsh")):
         findings.check(False, "this needs tclsh, and the source of Redis 7.0 where REDIS_SOURCE says")
         return findings.code
-    total = failures = 0
-    for unit in options.only[:1] if options.short else options.only:
-        wanted = [name for name, why in outcomes(source, unit, False).items() if not why]
-        found = outcomes(source, unit, True)
-        failed = [f"    {name}: {why[:200]}" for name in wanted if (why := found.get(name, "it has not run"))]
-        print(f"{unit}: {len(wanted) - len(failed)} of {len(wanted)}", *failed, sep="\n", flush=True)
-        total, failures = total + len(wanted), failures + len(failed)
-    findings.check(total > 0 and failures <= FAILURES_MOST, f"{failures} of {total} fail, at most {FAILURES_MOST} may")
+    listed = re.findall(r"`` (.+?) ``", LISTED.read_text(encoding="utf-8"))
+    total, failures, unlisted = 0, 0, 0
+    with tempfile.TemporaryDirectory() as folder:
+        copy = Path(folder)
+        shutil.copytree(source / "tests", copy / "tests")
+        with (copy / "tests" / "support" / "redis.tcl").open("a") as client:
+            client.write(SELECTING if options.cluster else "")
+        for unit in options.only[:1] if options.short else options.only:
+            wanted = [name for name, why in outcomes(copy, unit, bare_server).items() if not why]
+            found = outcomes(copy, unit, six_nodes if options.cluster else one_node, listed)
+            failed = {name: why for name in wanted if (why := found.get(name, "it has not run"))}
+            lines = [f"    {name}: {why[:200]}" for name, why in failed.items() if name not in listed]
+            print(f"{unit}: {len(wanted) - len(failed)} of {len(wanted)}", *lines, sep="\n", flush=True)
+            total, failures, unlisted = total + len(wanted), failures + len(failed), unlisted + len(lines)
+    findings.check(total > 0 and not unlisted, f"{unlisted} of {total} fail and are not in {LISTED.name}")
+    findings.check(failures <= FAILURES_MOST, f"{failures} fail in all, at most {FAILURES_MOST} may")
     return findings.code

@@ -55,7 +55,7 @@ cdef class Placing:
         if found == 0:
             return 0
         if not self.owners.token(p + key.off, key.len, &place.token):
-            place.flags |= WITH_LOCAL_ONLY          # an empty hash tag: this node's, whatever the rack (2.4)
+            place.flags |= WITH_LOCAL_ONLY          # an empty hash tag: this node's, whatever the rack, as in C
         place.shard = self.owners.shard_of(place.token)
         if row.access == ACCESS_WRITE and self.stamps.is_stamping:
             is_begun = not place.flags & (WITH_LOCAL_ONLY | WITH_FORWARD) or place.flags & WITH_LEAD
