@@ -11,15 +11,13 @@ from typing import Any, Final
 
 import hiredis
 
+from .clients import AGAIN_S, BURST_SHARE, PATIENCE_S
 from .plugs import CallPlug
 from .store_commands import EACH_ARGUMENT, Keys
 from .wires import Wires
 
 ACCOUNTS: Final = tuple(b"{bank}account-%d" % number for number in range(5))
 LISTS: Final = tuple(b"{bank}list-%d" % number for number in range(20))
-PATIENCE_S: Final = 10.0
-AGAIN_S: Final = 0.1
-BURST_SHARE: Final = 0.6
 
 
 class Bank:

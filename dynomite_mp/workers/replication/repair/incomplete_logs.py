@@ -1,6 +1,7 @@
 """Lanes that are DIRTY, mended: what a replica or a datacenter missed is not known any more, so its nodes compare.
 
-    lane of a replica        the replica compares what it owns with the other racks of the datacenter
+    lane of a replica        the replica compares what it owns with the other racks of the datacenter;
+                             without any, with the other datacenters
     queue of a datacenter    every node of one of its racks compares what it owns, with all datacenters
     whoever compares         asks all nodes who lacks something: where no stamps are left, that decides
 
