@@ -36,3 +36,19 @@ def test_who_waits_for_one_is_told_that_its_outcome_is_unknown(cluster: Cluster)
     assert "outcome unknown" in str(client.call("EVAL", ENDLESS, 1, "k"))
     wait_for(lambda: other.call("SCRIPT", "KILL") == b"OK", 10, "the script to be ended")
     wait_for(lambda: client.call("SET", "k", 1) == b"OK", 10, "the datastore to be free")
+
+
+@pytest.mark.parametrize("cluster", [{"r1": "o"}], ids=["alone"], indirect=True)
+def test_clients_of_a_lone_node_hear_that_it_is_busy(cluster: Cluster) -> None:
+    node = cluster.nodes[0]
+    with node.connect(15) as waiting, node.connect(15) as other, node.connect(15) as queuing:
+        assert [queuing.call("MULTI"), queuing.call("SET", "half", 1)] == [b"OK", b"QUEUED"]
+        waiting.call("FUNCTION", "LOAD", f"#!lua name=long\nredis.register_function('spin', function() {ENDLESS} end)")
+        waiting.send("FCALL", "spin", 0)
+        wait_for(lambda: str(other.call("PING")).startswith("BUSY"), 10, "BUSY")
+        assert str(other.call("SET", "half", 2)).startswith("BUSY")
+        assert b"running_script" in other.call("FUNCTION", "STATS")
+        assert str(queuing.call("EXEC")).startswith("EXECABORT Transaction discarded because of: BUSY")
+        assert other.call("FUNCTION", "KILL") == b"OK"
+        wait_for(lambda: other.call("PING") == b"PONG", 10, "the datastore to be free")
+        assert queuing.call("GET", "half") is None

@@ -174,3 +174,13 @@ def test_a_node_asks_for_the_password_of_its_datastore(nodes, setting, is_old, a
             assert client.call("ACL", "SETUSER", "default", ">another") == b"OK"
         assert str(node.call("GET", "k")).startswith("NOAUTH")
         assert ("set inherit_password" in node.log()) == (is_old and setting is None)
+
+
+def test_the_list_of_clients_has_their_last_commands(connect):
+    with connect("root") as reader, connect("root") as asker:
+        number = reader.call("CLIENT", "ID")
+        reader.call("STRLEN", "k")
+        assert b" cmd=strlen " in asker.call("CLIENT", "LIST", "ID", number)
+        assert {b"cmd=client|info", b"qbuf=26"} <= set(asker.call("CLIENT", "INFO").split())
+        replies = [str(asker.call(word)) for word in ("MULTI", "SAVE", "EXEC")]
+        assert "not allowed inside a transaction" in replies[1] and replies[2].startswith("EXECABORT")

@@ -26,6 +26,7 @@ READ: Final = b"read"  # a single one, of which replicas get nothing
 WATCH: Final = b"watch"  # its requests begin or widen the watch
 UNWATCH: Final = b"unwatch"
 
+BECAUSE: Final = b"-EXECABORT Transaction discarded because of: "
 MESSAGES: Final = frozenset({"publish", "spublish"})
 
 

@@ -8,7 +8,6 @@ What it is not: nothing here reaches a datastore, and nothing here is on the pat
 """
 
 import itertools
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
@@ -69,7 +68,6 @@ class Session:
     no_evict: bool = False
     no_touch: bool = False
     is_closing: bool = False
-    opened_at: float = field(default_factory=time.monotonic)
     queued: Queued | None = None
     tracking: Tracking | None = None
     is_watching: bool = False
@@ -303,20 +301,25 @@ class Sessions:
 
     def line_of(self, session: Session) -> str:
         """In CLIENT LIST."""
-        age = int(time.monotonic() - session.opened_at)
+        conn = session.conn
+        fd, age_s, idle_s, asked, room, reply_room = conn.figures() if conn else (-1, 0, 0, 0, 0, 0)
+        last = commands.COMMANDS[conn.last_command - 1].name if conn and conn.last_command else "NULL"
         states = {"O": session.is_monitor, "P": session.subscriptions, "x": session.queued, "b": session.is_blocked}
         flags = "".join(flag for flag, holds in states.items() if holds) + "t" * bool(session.tracking)
-        unread = session.conn.unread_bytes if session.conn else 0
+        unread = conn.unread_bytes if conn else 0
         subscribed = " ".join(f"{kind}sub={len(session.subscriptions.get(kind, ()))}" for kind in ("", "p", "s"))
         return (
-            f"id={session.id} addr={session.address} laddr={self.listen} name={session.name.decode(errors='replace')} "
-            f"age={age} idle=0 flags={flags or 'N'} db={session.database} {subscribed} "
+            f"id={session.id} addr={session.address} laddr={self.listen} fd={fd} "
+            f"name={session.name.decode(errors='replace')} "
+            f"age={age_s} idle={idle_s} flags={flags or 'N'} db={session.database} {subscribed} "
             f"multi={len(session.queued.commands) if session.queued else -1} "
-            f"qbuf=0 qbuf-free=0 argv-mem=0 obl=0 oll=0 omem={unread} tot-mem={unread} "  # redis-py 5 wants them all
+            f"qbuf={asked} qbuf-free={room} argv-mem=0 "  # redis-py 5 wants them all
+            f"multi-mem={session.queued.size_bytes if session.queued else 0} rbs={reply_room} rbp={unread} "
+            f"obl=0 oll=0 omem={unread} tot-mem={asked + room + reply_room} events=r cmd={last} "
             f"user={session.user_name.decode(errors='replace')} "
             f"redir={(session.tracking or Tracking()).redirect} "
-            f"lib-name={session.lib_name.decode(errors='replace')} lib-ver={session.lib_ver.decode(errors='replace')} "
-            f"resp={session.protocol}\n"
+            f"resp={session.protocol} "
+            f"lib-name={session.lib_name.decode(errors='replace')} lib-ver={session.lib_ver.decode(errors='replace')}\n"
         )
 
     def client_no_evict(self, session: Session, args: list[bytes]) -> Reply:

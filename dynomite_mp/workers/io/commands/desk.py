@@ -1,6 +1,6 @@
 """Where a client's request goes when it does not simply go to the owner of its key: one table of handlers, by name.
 
-    attend: allowed? -> paused? -> no reply wanted? -> subscribed? -> within MULTI? -> handlers[name] -> watching?
+    attend: allowed? -> busy? -> paused? -> no reply wanted? -> subscribed? -> within MULTI? -> handlers[name] -> watching?
 
 What it is not: it carries out no command; the modules beside it do. A GET of a client that is in none of these states
 does not come here (path.conversations).
@@ -18,6 +18,7 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.access import Access
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
+from dynomite_mp.workers.io.commands.busy_store import BusyStore
 from dynomite_mp.workers.io.commands.catalogue import Catalogue
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.clients import Clients
@@ -33,7 +34,7 @@ from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reac
 from dynomite_mp.workers.io.commands.replica_count import ReplicaCount
 from dynomite_mp.workers.io.commands.scripts import Scripts
 from dynomite_mp.workers.io.commands.tracking import TrackedClients
-from dynomite_mp.workers.io.commands.transactions import Transactions
+from dynomite_mp.workers.io.commands.transactions import Transactions, aborted
 from dynomite_mp.workers.io.commands.watches import Watches
 from dynomite_mp.workers.io.hearing import Hearing
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -41,6 +42,7 @@ from dynomite_mp.workers.io.path.request_path import RequestPath
 WRONG_ARITY: Final = b"-ERR wrong number of arguments for '%b' command\r\n"
 ALWAYS_ANSWERED: Final = frozenset({"client|reply", "reset"})
 NEVER_QUEUED: Final = frozenset({"multi", "exec", "discard", "watch", "quit", "reset"})
+REFUSED_IN_MULTI: Final = frozenset({"save", "shutdown", "sync", "psync"})
 FOR_TESTS: Final = frozenset(
     {"config|set", "config|resetstat", "debug", "pfdebug", "pfselftest", "save", "bgsave", "bgrewriteaof"}
 )
@@ -65,11 +67,13 @@ class Desk:
         self._replicas = ReplicaCount(reach)
         self._tracked = TrackedClients(reach, sessions, store)
         scripts = Scripts(reach, self._functions)
-        self._oversight = Oversight(reach, scripts)
+        self._busy = BusyStore(reach, path, store, self._follow)
+        self._oversight = Oversight(reach, scripts, self._follow)
         self._transactions = Transactions(reach, sessions, scripts, self._reply_to)
         self._handlers: Handlers = {
             **self._access.handlers,
             **self._oversight.handlers,
+            **self._busy.handlers,
             **Catalogue(reach, self._newer, self._by_table).handlers,
             **self._replicas.handlers,
             **self._tracked.handlers,
@@ -112,9 +116,10 @@ class Desk:
         return await self.reach.reply_by(session, verdict)
 
     def _attend(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
-        if refusal := self._access.refusal(session, row, words):
+        if refusal := self._access.refusal(session, row, words) or self._busy.refusal(row.name):
             if row.name == "exec":
                 self._transactions.forget(session)
+                refusal = aborted(refusal)
             return self._refuse(session, refusal)
         if self.reach.conversations.attends_all and self._oversight.may_hold(session, row, words):
             return Later(self._after_pause(session, row, words))
@@ -149,6 +154,10 @@ class Desk:
         self._tracked.tick()
         self._oversight.tick()
         self._functions.tick()
+        self._busy.tick()
+
+    def on_slow_store(self) -> None:
+        self._busy.on_slow()
 
     def on_new_datastore(self) -> None:
         self._functions.on_new_datastore()
@@ -158,6 +167,12 @@ class Desk:
         self._replicas.drain()
         self._blocked.drain()
         self._oversight.unpause()
+
+    def _follow(self) -> None:
+        conversations = self.reach.conversations
+        if conversations.attends_all != (self._oversight.is_on or self._busy.is_busy):
+            conversations.attends_all = not conversations.attends_all
+            conversations.follow_all()
 
     def _refuse(self, session: Session, refusal: bytes) -> bytes:
         session.note_refusal()
@@ -178,6 +193,9 @@ class Desk:
         if row.tested_by == "between_nodes":
             session.note_refusal()
             return b"-ERR unknown command '%b'\r\n" % words[0]
+        if session.queued and row.name in REFUSED_IN_MULTI:
+            session.note_refusal()
+            return b"-ERR Command not allowed inside a transaction\r\n"
         if row.refusal and not (row.name in FOR_TESTS and (self.reach.config.admin_commands or sets_flags(words))):
             session.note_refusal()
             return None

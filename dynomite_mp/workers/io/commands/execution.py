@@ -20,7 +20,7 @@ from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.units import Done
+from dynomite_mp.proto.redis.units import BECAUSE, Done
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.reach import Reach
@@ -28,7 +28,6 @@ from dynomite_mp.workers.io.commands.watches import Watches
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
 DISCARD: Final = b"DISCARD".ljust(len(EXEC) - 2) + b"\r\n"  # as typed by hand, to fit into the place of EXEC
-BECAUSE: Final = b"-EXECABORT Transaction discarded because of: "
 AWAITED_S: Final = 60.0  # who still waits has looked again by then
 
 Opener = Callable[[bytes], None]

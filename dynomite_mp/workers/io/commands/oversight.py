@@ -7,6 +7,7 @@ start. An io worker that starts during a pause does not know of it.
 import asyncio
 import contextlib
 import time
+from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.proto.dnode.questions import OWN_NODE
@@ -28,9 +29,10 @@ ESCAPES: Final = {
 
 
 class Oversight:
-    """Of one io worker."""
+    """Of one io worker; `follow` is called when `is_on` may have changed."""
 
-    def __init__(self, reach: Reach, scripts: Scripts) -> None:
+    def __init__(self, reach: Reach, scripts: Scripts, follow: Callable[[], None]) -> None:
+        self._follow = follow
         self._reach = reach
         self._scripts = scripts
         self._monitors: set[Session] = set()
@@ -51,12 +53,9 @@ class Oversight:
             self._reach.hearing.ask(OWN_NODE, "monitored")
         self._follow()
 
-    def _follow(self) -> None:
-        conversations = self._reach.conversations
-        is_wanted = self._reach.loop.time() < max(self._monitored_until_s, self._paused_until_s)
-        if is_wanted != conversations.attends_all:
-            conversations.attends_all = is_wanted
-            conversations.follow_all()
+    @property
+    def is_on(self) -> bool:
+        return self._reach.loop.time() < max(self._monitored_until_s, self._paused_until_s)
 
     async def _tell(self, verb: str, *args: object) -> bytes:
         await self._reach.hearing.ask(OWN_NODE, verb, *args)

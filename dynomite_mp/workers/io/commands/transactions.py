@@ -163,7 +163,7 @@ class Transactions:
         refusal = await self._share_out(session, queued, parts) or await self._send_all(session, parts, replies)
         self._let_go(session, parts)
         if refusal:
-            return no_array(session.protocol) if refusal in NULLS else refusal
+            return no_array(session.protocol) if refusal in NULLS else aborted(refusal)
         pieces: dict[int, list[bytes]] = {}
         for (place, _), reply in sorted(replies.items()):
             pieces.setdefault(place, []).append(reply)
@@ -248,6 +248,11 @@ class Transactions:
             return reply
         replies.update(zip(places, elements_of(reply), strict=True))
         return b""
+
+
+def aborted(refusal: bytes) -> bytes:
+    """Of EXEC, in Redis' words. That a datastore loads or is read-only stays as it is: clients try again after it."""
+    return units.BECAUSE + refusal[1:] if refusal.startswith((b"-OOM ", b"-BUSY ")) else refusal
 
 
 def _in_turn(first: int, commands: list[tuple[Place, int, bytes]]) -> tuple[list[Place], list[bytes]]:

@@ -79,7 +79,7 @@ class LentConnection:
         try:
             sock = await dialling.dial(reach.loop, store.address)
         except OSError as failure:
-            log.warning("no connection to the datastore for a WATCH: %s", failure)
+            log.warning("no further connection to the datastore: %s", failure)
             self.close()
             return
         self._conn = DatastoreConn(path, self, GROUP_BASIC, 0)

@@ -14,4 +14,9 @@ class ClientConn(SourceConn):
     @property
     def unread_bytes(self) -> int:
         """Of replies and messages."""
+    @property
+    def last_command(self) -> int:
+        """Its id; 0: none yet."""
+    def figures(self) -> tuple[int, int, int, int, int, int]:
+        """Descriptor; seconds open and idle; bytes of unanswered requests, of room for more, of room for replies."""
     def close(self) -> None: ...

@@ -8,6 +8,7 @@ Invariant: after its last word (QUIT, protocol error, EOF) it is closed once eve
 protocol error it lingers until the other side closes, lest a reset take the error reply away.
 """
 
+from dynomite_mp.ipc.clock cimport monotonic_ns
 from dynomite_mp.proto.buffer cimport buf_clear, buf_consume, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, request_scan_reset
 from dynomite_mp.workers.links.conn cimport EPOLLET, EPOLLIN, EPOLLRDHUP, KEEP_BYTES, REQUESTS_PER_TURN
@@ -32,6 +33,7 @@ cdef class ClientConn(SourceConn):
         self.address = address
         self.read_level = read_level
         self.write_level = write_level
+        self.opened_ns = self.fed_ns = monotonic_ns()
         request_scan_reset(&self.scan)
         self.edge = EPOLLET | EPOLLRDHUP        # spares the kernel a second look at each socket that was ready
         path.add(self, EPOLLIN | self.edge)
@@ -41,6 +43,7 @@ cdef class ClientConn(SourceConn):
     cdef int feed(self) except -1:
         cdef int budget = REQUESTS_PER_TURN
         cdef int framed
+        self.fed_ns = self.poll.now_ns
         if self.is_lingering:
             buf_clear(&self.inbuf)
             return 0
@@ -85,6 +88,11 @@ cdef class ClientConn(SourceConn):
     @property
     def unread_bytes(self):
         return buf_len(&self.outbuf) + self.parked_bytes
+
+    def figures(self):
+        cdef uint64_t now_ns = monotonic_ns()
+        return (self.fd, (now_ns - self.opened_ns) // 1000000000, (now_ns - self.fed_ns) // 1000000000,
+                buf_len(&self.inbuf) + self.in_flight_bytes, self.inbuf.cap - buf_len(&self.inbuf), self.outbuf.cap)
 
     def close(self):
         self.close_now(0)

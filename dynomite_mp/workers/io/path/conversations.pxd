@@ -43,6 +43,7 @@ cdef class Conversations:
                   int database) except -1
     cdef int follow(self, ClientConn client) except -1
     cpdef object session_of(self, ClientConn client)
+    cpdef bint is_store_slow(self) except -1
     cpdef int make_way(self) except -1
 
 

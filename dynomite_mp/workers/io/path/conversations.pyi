@@ -38,6 +38,8 @@ class Conversations:
     def count_error(self) -> None: ...
     def lagging(self, ago_ns: int) -> set[bytes]:
         """Addresses of the nodes here that may lack a write which this io worker had for them that long ago."""
+    def is_store_slow(self) -> bool:
+        """Whether this node's datastore owes a reply, and has said nothing for a while."""
     def is_whole(self) -> bool:
         """Whether this node's datastore may be read, and lacks nothing of its keys."""
 

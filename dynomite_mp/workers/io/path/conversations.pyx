@@ -22,13 +22,14 @@ from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
 from dynomite_mp.workers.io.path.placing cimport LEVEL_SHIFT
 from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, PAUSE_AWAITED, TAKEN
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, queue_len, queue_push, request_new, request_release
-from dynomite_mp.workers.links.target_conn cimport oldest_asked
+from dynomite_mp.workers.links.target_conn cimport TargetConn, oldest_asked
 
 from dynomite_mp.enums import NodeState
 
 cdef enum:
     BUSY_TURNS = 8                  # more than the longest chain of callbacks between a reply and the next request
     OVERLAP_MOST = 256              # tasks of one client
+    SLOW_STORE_NS = 50000000
 
 
 cdef class Conversations:
@@ -234,6 +235,12 @@ cdef class Conversations:
                 self.is_whole() and self.owners.datastores[0] is not None):
             found.add(self.owners.table.addresses[self.owners.table.local_node])
         return found
+
+    cpdef bint is_store_slow(self) except -1:
+        for store in self.owners.datastores:
+            if store is not None and (<TargetConn>store).has_paused(SLOW_STORE_NS):
+                return True
+        return False
 
     def is_whole(self):
         return self.owners.node_state == NodeState.NORMAL and not (

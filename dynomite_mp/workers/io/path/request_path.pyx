@@ -337,6 +337,7 @@ cdef class RequestPath(DataPath):
         row = self.protocol.row_of(p, scan, &self.answers.scratch)
         if row == NULL:
             return self.conversations.handle_unknown(client, p, scan)
+        client.last_command = row.id
         if client.is_attended or client.database or not row.is_plain:
             return self.conversations.handle(client, p, scan, row)
         return self.forward(client, p, scan, row,
@@ -653,6 +654,8 @@ cdef class RequestPath(DataPath):
                 if not self.holds_writes and store.watch_silence(store_silence_ns):
                     self.slab.add(self.cells.store_ejects, 1)
                     self.commands.target_silent(store)
+        if self.conversations.desk is not None and self.conversations.is_store_slow():
+            self.conversations.desk.on_slow_store()
         for item in self.owners.peers:
             if item is not None:
                 peer = <PeerOutConn>item

@@ -67,7 +67,7 @@ async def test_a_full_datastore_says_so_of_a_transaction(stage):
     assert [await client.call("MULTI"), await client.call("INCR", "a")] == [b"OK", b"QUEUED"]
     client.send("EXEC")
     await serve(stage, ("MULTI", OK), ("INCR a", b"-OOM no room\r\n"), ("EXEC", b"-EXECABORT errors\r\n"))
-    assert str(await client.reply()) == "OOM no room"
+    assert str(await client.reply()) == "EXECABORT Transaction discarded because of: OOM no room"
 
 
 async def test_a_write_wakes_the_first_who_waits_without_a_look(stage):

@@ -1,0 +1,77 @@
+"""While a script keeps the datastore of a lone node busy, clients hear that at once, as from the datastore itself.
+
+    the shared connection stands still --> PING on another one --> BUSY: the reply to nearly all, until the first moves
+
+Else their requests would wait behind the script until `timeout`, and end with an unknown outcome. In a cluster other
+racks answer meanwhile.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.watches import LentConnection
+from dynomite_mp.workers.io.path.request_path import RequestPath
+
+AGAIN_S: Final = 0.05  # after a look that found it only slow
+STILL_SERVED: Final = frozenset(
+    {"auth", "hello", "multi", "discard", "unwatch", "quit", "reset", "script|kill", "function|kill", "function|stats"}
+)
+
+
+class BusyStore:
+    """Of one io worker; `changed` is called when `is_busy` does."""
+
+    def __init__(
+        self, reach: Reach, path: RequestPath, store: DatastoreAddress | None, changed: Callable[[], None]
+    ) -> None:
+        self._reach = reach
+        self._path = path
+        self._store = store
+        self._changed = changed
+        self._look: asyncio.Task[None] | None = None
+        self._said = b""
+        self.handlers: Handlers = {
+            "function|stats": lambda session, words: Later(self._aside(session, words)) if self._said else None
+        }
+
+    @property
+    def is_busy(self) -> bool:
+        return bool(self._said)
+
+    def on_slow(self) -> None:
+        if self._reach.is_alone and not self._said and (self._look is None or self._look.done()):
+            self._look = self._reach.spawn(self._ask())
+
+    def tick(self) -> None:
+        if self._said and not self._reach.conversations.is_store_slow():
+            self._said = b""
+            self._changed()
+
+    def refusal(self, name: str) -> bytes:
+        """Of a command; empty: it goes its way."""
+        self.tick()
+        return b"" if name in STILL_SERVED else self._said
+
+    async def _ask(self) -> None:
+        reply = await self._aside(None, [b"PING"])
+        if reply.startswith(b"-BUSY "):
+            self._said = reply
+            self._changed()
+        else:
+            await asyncio.sleep(AGAIN_S)
+
+    async def _aside(self, session: Session | None, words: list[bytes]) -> bytes:
+        assert self._store is not None  # something was sent to it
+        reply: asyncio.Future[bytes] = self._reach.loop.create_future()
+        connection = LentConnection(self._reach, self._path, self._store)
+        upgrade = [request(b"HELLO", 3)] if session and session.protocol == 3 else []
+        connection.ask([*upgrade, request(*words)], lambda said: reply.done() or reply.set_result(said))
+        try:
+            return await reply
+        finally:
+            connection.close()
