@@ -140,6 +140,11 @@ def known(digest: int, over: int, *writes: int, horizon: int = 0, stamp: int | N
     return KeyState(digest, -1, newest, over, {one: one for one in writes}, horizon)
 
 
+def test_the_stamp_of_a_missed_deletion_does_not_speak_for_the_value() -> None:
+    skipped = KeyState(7, stamp=5, writes={}, is_lacking=True)
+    assert judge({"a": KeyState(writes={}), "b": KeyState(writes={}), "c": skipped}) == ("c",)
+
+
 def test_who_lacks_the_fewest_writes_wins_whatever_came_later_and_how_many_agree() -> None:
     """An increment that reached one datacenter only, and others behind it that reached both."""
     whole, partial = known(7, 0, 2, 5), known(6, 0, 5)

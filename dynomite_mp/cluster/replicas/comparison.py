@@ -111,6 +111,8 @@ class KeyState:
     tell."""
     horizon: int = 0
     """Up to this stamp there may have been more of them than it tells."""
+    is_lacking: bool = False
+    """It was brought a write that it could not place: the stamp may be that one's, and the value older."""
 
     def equals(self, other: "KeyState") -> bool:
         """Whether a client sees the same, now and as time goes on."""
@@ -282,14 +284,17 @@ def judge(replicas: Mapping[str, KeyState], lacking: Container[str] = ()) -> tup
     key is no judge of it, and not stale.
 
     Where no stamp is left, those that are known to lack writes (`lacking`) have no vote, unless that is said of all.
+    Nor has one whose stamp is the only one left, if it lacks a write of this key: that may have been its deletion.
     """
     replicas = {name: state for name, state in replicas.items() if state.expires_ms != EVICTED_MS}
     if not replicas:
         return ()
-    newest = max(state.stamp for state in replicas.values())
-    ranks = _ranks(replicas)
+    whole = {name: state for name, state in replicas.items() if not state.is_lacking}
+    judges = whole if whole and not any(state.stamp for state in whole.values()) else replicas
+    newest = max(state.stamp for state in judges.values())
+    ranks = _ranks(judges)
     best = max(ranks.values())
-    candidates = {name: state for name, state in replicas.items() if ranks[name] == best}
+    candidates = {name: state for name, state in judges.items() if ranks[name] == best}
     voters = [state for name, state in candidates.items() if newest or name not in lacking] or [*candidates.values()]
     winner = max(voters, key=lambda state: (state.digest != ABSENT, _agreeing(state, voters)))
     return tuple(name for name, state in replicas.items() if not state.equals(winner))

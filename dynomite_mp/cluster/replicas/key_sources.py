@@ -153,7 +153,10 @@ def choose(
     not known then. `is_whole`: never one that lacks a recent write of this node."""
 
     def is_older(theirs: Known) -> bool:
-        """Of equal stamps a comparison has decided by the values, not by who wrote."""
+        """Of equal stamps a comparison has decided by the values, not by who wrote. The stamp of a write that was
+        skipped here says nothing against one that has forgotten the key, as after a restart of all nodes."""
+        if mine.is_lacking and not theirs.stamp and (is_judged or is_last):
+            return False
         return theirs.stamp < mine.stamp if is_judged else theirs.age < mine.age
 
     if not offers:

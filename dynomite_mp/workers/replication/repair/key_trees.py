@@ -82,7 +82,7 @@ def state_of(held: KeyState, known: Known) -> KeyState:
     """A value together with what is known of its writes. Who has skipped an overwrite remembers it all the same,
     so that counts for nothing there."""
     if known.is_lacking:
-        return KeyState(held.digest, held.expires_ms, known.stamp, 0, {}, 0)
+        return KeyState(held.digest, held.expires_ms, known.stamp, 0, {}, 0, is_lacking=True)
     writes = dict.fromkeys(map(tuple, known.all_ids), 0)
     writes |= zip(map(tuple, known.others_in_order), known.other_stamps, strict=False)
     writes |= zip(map(tuple, known.in_order), known.stamps, strict=False)
@@ -97,7 +97,7 @@ def look_of(held: KeyState, known: Known) -> KeyState:
 
 def row_of(state: KeyState) -> Row:
     writes = [[list(write), stamp] for write, stamp in (state.writes or {}).items()]
-    return [state.digest, state.expires_ms, state.stamp, state.overwritten, writes, state.horizon]
+    return [state.digest, state.expires_ms, state.stamp, state.overwritten, writes, state.horizon, state.is_lacking]
 
 
 def state_of_row(row: Row) -> KeyState:
@@ -105,7 +105,7 @@ def state_of_row(row: Row) -> KeyState:
     digest, expires_ms, stamp, *more = row
     if len(more) < 3:
         return KeyState(digest, expires_ms, stamp)
-    return KeyState(digest, expires_ms, stamp, more[0], {tuple(write): when for write, when in more[1]}, more[2])
+    return KeyState(digest, expires_ms, stamp, more[0], {tuple(write): when for write, when in more[1]}, *more[2:4])
 
 
 class KeyTrees:

@@ -203,3 +203,10 @@ def test_what_an_overwrite_at_the_source_has_wiped_is_not_missing_there() -> Non
     assert is_contained(mine, Known(9, overwrite=(6, 1)))
     assert not is_contained(mine, Known(9, overwrite=(5, 1)))
     assert not is_contained(mine, Known(9))
+
+
+def test_a_skipped_write_is_copied_from_who_has_forgotten_the_key() -> None:
+    mine, offers = Known(stamp=5).lacking(), [("a", Known())]
+    assert choose(mine, offers, is_last=False) is None
+    assert choose(mine, offers, is_last=True) == choose(mine, offers, is_last=False, is_judged=True) == "a"
+    assert choose(Known(stamp=5, ids=frozenset({1})).lacking(), offers, is_last=True) is None
