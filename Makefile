@@ -106,6 +106,7 @@ asan: build $(VENV)/.test-installed $(VENV)/.servers ## unit, property and io te
 .PHONY: fuzz
 fuzz: build $(VENV)/.test-installed ## random input to the parsers, and to peer connections, for SECONDS (1800) each
 	$(PY) -m tests.fuzz.fuzz_proto --seconds $(SECONDS) $(ARGS)
+	$(PY) -m tests.fuzz.fuzz_memcache --seconds $(SECONDS) $(ARGS)
 	$(PY) -m tests.fuzz.fuzz_peers --seconds $(SECONDS) $(ARGS)
 
 # ---- the rest --------------------------------------------------------------------------------------------------------

@@ -50,7 +50,7 @@ dyn_o_mite:
   #servers:
   #- 127.0.0.1:6379:1
 
-  # Protocol of the datastore: 0 is Redis, Valkey and the like, 1 is memcached.
+  # Protocol of the datastore and of clients: 0 or redis (Valkey and the like too), 1 or memcache.
   #data_store: 0
 
   # Connections to the datastore, per protocol version that clients negotiated.
@@ -68,6 +68,9 @@ dyn_o_mite:
 
   # What the managed datastore keeps on disk: aof_everysec (an append-only file, synced each second) or none.
   #datastore_persistence: aof_everysec
+
+  # What a managed memcached keeps of items before it evicts. Bytes.
+  #memcached_memory_bytes: 67108864
 
   # Requests that may wait for the datastore before their clients are paused. Lower: less memory when it stalls.
   # Bytes.

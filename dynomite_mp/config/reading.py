@@ -32,7 +32,7 @@ from dynomite_mp.config.values import (
     Server,
     digits,
 )
-from dynomite_mp.enums import Consistency, DataStore
+from dynomite_mp.enums import Consistency, DataStore, SecureServerOption
 from dynomite_mp.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -389,11 +389,20 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
         here = f"stats_listen: {config.stats_listen}, reachable from this host only"
         reading.notes.append(f"{here}; C Dynomite's default is 0.0.0.0:22222")
     if config.data_store is DataStore.MEMCACHE:
-        reading.notes.append("data_store: 1 (memcached) is not served yet; requests for keys get an error")
+        check_memcache(config, given, reading)
     if config.read_repairs_enabled and Consistency.DC_ONE in (config.read_consistency, config.write_consistency):
         reading.notes.append("read_repairs_enabled: no effect while a consistency level is DC_ONE")
     note_prefixes(config, given, reading)
     note_tokens(config, given, reading)
+
+
+def check_memcache(config: Config, given: Mapping[str, Given], reading: Reading) -> None:
+    """What would look as if it protected, or would make replicas differ."""
+    why = dict.fromkeys(("requirepass", "aclfile", "datastore_password"), "memcached's text protocol has no login")
+    if config.secure_server_option in (SecureServerOption.RACK, SecureServerOption.ALL):
+        why["secure_server_option"] = "keys have no lead behind encrypted links; use datacenter"
+    for key in sorted(why.keys() & given.keys()):
+        reading.directive(given[key], key, "does not go with data_store: memcache", why[key])
 
 
 def check_listeners(config: Config, given: Mapping[str, Given], reading: Reading) -> None:

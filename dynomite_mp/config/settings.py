@@ -48,6 +48,7 @@ LOG_LEVELS = {str(level): level for level in range(12)} | {name: level for level
 
 def read_data_store(text: str) -> DataStore:
     """0 is Redis and all that speak its protocol, 1 is memcached."""
+    text = {"redis": "0", "memcache": "1", "memcached": "1"}.get(text, text)
     if text not in ("0", "1"):
         raise read.InvalidValue("is not a number" if read.digits(text, read.MAX_C_INT) is None else read.INVALID,
                                 "Invalid datastore in conf file: 0 is Redis, 1 is memcached")  # fmt: skip
@@ -172,7 +173,7 @@ class Config:
         example="127.0.0.1:6379:1")
     data_store: DataStore = c_setting(
         "datastore", read_data_store, "0",
-        "Protocol of the datastore: 0 is Redis, Valkey and the like, 1 is memcached.")
+        "Protocol of the datastore and of clients: 0 or redis (Valkey and the like too), 1 or memcache.")
     datastore_connections: int = c_number(
         "datastore", "1", "Connections to the datastore, per protocol version that clients negotiated.")
     databases: int = setting(
@@ -188,6 +189,9 @@ class Config:
     datastore_persistence: DatastorePersistence = setting(
         "datastore", read.choice(DatastorePersistence), "aof_everysec",
         "What the managed datastore keeps on disk: aof_everysec (an append-only file, synced each second) or none.")
+    memcached_memory_bytes: int = setting(
+        "datastore", read.size_bytes(low=8 * MIB), str(64 * MIB),
+        "What a managed memcached keeps of items before it evicts.", unit="bytes")
     datastore_budget_bytes: int = setting(
         "datastore", read.size_bytes(low=64 * KIB), str(256 * MIB),
         "Requests that may wait for the datastore before their clients are paused. Lower: less memory when it stalls.",

@@ -8,10 +8,13 @@ Kept from it: LREM and SUNION, the expensive ones, count twice, under their own 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from dynomite_mp.proto.memcache import commands as memcache
 from dynomite_mp.proto.redis.commands import COMMANDS, command_class
 
-COMMAND_NAMES: Final = tuple(row.name for row in COMMANDS)
-CLASS_OF_COMMAND: Final = {command_id: command_class(row) for command_id, row in enumerate(COMMANDS, start=1)}
+_ROWS: Final = (*COMMANDS, *memcache.COMMANDS)
+COMMAND_NAMES: Final = tuple(row.name for row in _ROWS)
+CLASS_OF_COMMAND: Final = {command_id: command_class(row) for command_id, row in enumerate(_ROWS, start=1)}
+MEMCACHE_WORDS: Final = dict(enumerate(map(memcache.word_of, memcache.COMMANDS), start=len(COMMANDS) + 1))
 
 KINDS: Final = (
     "get",
@@ -33,10 +36,10 @@ KINDS: Final = (
 )
 
 _NAMES: Final[Mapping[str, str]] = {
-    "get": "get",
-    "set": "set setex psetex setnx",
-    "del": "del unlink",
-    "incr_decr": "incr decr incrby decrby incrbyfloat",
+    "get": "get mc:get mc:mg",
+    "set": "set setex psetex setnx mc:set mc:ms",
+    "del": "del unlink mc:delete mc:md",
+    "incr_decr": "incr decr incrby decrby incrbyfloat mc:incr mc:decr mc:ma",
     "keys": "keys",
     "mget": "mget",
     "scan": "scan",

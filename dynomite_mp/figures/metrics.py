@@ -5,15 +5,16 @@ twice and nothing is kept between scrapes. `METRICS` names each row of the count
 version; `NOT_FED` has the rest, so that no series stands at zero for ever. A new row of the counter table belongs into
 one of them.
 
-Names are `dynomite_mp_<noun>[_<unit>][_total]`; labels are only role, dc, rack, peer, command_class (and le). A row
-that several kinds of processes move has a sample for each of them, `role` being the name of the process (`io[0]`); all
-others are sums over the io workers. Of the cluster there is a sample for each other node (`peer` is its address) and
-for each other datacenter.
+Names are `dynomite_mp_<noun>[_<unit>][_total]`; labels are only role, dc, rack, peer, command_class, command (and le).
+A row that several kinds of processes move has a sample for each of them, `role` being the name of the process
+(`io[0]`); all others are sums over the io workers. Of the cluster there is a sample for each other node (`peer` is its
+address) and for each other datacenter.
 
 Imports prometheus_client, so only the admin process may import it.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import collections
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 from operator import attrgetter
@@ -25,6 +26,7 @@ from prometheus_client.registry import Collector
 
 from dynomite_mp.enums import NodeState, ProcessState, Role
 from dynomite_mp.figures.cluster import datacenters_of, peers_of
+from dynomite_mp.figures.command_kinds import MEMCACHE_WORDS
 from dynomite_mp.figures.health import node_state
 from dynomite_mp.figures.node import NodeFigures, ProcessFigures, RingFigures
 from dynomite_mp.figures.processes import SystemFigures
@@ -273,10 +275,23 @@ def _requests(given: MetricsInput) -> Iterator[Metric]:
     for name, count in by_class.items():
         asked.add_metric((name,), count)
     yield asked
+    yield from _memcache_requests(given.node.commands)
     yield _durations(given, "request_latency", "request_duration_seconds", "client requests: read to answered")
     yield _durations(
         given, "server_latency", "datastore_request_duration_seconds", "datastore requests: sent to answered"
     )
+
+
+def _memcache_requests(counts: Sequence[int]) -> Iterator[Metric]:
+    by_word = collections.Counter[str]()
+    for command_id, count in enumerate(counts):
+        if count and command_id in MEMCACHE_WORDS:
+            by_word[MEMCACHE_WORDS[command_id]] += count
+    if by_word:
+        asked = _counter("memcached_requests", "requests of memcached's clients and of nodes by command", ("command",))
+        for word, count in sorted(by_word.items()):
+            asked.add_metric((word,), count)
+        yield asked
 
 
 def _durations(given: MetricsInput, kind: str, name: str, doc: str) -> Metric:

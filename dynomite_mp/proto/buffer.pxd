@@ -12,6 +12,7 @@ from libc.string cimport memcpy, memmove
 
 cdef enum:
     BUF_SMALLEST = 512              # first allocation
+    BUF_KEPT = 4194304
 
 
 cdef struct Buf:
@@ -117,6 +118,13 @@ cdef inline void buf_shrink_idle(Buf* b, size_t keep_bytes) noexcept nogil:
     if data != NULL:
         b.data = data
         b.cap = keep_bytes
+
+
+cdef inline void buf_forget(Buf* b) noexcept nogil:
+    # Empties one that is used again and again, without keeping the room of a huge value.
+    buf_clear(b)
+    if b.cap > BUF_KEPT:
+        buf_free(b)
 
 
 cdef class ByteBuffer:

@@ -5,6 +5,7 @@ from libc.stdint cimport int16_t, int64_t, uint8_t, uint16_t, uint32_t
 
 cdef enum:
     ROWS = 512                  # room in what is indexed by a command's id
+    OF_MEMCACHE = 65535         # as a container, for subcommand_lookup: memcached's rows
 
     # CommandRow.access
     ACCESS_NONE = 0
@@ -146,6 +147,7 @@ cdef struct CommandRow:
     const char* lead_words      # with one of these the class is CONFLICT_LEAD: words of lower case, each ended by a
     #                             NUL, one more at the end; NULL: the class does not depend on options
     uint8_t is_planned          # commands.PLANNED
+    uint8_t has_ids             # proto.memcache.commands.WITH_IDS
     uint8_t is_plain            # it goes its way as it is: not refused, not answered here, not for the desk
     uint8_t is_container        # the second argument names a subcommand: subcommand_lookup
 

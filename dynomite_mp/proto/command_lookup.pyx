@@ -1,7 +1,8 @@
 """Finds the row of a command by the bytes of its name, and its subcommand's, without a Python object.
 
-The rows are those of commands.py, laid out as C structs when the module is imported. A name of at most 16 bytes, which
-all but a handful are, is two machine words; the hash multiplies them, the comparison is of words.
+The rows are those of each protocol's commands.py,
+laid out as C structs when the module is imported. A name of at most 16 bytes, which all but a handful are, is two
+machine words; the hash multiplies them, the comparison is of words.
 
     "GeT"  ->  two words  ->  | 0x20 in every byte  ->  hash  ->  slot  ->  words | the row's letter mask == the row's?
 
@@ -18,6 +19,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy
 
 from dynomite_mp.errors import WIRE_ERRORS, InternalError
+from dynomite_mp.proto.memcache import commands as memcache
 from dynomite_mp.proto.redis import commands as table
 
 cdef enum:
@@ -209,6 +211,7 @@ cdef _fill(CommandRow* out, uint32_t id, row):
     out.options = _options(row, spec)
     out.is_unordered = row.resp3_shape in ("set", "set_opt")
     out.is_planned = row.name in table.PLANNED
+    out.has_ids = row.name in memcache.WITH_IDS
     out.is_plain = out.routing not in (ROUTING_REFUSED, ROUTING_ANSWERED) and out.session != SESSION_DESK
     out.is_container = row.name in table.CONTAINERS
     out.effect = table.EFFECTS.index(row.replicate)
@@ -242,12 +245,14 @@ cdef _enter(uint32_t id, uint32_t container, bytes word):
 
 def _build():
     global COUNT
-    if len(table.COMMANDS) > ROWS:
-        raise InternalError(f"command table: {len(table.COMMANDS)} rows, room for {ROWS}")
-    for place, row in enumerate(table.COMMANDS):
+    rows = (*table.COMMANDS, *memcache.COMMANDS)
+    if len(rows) > table.MOST_COMMANDS:
+        raise InternalError(f"command table: {len(rows)} rows, room for {table.MOST_COMMANDS}")
+    for place, row in enumerate(rows):
         _fill(&ROW[place], place + 1, row)
-        _enter(place + 1, ROW[place].container, row.name.rpartition("|")[2].encode())
-    COUNT = len(table.COMMANDS)
+        _enter(place + 1, ROW[place].container if place < len(table.COMMANDS) else <uint32_t>OF_MEMCACHE,
+               row.name.rpartition("|")[2].encode())
+    COUNT = len(rows)
 
 
 _build()

@@ -30,6 +30,7 @@ cdef struct RequestScan:
     uint8_t phase
     uint8_t digits              # of `number`, so far
     uint8_t negative
+    uint8_t manner              # what the client is to hear of the reply, where the protocol rewords them
     Span args[8]                # args[0] is the command name; argc may be smaller or larger
 
 

@@ -13,6 +13,14 @@ cdef struct Protocol:
     size_t (*line)(const char* p, const RequestScan* s, Buf* out) noexcept nogil
     bint (*peek_key)(const char* p, size_t n, Span* key) noexcept nogil
 
+    # Where clients and datastores speak otherwise than nodes: a client's request, which `line` makes one of nodes; what
+    # the client hears of the reply; what the datastore gets. The last two are NULL where all speak alike
+    int (*next_of_client)(const char* p, size_t n, RequestScan* s) noexcept nogil
+    int (*for_client)(uint8_t manner, const char* p, size_t n, Buf* out) noexcept nogil
+    int (*for_store)(const char* p, const RequestScan* s, Buf* out) except -1
+    # A datastore may refuse a value before it has all of it, and then passes over the rest
+    bint refuses_early
+
     # Of a whole request: its row, or NULL and the error in `out`; what its arguments ask for in vain, a code; its keys
     CommandRow* (*row_of)(const char* p, const RequestScan* s, Buf* out) noexcept nogil
     uint16_t (*refusal)(const char* p, const RequestScan* s, const CommandRow* row) noexcept nogil
@@ -49,11 +57,11 @@ cdef struct Protocol:
                            Buf* out) noexcept nogil
     bint (*effect_is_same)(const CommandRow* row) noexcept nogil
     int (*effect_conflict)(const char* p, size_t n) noexcept nogil
-    int (*effect_probes)(const CommandRow* row, const char* p, RequestScan* s, Buf* out) noexcept nogil
+    int (*effect_probes)(const CommandRow* row, const char* p, RequestScan* s, Buf* out) except -2
     int (*effect_of)(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
-                     Buf* out) noexcept nogil
+                     Buf* out) except -2
     int (*effect_of_probes)(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
-                            const char* probed, size_t probed_len, int64_t now_ms, Buf* out) noexcept nogil
+                            const char* probed, size_t probed_len, int64_t now_ms, Buf* out) except -2
     int (*moves_apart)(const CommandRow* row, const char* p, const RequestScan* s, const char* reply, size_t n,
                        Buf* out) noexcept nogil
 

@@ -1,13 +1,20 @@
 """What the request path asks of a protocol: one table of functions for each.
 
     data_store: 0    REDIS       RESP2 and RESP3, proto.redis
-    data_store: 1    the same, until there is a row for memcached: its clients are told that it is not served
+    data_store: 1    MEMCACHE    text and meta commands, proto.memcache; between nodes they are arrays too
 
-What it is not: it has no state, and no function of its own; who asks goes by DataPath.protocol, and names no protocol.
+What it is not: it has no state, and decides nothing; who asks goes by DataPath.protocol, and names no protocol.
 """
 
-from dynomite_mp.proto.command_lookup cimport command_lookup
+from dynomite_mp.proto.buffer cimport Buf, buf_append
+from dynomite_mp.proto.command_lookup cimport CommandRow, command_lookup
 from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.proto.memcache.client_text cimport limit_data, next_text, text_as_array
+from dynomite_mp.proto.memcache.forms cimport (
+    conflict_of_effect, id_of, own_row, put_about_key, with_absolute_expiry, write_text,
+)
+from dynomite_mp.proto.memcache.replies cimport answer_digest, is_refusal, next_answer, reword
+from dynomite_mp.proto.memcache.retrievals cimport Retrievals
 from dynomite_mp.proto.redis.databases cimport in_database, put_select, without_database
 from dynomite_mp.proto.redis.effects cimport (
     conflict_asked, conflict_of, effect_conflict, effect_is_same, effect_of, effect_of_probes, effect_probes,
@@ -29,8 +36,10 @@ from dynomite_mp.proto.redis.stand_in cimport append_number, read_number, stand_
 from dynomite_mp.proto.redis.wire_errors cimport (
     append_error, append_protocol_error, append_unknown_command, error_closes, error_text, row_of,
 )
+from dynomite_mp.proto.verdicts cimport EFFECT_FAILED, EFFECT_NOTHING, EFFECT_WRITTEN
 
 from dynomite_mp.enums import DataStore
+from dynomite_mp.proto.memcache import effects as memcache_effects
 from dynomite_mp.proto.redis.resp3_shape import reshape_frame
 
 
@@ -46,8 +55,22 @@ cdef object arguments_redis(const char* p, const RequestScan* s):
     return array_args(p, s)
 
 
+cdef int probes_redis(const CommandRow* row, const char* p, RequestScan* s, Buf* out) except -2:
+    return effect_probes(row, p, s, out)
+
+
+cdef int effect_redis(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
+                      Buf* out) except -2:
+    return effect_of(row, p, s, reply, reply_len, out)
+
+
+cdef int probed_redis(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
+                      const char* probed, size_t probed_len, int64_t now_ms, Buf* out) except -2:
+    return effect_of_probes(row, p, s, reply, reply_len, probed, probed_len, now_ms, out)
+
+
 cdef Protocol REDIS
-REDIS.next_request = next_request
+REDIS.next_request = REDIS.next_of_client = next_request
 REDIS.next_reply = next_reply
 REDIS.line = inline_to_array
 REDIS.peek_key = peek_key
@@ -75,9 +98,9 @@ REDIS.append_number = append_number
 REDIS.absolute_expiry = absolute_expiry
 REDIS.effect_is_same = effect_is_same
 REDIS.effect_conflict = effect_conflict
-REDIS.effect_probes = effect_probes
-REDIS.effect_of = effect_of
-REDIS.effect_of_probes = effect_of_probes
+REDIS.effect_probes = probes_redis
+REDIS.effect_of = effect_redis
+REDIS.effect_of_probes = probed_redis
 REDIS.moves_apart = moves_apart
 REDIS.stand_in = stand_in
 REDIS.stand_in_reply = stand_in_reply
@@ -97,7 +120,60 @@ REDIS.restore = <uint16_t>command_lookup(b"restore", 7)
 REDIS.put_key_request = put_key_request
 
 
+cdef object split_memcache():
+    return Retrievals()
+
+
+cdef bint is_never_same(const CommandRow* row) noexcept nogil:
+    return False
+
+
+cdef int put_effect(bytes effect, Buf* out) except -2:
+    if effect is None or buf_append(out, effect, len(effect)) < 0:
+        return EFFECT_FAILED
+    return EFFECT_WRITTEN if effect else EFFECT_NOTHING
+
+
+cdef int probes_memcache(const CommandRow* row, const char* p, RequestScan* s, Buf* out) except -2:
+    return 1 if put_effect(memcache_effects.probe_of(array_args(p, s)), out) == EFFECT_WRITTEN else -1
+
+
+cdef int effect_memcache(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
+                         Buf* out) except -2:
+    return put_effect(memcache_effects.effect_of(array_args(p, s), reply[:reply_len]), out)
+
+
+cdef int probed_memcache(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
+                         const char* probed, size_t probed_len, int64_t now_ms, Buf* out) except -2:
+    return put_effect(
+        memcache_effects.effect_of_probe(array_args(p, s), reply[:reply_len], probed[:probed_len], now_ms), out)
+
+
+cdef Protocol MEMCACHE = REDIS
+MEMCACHE.next_of_client = next_text
+MEMCACHE.line = text_as_array
+MEMCACHE.for_client = reword
+MEMCACHE.for_store = write_text
+MEMCACHE.refuses_early = True
+MEMCACHE.next_reply = next_answer
+MEMCACHE.row_of = own_row
+MEMCACHE.limit_values = limit_data
+MEMCACHE.split = split_memcache
+MEMCACHE.is_error = is_refusal
+MEMCACHE.digest_of = answer_digest
+MEMCACHE.absolute_expiry = with_absolute_expiry
+MEMCACHE.effect_is_same = is_never_same
+MEMCACHE.effect_conflict = conflict_of_effect
+MEMCACHE.effect_probes = probes_memcache
+MEMCACHE.effect_of = effect_memcache
+MEMCACHE.effect_of_probes = probed_memcache
+MEMCACHE.publish = id_of(b"mc:publish")
+MEMCACHE.publish_here = id_of(b"mc:publish.here")
+MEMCACHE.restore = id_of(b"mc:put")
+MEMCACHE.put_key_request = put_about_key
+
+
 cdef const Protocol* protocol_of(int data_store) except NULL:
     if data_store not in (DataStore.REDIS, DataStore.MEMCACHE):
         raise ValueError(f"no protocol for data_store {data_store}")
-    return &REDIS
+    return &MEMCACHE if data_store == DataStore.MEMCACHE else &REDIS

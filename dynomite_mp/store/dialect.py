@@ -2,8 +2,8 @@
 
     config.data_store --DIALECTS--> Dialect --count(), states(keys)--> Question, carried by whoever has a connection
 
-A kind of store is one module beside this one (redis). Replication, repair, warm-up and start-up know this interface and
-no command of any store; tests/test_architecture.py sees to that.
+A kind of store is one module beside this one (redis, memcache). Replication, repair, warm-up and start-up know this
+interface and no command of any store; tests/test_architecture.py sees to that.
 
 What it is not: requests of clients never come by here, and no connection is opened.
 """
@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from dynomite_mp.enums import DataStore
+from dynomite_mp.store.memcache import Memcache
 from dynomite_mp.store.question import Held, Progress, Question, Requests, Value
 from dynomite_mp.store.redis import Redis
 
@@ -109,7 +110,11 @@ class Dialect(Protocol):
     def log_files(self) -> Sequence[str]:
         """Patterns, in its directory: where a managed one writes what it is told as it goes."""
 
-    def serving(self, databases: int) -> "Dialect":
+    @property
+    def lists_keys_directly(self) -> bool:
+        """`page` needs a connection to the datastore itself: another node is called for it."""
+
+    def serving(self, databases: int, /) -> "Dialect":
         """The same, for so many databases; their keys are called as in proto.key_names."""
 
     def directly(self, asked: Requests) -> Question[list[Any]]:
@@ -121,12 +126,12 @@ class Dialect(Protocol):
     def database_probes(self) -> Sequence[bytes]:
         """One that has too few databases refuses the first; the others leave the connection as it was."""
 
-    def login(self, user: str | None, password: str | None) -> bytes:
+    def login(self, user: str | None, password: str | None, /) -> bytes:
         """Empty where none is needed."""
 
     @property
     def upgrade(self) -> bytes:
-        """Asks for the newer protocol, which clients may want."""
+        """Asks for the newer protocol, which clients may want; empty: there is none."""
 
     @property
     def ping(self) -> bytes:
@@ -136,7 +141,7 @@ class Dialect(Protocol):
     def limits(self) -> bytes:
         """Asks how large a value it takes."""
 
-    def largest_value(self, reply: bytes) -> int:
+    def largest_value(self, reply: bytes, /) -> int:
         """Of the reply to that, in bytes; 0: it does not say."""
 
     def refusal(self, reply: bytes) -> str:
@@ -175,15 +180,17 @@ class Dialect(Protocol):
     def tallies(self) -> Question[dict[int, tuple[int, int, int]]]:
         """By database: its keys, those of them that expire, and the milliseconds that these have left together."""
 
-    def matching(self, database: int, options: Sequence[bytes]) -> Question[list[bytes]]:
+    def matching(self, database: int, options: Sequence[bytes], /) -> Question[list[bytes]]:
         """Keys, by a client's pattern. Refused."""
 
-    def page_as_asked(self, database: int, cursor: int, options: Sequence[bytes]) -> Question[tuple[int, list[bytes]]]:
+    def page_as_asked(
+        self, database: int, cursor: int, options: Sequence[bytes], /
+    ) -> Question[tuple[int, list[bytes]]]:
         """As `page`, with a client's options. Refused."""
 
-    def any_key(self, database: int) -> Question[bytes | None]: ...
+    def any_key(self, database: int, /) -> Question[bytes | None]: ...
 
-    def end_script(self, is_function: bool = False) -> Question[tuple[int, bytes]]:
+    def end_script(self, is_function: bool = False, /) -> Question[tuple[int, bytes]]:
         """What runs there, as a client wants it ended: the reply that says how that went, and of several the higher
         number counts."""
 
@@ -214,6 +221,5 @@ def reply_of(dialect: Dialect, reply: bytes) -> Any:
 
 DIALECTS: Final[Mapping[DataStore, Dialect]] = {
     DataStore.REDIS: Redis(),
-    # TODO: a module for memcached; until then one is asked as Redis is, refuses that, and counts as away
-    DataStore.MEMCACHE: Redis(),
+    DataStore.MEMCACHE: Memcache(),
 }

@@ -23,6 +23,10 @@ class Requests(NamedTuple):
     payloads: Sequence[bytes]
     replies: int
     """As many as payloads, but where one of them holds several commands."""
+    pause_s: float = 0.0
+    """Before they leave for the own datastore."""
+    patience_s: float = 0.0
+    """Its replies may take so much longer than others."""
 
 
 class Held(NamedTuple):
@@ -42,6 +46,7 @@ class Value(NamedTuple):
     expires_ms: int
     """Since 1970; negative: never."""
     kind: bytes = b""
+    """Its type; of memcached its flags."""
     elements: Sequence[bytes] = ()
     """Instead of the content: for a datastore that does not take that in one piece."""
 

@@ -56,6 +56,7 @@ LARGEST: Final = "proto-max-bulk-len"
 class Redis:
     """A store.dialect.Dialect."""
 
+    lists_keys_directly = False
     ping = request("PING")
     upgrade = request("HELLO", 3)
     limits = request("CONFIG", "GET", LARGEST)

@@ -18,7 +18,7 @@ from dynomite_mp import log
 from dynomite_mp.config import reading as configuration
 from dynomite_mp.config.process_title import process_title
 from dynomite_mp.config.reading import Config
-from dynomite_mp.enums import ExitCode
+from dynomite_mp.enums import DataStore, ExitCode
 from dynomite_mp.errors import ConfigError, DynomiteError
 from dynomite_mp.ipc.segment import forget
 from dynomite_mp.ipc.slab import Slab, SlabError
@@ -187,6 +187,13 @@ def _is_alive(pid: int) -> bool:
 
 
 def _choose_store(boot: Boot) -> ManagedStore:
+    if boot.config.data_store is DataStore.MEMCACHE:
+        return managed.prepare_memcached(
+            data_dir=boot.paths.data_dir,
+            runtime_dir=boot.paths.runtime_dir,
+            memory_bytes=boot.config.memcached_memory_bytes,
+            threads=boot.config.io_workers * boot.config.datastore_connections,
+        )
     return managed.prepare(
         data_dir=boot.paths.data_dir,
         runtime_dir=boot.paths.runtime_dir,

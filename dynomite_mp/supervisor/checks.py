@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from dynomite_mp.cluster.view import configured_topology
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import DataStore, SecureServerOption
-from dynomite_mp.errors import StoreError
 from dynomite_mp.node.paths import NodePaths
 from dynomite_mp.node.user_file import read_users
 from dynomite_mp.store import managed
@@ -26,6 +25,7 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> None:
 
         node_key(config)
     if config.datastore is None:
-        if config.data_store is not DataStore.REDIS:
-            raise StoreError("data_store: 1 (memcached) is not served yet", "use data_store: 0")
-        managed.find(NodePaths.of(config).data_dir, config.datastore_persistence.value, environ)
+        if config.data_store is DataStore.MEMCACHE:
+            managed.find_memcached(environ)
+        else:
+            managed.find(NodePaths.of(config).data_dir, config.datastore_persistence.value, environ)

@@ -15,7 +15,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from tests.bench import clusters, measure, peers, report
+from tests.bench import clusters, measure, memcached, peers, report
 from tests.bench.measure import Contender
 from tests.bench.scenarios import SCENARIOS, Part, Scenario
 
@@ -28,6 +28,8 @@ def contenders(scenario: Scenario) -> list[str]:
 
 def start(name: str, place: int, part: Part, directory: Path) -> Contender:
     """One contender; PeerMissingError when this machine does not have it."""
+    if part.loads[0].is_memcached:
+        return memcached.STARTERS[name](directory, 21000 + 500 * place)
     if part.layout is None:
         return peers.STARTERS[name](directory, 21000 + 500 * place)
     return clusters.STARTERS[name](directory, part.layout)

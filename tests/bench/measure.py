@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from tests.bench import redis_benchmark
+from tests.bench import memcached, redis_benchmark
 from tests.bench.redis_benchmark import Load
 from tests.load import process_tree
 
@@ -60,7 +60,7 @@ def one_run(peer: Contender, load: Load, number: int, requests: int) -> Round:
     groups = (peer.pids(), peer.coordinator_pids(), peer.store_pids(), [*{*peer.pids(), *peer.store_pids()}])
     busy, started = process_tree.busy_ns(), time.monotonic()
     before = [process_tree.cpu_ns(pids) for pids in groups]
-    figures = redis_benchmark.run_at(peer.addresses(), load, requests)
+    figures = (memcached if load.is_memcached else redis_benchmark).run_at(peer.addresses(), load, requests)
     peer.settle()
     cpu, coordinator, store, both = (process_tree.cpu_ns(pids) - was for pids, was in zip(groups, before, strict=True))
     elapsed_ns = (time.monotonic() - started) * 1e9
@@ -81,7 +81,10 @@ def run_rounds(
     once, which also fills the key space for GET."""
     fill = Load("fill", "SET", 50, 16, 0, 0)
     for peer in peers:
-        redis_benchmark.run(peer.host, peer.port, fill, 20 * redis_benchmark.KEYSPACE)
+        if loads[0].is_memcached:
+            memcached.fill(peer.host, peer.port)
+        else:
+            redis_benchmark.run(peer.host, peer.port, fill, 20 * redis_benchmark.KEYSPACE)
     for number in rounds:
         say(f"round {number + 1}")
         for place, load in enumerate(loads):

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from tests.load import process_tree
 from tests.load.bare_store import BareStore, Child, free_port, own_address, wait_for_ping
+from tests.load.memcache_client import BareMemcached
 
 TOKEN = 101134286
 OTHER_TREE, OTHER_TREE_VARIABLE = "other-tree", "DYNOMITE_MP_OTHER_TREE"
@@ -33,7 +34,7 @@ class Peer:
     host: str
     port: int
     root_pid: int
-    store: BareStore
+    store: BareStore | BareMemcached
     proxy: Child | None = None
 
     def addresses(self) -> list[tuple[str, int]]:
@@ -91,20 +92,31 @@ def start_redis(directory: Path, base_port: int) -> Peer:
     return Peer("redis", first_line([store.command[0], "--version"]), store.host, store.port, store.pid, store)
 
 
-def start_nutcracker(directory: Path, base_port: int) -> Peer:
-    """twemproxy, one server, murmur and ketama."""
+def find_nutcracker() -> str:
     binary = shutil.which("nutcracker") or shutil.which("nutcracker", path="/usr/sbin:/usr/local/sbin")
     if binary is None:
         raise PeerMissingError("nutcracker is not installed (apt-get install nutcracker)")
+    return binary
+
+
+def nutcracker_command(
+    binary: str, directory: Path, base_port: int, store_port: int, *, is_redis: bool
+) -> tuple[int, list[str]]:
+    """twemproxy, one server, murmur and ketama; and its port."""
     host = own_address()
-    store = BareStore(port=free_port(host, base_port))
     port, stats_port = free_port(host, base_port + 1), free_port(host, base_port + 2)
     conf = directory / "nutcracker.yml"
     conf.write_text(
-        f"bench:\n  listen: {host}:{port}\n  hash: murmur\n  distribution: ketama\n  redis: true\n  preconnect: true\n"
-        f"  auto_eject_hosts: false\n  timeout: 5000\n  servers:\n  - {host}:{store.port}:1\n"
+        f"bench:\n  listen: {host}:{port}\n  hash: murmur\n  distribution: ketama\n  preconnect: true\n"
+        f"  redis: {str(is_redis).lower()}\n  auto_eject_hosts: false\n  timeout: 5000\n"
+        f"  servers:\n  - {host}:{store_port}:1\n"
     )
-    command = [binary, "-c", str(conf), "-a", host, "-s", str(stats_port)]
+    return port, [binary, "-c", str(conf), "-a", host, "-s", str(stats_port)]
+
+
+def start_nutcracker(directory: Path, base_port: int) -> Peer:
+    binary, store = find_nutcracker(), BareStore(port=free_port(own_address(), base_port))
+    port, command = nutcracker_command(binary, directory, base_port, store.port, is_redis=True)
     return _start_proxy("nutcracker", first_line([binary, "-V"]), command, directory, port, store)
 
 

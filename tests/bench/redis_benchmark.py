@@ -34,6 +34,7 @@ class Load:
     lines: tuple[str, ...] = ()  # instead of `command`: what is sent, by clients of its own for each line
     places: int = 1  # how many nodes have clients at once
     keyspace: int = KEYSPACE  # how many values __rand_int__ has
+    is_memcached: bool = False  # then memcached.py puts it on
 
 
 @dataclass(frozen=True)

@@ -68,6 +68,12 @@ SINGLE_LOADS = (
     Load("GET -c 1", "GET", 1, 1, 20_000, 4_000),
 )
 
+MEMCACHED_LOADS = tuple(
+    Load(f"{command} {keys}".removesuffix(" 1"), command, 50, keys, requests, requests // 5, is_memcached=True)
+    for keys, requests in ((1, 100_000), (16, 25_000))
+    for command in ("set", "get")
+)
+
 ONE_PLAIN = "3 racks DC_ONE SET"
 ONE_PIPELINED = "3 racks DC_ONE SET -P 16"
 QUORUM_PLAIN = "3 racks DC_QUORUM SET"
@@ -144,6 +150,16 @@ SCENARIOS = {
             Goal("cpu_us", (ONE_PIPELINED,), "dynomite-c", 0.25, 0.20),
             Goal("cpu_us", (QUORUM_PLAIN,), "dynomite-c", 0.65, 0.60),
             Goal("cpu_us", (FORWARDED,), "dynomite-c", 0.35, 0.30),
+        ),
+    ),
+    "memcached": Scenario(
+        name="memcached",
+        what="one node in front of one memcached; 16 keys are one request",
+        peers=(NODE, "nutcracker", "memcached"),
+        parts=(Part(MEMCACHED_LOADS),),
+        goals=(
+            Goal("cpu_us", ("set", "get"), "nutcracker", 0.70),
+            Goal("cpu_us", ("set 16", "get 16"), "nutcracker", 0.35),
         ),
     ),
     "together": Scenario(

@@ -19,7 +19,7 @@ from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS, told
-from dynomite_mp.enums import Missing, NodeState, Role
+from dynomite_mp.enums import DataStore, Missing, NodeState, Role
 from dynomite_mp.ipc import messages, proxies
 from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.ring import SpscRing
@@ -31,6 +31,7 @@ from dynomite_mp.workers.io.applied_keys import AppliedKeys
 from dynomite_mp.workers.io.catch_up import WayBack
 from dynomite_mp.workers.io.commands.connection import Sessions
 from dynomite_mp.workers.io.commands.desk import Desk
+from dynomite_mp.workers.io.commands.memcache_desk import MemcacheDesk
 from dynomite_mp.workers.io.datastore_link import DatastoreLink
 from dynomite_mp.workers.io.doors import Doors
 from dynomite_mp.workers.io.gauges import IoGauges
@@ -56,6 +57,7 @@ COPIES_S = 1.0  # for the other racks to take the copies of what was answered
 PART_S = 0.2  # for clients to be between two requests
 FIRST_CATCH_UP_S = 1.0  # clients are accepted once nothing is known to be missing, or after this long
 FIRST_DATASTORE_S = 2.0  # the same until the datastore answers
+DESKS: dict[DataStore, type[Desk | MemcacheDesk]] = {DataStore.REDIS: Desk, DataStore.MEMCACHE: MemcacheDesk}
 
 
 class IoWorker(Worker):
@@ -121,7 +123,8 @@ class IoWorker(Worker):
         context = self.context
         self._doors = Doors(self._path, self._gauges, self._key, context.index, self.config)
         self._hearing = Hearing(self._path, self._on_call, self.config.io_workers)
-        self._desk = Desk(self._path, self._sessions, self._hearing, self.config, context.datastore)
+        desk = DESKS[self.config.data_store]
+        self._desk = desk(self._path, self._sessions, self._hearing, self.config, context.datastore)
         self._desk.reach.swap(self._view.topology)
         self._configure(self.config)
 
@@ -445,7 +448,7 @@ class IoWorker(Worker):
         if address is None:
             log.error("no datastore is known; every key command is refused")
             return
-        for group in (GROUP_BASIC, GROUP_TYPED):
+        for group in (GROUP_BASIC, GROUP_TYPED) if self.context.dialect.upgrade else (GROUP_BASIC,):
             for index in range(self.config.datastore_connections):
                 link = DatastoreLink(
                     self._path,

@@ -30,7 +30,8 @@ def log_sync_of(context: WorkerContext) -> "LogSync | None":
     """None: the datastore is somebody else's, or keeps no log."""
     is_ours = context.datastore is not None and context.datastore.managed
     has_log = is_ours and context.config.datastore_persistence is not DatastorePersistence.NONE
-    return LogSync(context.data_dir, context.dialect.log_files) if has_log else None
+    files = context.dialect.log_files
+    return LogSync(context.data_dir, files) if has_log and files else None
 
 
 class LogSync:

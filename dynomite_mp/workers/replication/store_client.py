@@ -47,8 +47,10 @@ class StoreClient:
     async def _exchange(self, asked: Requests) -> list[Any]:
         if self._address is None:
             raise DatastoreUnreachable("no datastore is known")
+        if asked.pause_s:
+            await asyncio.sleep(asked.pause_s)
         try:
-            async with asyncio.timeout(ANSWER_S + asked.replies / REPLIES_PER_S):
+            async with asyncio.timeout(ANSWER_S + asked.patience_s + asked.replies / REPLIES_PER_S):
                 if self._streams is None:
                     self._streams = await open_store(self._address, self.dialect)
                 return await self._replies(asked, *self._streams)

@@ -181,7 +181,7 @@ class ReplicationWorker(Worker):
         if store is not None and store.managed and self.context.boot == 1:  # else only this process is new
             if self.context.node_boot == 1:
                 self.warm_up.mark_empty(NEW)
-            elif config.datastore_persistence is DatastorePersistence.NONE:
+            elif config.datastore_persistence is DatastorePersistence.NONE or not self.context.dialect.log_files:
                 self.warm_up.mark_empty(KEEPS_NOTHING)
         returning.steps += [self._place.step, self.warm_up.step]
         return returning

@@ -162,9 +162,11 @@ def test_peer_timeouts_derive_from_timeout_as_in_c():
         assert config.peer_timeout_ms(same_datacenter=same, write=write_) == expected
 
 
-def test_a_protocol_that_is_not_served_is_told(tmp_path):
-    for text, told in (("0", False), ("1", True)):
-        assert any("not served yet" in note for note in load_pool(tmp_path, f"data_store: {text}").notes) == told
+def test_memcached_goes_with_no_password(tmp_path):
+    for text in ("1", "memcache"):
+        assert load_pool(tmp_path, f"data_store: {text}").data_store is DataStore.MEMCACHE
+    with pytest.raises(ConfigErrors, match="has no login"):
+        load_pool(tmp_path, "data_store: memcache\nrequirepass: secret")
 
 
 def test_stats_listen_is_closed_by_default_and_a_file_is_told(tmp_path):

@@ -279,7 +279,7 @@ def test_unknown_commands_count_nowhere(node: FakeNode) -> None:
 
 
 def test_every_command_named_by_a_kind_is_in_the_command_table() -> None:
-    assert set(command_kinds.KINDS_OF_NAME) <= set(ID_OF)
+    assert set(command_kinds.KINDS_OF_NAME) <= set(command_kinds.COMMAND_NAMES)
 
 
 # ---- the process table

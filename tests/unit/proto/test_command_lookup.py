@@ -4,6 +4,7 @@ import pytest
 
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.proto.command_lookup import longest_probe, lookup, lookup_subcommand, row_fields
+from dynomite_mp.proto.memcache import commands as memcache
 from dynomite_mp.proto.redis.commands import CLASSES, COMMAND_IDS, COMMANDS, ROUTINGS, command_class, key_spec
 
 
@@ -70,7 +71,7 @@ def test_subcommands_belong_to_their_container() -> None:
 
 def test_ids_outside_the_table_have_no_row() -> None:
     assert row_fields(0) is None
-    assert row_fields(len(COMMANDS) + 1) is None
+    assert row_fields(len(COMMANDS) + len(memcache.COMMANDS) + 1) is None
 
 
 def test_no_name_lies_far_from_its_place() -> None:

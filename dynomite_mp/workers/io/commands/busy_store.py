@@ -70,7 +70,7 @@ class BusyStore:
         reply: asyncio.Future[bytes] = self._reach.loop.create_future()
         connection = LentConnection(self._reach, self._path, self._store)
         upgrade = [request(b"HELLO", 3)] if session and session.protocol == 3 else []
-        connection.ask([*upgrade, request(*words)], lambda said: reply.done() or reply.set_result(said))
+        connection.ask([*upgrade, request(*words)], lambda said: None if reply.done() else reply.set_result(said))
         try:
             return await reply
         finally:

@@ -1,6 +1,6 @@
 """Where a client's request goes when it does not simply go to the owner of its key: one table of handlers, by name.
 
-    attend: allowed? -> busy? -> paused? -> no reply wanted? -> subscribed? -> within MULTI? -> handlers[name] -> watching?
+    attend: allowed? -> busy? -> paused? -> no reply wanted? -> subscribed? -> within MULTI? -> handler -> watching?
 
 What it is not: it carries out no command; the modules beside it do. A GET of a client that is in none of these states
 does not come here (path.conversations).
@@ -136,14 +136,7 @@ class Desk:
             self._tracked.taken(session, session.tracking, row, words)
 
     def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
-        async def run() -> None:
-            try:
-                give(await task)
-            except Exception:
-                give(error_line("internal"))
-                raise
-
-        self.reach.spawn(run())
+        self.reach.start(task, give)
 
     def tick(self) -> None:
         """Once a second."""

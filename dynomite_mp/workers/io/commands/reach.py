@@ -54,12 +54,14 @@ class Reach:
         self.loop = asyncio.get_running_loop()
         self.is_alone = True
         self.has_one_owner = True  # in every rack
+        self.nodes = 1
         self.near: list[Node] = []  # those of this datacenter
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def swap(self, topology: Topology) -> None:
         sizes = [len(rack.nodes) for dc in topology.datacenters for rack in dc.racks]
         self.is_alone = self.hearing.is_alone = sum(sizes) == 1
+        self.nodes = sum(sizes)
         self.has_one_owner = max(sizes) == 1
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.hearing.place = place_of(topology.local)
@@ -107,6 +109,18 @@ class Reach:
             session.close()
         else:
             self.conversations.push(session.conn, message)
+
+    def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
+        """Of a Later: its client gets a reply whatever happens."""
+
+        async def run() -> None:
+            try:
+                give(await task)
+            except Exception:
+                give(error_line("internal"))
+                raise
+
+        self.spawn(run())
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = self.loop.create_task(work)

@@ -8,12 +8,14 @@ Invariant: after its last word (QUIT, protocol error, EOF) it is closed once eve
 protocol error it lingers until the other side closes, lest a reset take the error reply away.
 """
 
+from libc.stdint cimport uint8_t
+
 from dynomite_mp.ipc.clock cimport monotonic_ns
-from dynomite_mp.proto.buffer cimport buf_clear, buf_consume, buf_len, buf_ptr, buf_shrink_idle
+from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_consume, buf_free, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, request_scan_reset
 from dynomite_mp.workers.links.conn cimport EPOLLET, EPOLLIN, EPOLLRDHUP, KEEP_BYTES, REQUESTS_PER_TURN
 from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_AWAITED, DataPath
-from dynomite_mp.workers.links.request cimport queue_len
+from dynomite_mp.workers.links.request cimport Request, queue_len
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 
 cdef extern from "<sys/socket.h>" nogil:
@@ -40,6 +42,9 @@ cdef class ClientConn(SourceConn):
         path.clients += 1
         path.slab.put(path.cells.clients, path.clients)
 
+    def __dealloc__(self):
+        buf_free(&self.manners)
+
     cdef int feed(self) except -1:
         cdef int budget = REQUESTS_PER_TURN
         cdef int framed
@@ -51,7 +56,7 @@ cdef class ClientConn(SourceConn):
             if not self.has_whole:
                 if buf_len(&self.inbuf) == 0:
                     break
-                framed = self.path.protocol.next_request(buf_ptr(&self.inbuf), buf_len(&self.inbuf), &self.scan)
+                framed = self.path.protocol.next_of_client(buf_ptr(&self.inbuf), buf_len(&self.inbuf), &self.scan)
                 if framed == FRAME_MORE:
                     break
                 if framed == FRAME_ERROR:
@@ -66,7 +71,8 @@ cdef class ClientConn(SourceConn):
                     self.poll.mark_ready(self)
                     break
                 budget -= 1
-                if self.path.handle(self, buf_ptr(&self.inbuf), &self.scan) == HOLD:
+                if (self.path.handle(self, buf_ptr(&self.inbuf), &self.scan) if self.path.protocol.for_client == NULL
+                        else self.handle_in_manner()) == HOLD:
                     break
                 if self.fd < 0 or self.is_lingering:
                     return 0
@@ -83,6 +89,26 @@ cdef class ClientConn(SourceConn):
             self.poll.mark_dirty(self)
         if self.inbuf.cap > KEEP_BYTES:
             buf_shrink_idle(&self.inbuf, 0)
+        return 0
+
+    cdef int handle_in_manner(self) except -1:
+        cdef int taken
+        if buf_append(&self.manners, <const char*>&self.scan.manner, 1) < 0:
+            raise MemoryError
+        taken = self.path.handle(self, buf_ptr(&self.inbuf), &self.scan)
+        if taken == HOLD:
+            self.manners.tail -= 1
+        return taken
+
+    cdef int emit(self, Request* request, const char* p, size_t n) except -1:
+        cdef uint8_t manner = 0                     # of what could not be framed
+        if self.path.protocol.for_client == NULL:
+            buf_append(&self.outbuf, p, n)
+            return 0
+        if buf_len(&self.manners):
+            manner = buf_ptr(&self.manners)[0]
+            buf_consume(&self.manners, 1)
+        self.path.protocol.for_client(manner, p, n, &self.outbuf)
         return 0
 
     @property

@@ -15,7 +15,7 @@ from libc.stdint cimport uint16_t, uint32_t
 from libc.stdlib cimport malloc
 from libc.string cimport memcpy
 
-from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport CLASS_NONE
 from dynomite_mp.proto.split_request cimport SplitRequest
 from dynomite_mp.workers.io.path.codes cimport E_DATASTORE_TIMEOUT, E_PEER_LOST, E_PEER_TIMEOUT, E_UNKNOWN
@@ -97,7 +97,7 @@ cdef class Answers:
         cdef Request* request
         self.path.mark_dirty(source)
         if queue_len(&source.queue) == 0 and not source.frames_replies:
-            buf_append(&source.outbuf, p, n)
+            source.emit(NULL, p, n)
             source.check_limits()
             return TAKEN
         request = request_new()

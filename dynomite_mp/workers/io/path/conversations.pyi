@@ -3,6 +3,7 @@ from typing import final
 
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.desk import Desk
+from dynomite_mp.workers.io.commands.memcache_desk import MemcacheDesk
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 from dynomite_mp.workers.io.path.source_conn import SourceConn
 
@@ -10,7 +11,7 @@ from dynomite_mp.workers.io.path.source_conn import SourceConn
 class Conversations:
     """Requests of clients that do not simply go to the owner of their key."""
 
-    desk: Desk | None
+    desk: Desk | MemcacheDesk | None
     has_older_nodes: bool
     """Some know no units and no databases."""
     attends_all: bool

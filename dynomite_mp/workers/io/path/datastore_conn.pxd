@@ -14,6 +14,7 @@ cdef class DatastoreConn(TargetConn):
     cdef bytes refusal              # the first among the parts before the request whose reply is next
     cdef list gates                 # (position of a slot, bytes_out at its begin, whom to ask), the oldest first
     cdef bint is_asking             # about the first of them
+    cdef bint is_early              # a reply has come to a request of which a part has not left yet
 
     cdef int release(self) except -1
     cdef bint breaks_off(self, const char* p, size_t n) except -1

@@ -39,11 +39,14 @@ cdef class DatastoreConn(TargetConn):
         reply_scan_reset(&self.scan)
 
     cdef int flush(self) except -1:
-        if self.is_up and not self.send_blocked and (self.path.holds_writes or self.gathers()):
+        if self.is_up and not (self.send_blocked or self.is_early) and (self.path.holds_writes or self.gathers()):
             return 0
         if self.gates:
             self.withheld = self.bytes_out + buf_len(&self.outbuf) - self.kept - <uint64_t>self.gates[0][1]
         TargetConn.flush(self)
+        if self.is_early and self.fd >= 0 and slots_at(&self.slots, self.slots.head).size <= self.kept:
+            self.is_early = False
+            self.poll.mark_ready(self)
 
     cdef int shut_gate(self, ask) except -1:
         """Before what is queued next, and behind something; ask(open_gate) when that is answered."""
@@ -61,11 +64,15 @@ cdef class DatastoreConn(TargetConn):
         self.poll.mark_dirty(self)
 
     cdef bint breaks_off(self, const char* p, size_t n) except -1:
-        """An answer to a request of which a part has not left yet: what follows would be taken for other requests. Or
-        a database is refused: it would be executed in another one."""
+        """An answer to a request of which a part has not left yet: it waits for the rest, or else what follows would
+        be taken for other requests. Or a database is refused: it would be executed in another one."""
         cdef Slot* slot = slots_at(&self.slots, self.slots.head) if slots_len(&self.slots) else NULL
         if slot == NULL or (slot.size <= self.kept and slot.kind != SLOT_SELECT):
             return False
+        if self.path.protocol.refuses_early:
+            self.is_early = True
+            self.poll.mark_dirty(self)
+            return True
         log.warning("%r refuses a request half-way and is closed: %s", self, p[:n].decode(errors="replace").strip())
         self.close_now(0)
         return True
@@ -87,6 +94,7 @@ cdef class DatastoreConn(TargetConn):
             self.path.stalled_ns = self.poll.now_ns
             self.path.store_back(self.is_silent)
         self.heard()
+        self.is_early = False
         while buf_len(&self.inbuf):
             p = buf_ptr(&self.inbuf)
             framed = self.path.protocol.next_reply(p, buf_len(&self.inbuf), &self.scan)
@@ -98,6 +106,7 @@ cdef class DatastoreConn(TargetConn):
                 return 0
             if not self.scan.is_push:
                 if self.scan.is_error and self.breaks_off(p, self.scan.pos):
+                    reply_scan_reset(&self.scan)
                     return 0
                 if self.take(&slot):
                     return 0

@@ -44,7 +44,7 @@ from libc.string cimport memset
 from dynomite_mp.cluster.route cimport PLAN_EFFECT
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.ipc.key_journal cimport KeyJournal
-from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.dnode.header cimport EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_STAMP, Extension
 from dynomite_mp.proto.command_lookup cimport (
     ACCESS_WRITE, CONFLICT_LEAD, EFFECT_EXPIRE_AT, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_PING, ROUTING_ANSWERED,
@@ -538,7 +538,7 @@ cdef class RequestPath(DataPath):
         return TAKEN
 
     cdef int handle_inline(self, ClientConn client, const char* p, RequestScan* scan) except -1:
-        """A line as typed by hand: handled as the array it stands for."""
+        """A line as typed by hand, or any request of memcached: handled as the array it stands for."""
         cdef RequestScan whole
         buf_clear(&self.inline_array)
         if self.protocol.line(p, scan, &self.inline_array) == 0:
@@ -546,7 +546,9 @@ cdef class RequestPath(DataPath):
         memset(&whole, 0, sizeof(RequestScan))
         if self.protocol.next_request(buf_ptr(&self.inline_array), buf_len(&self.inline_array), &whole) != FRAME_OK:
             return self.protocol_error(client, whole.error_code)
-        return self.handle(client, buf_ptr(&self.inline_array), &whole)
+        cdef int taken = self.handle(client, buf_ptr(&self.inline_array), &whole)
+        buf_forget(&self.inline_array)
+        return taken
 
     cdef int protocol_error(self, Conn conn, uint16_t code) except -1:
         """Nothing behind this point can be framed: the error, then the end of the connection."""

@@ -18,7 +18,7 @@ from dynomite_mp.workers.links.request cimport Request, Slot
 @cython.final
 cdef class Recast:
     cdef bytes request              # as nodes know it
-    cdef object plan                # None: it has only lost the name of its database
+    cdef object plan                # None: its reply stays as it is
     cdef uint32_t token
     cdef bint is_led                # other replicas are to get its effect from here
 
@@ -33,6 +33,7 @@ cdef class StoreForms:
     cdef Buf bare
     cdef Buf select
     cdef object execution
+    cdef public object ids          # proto.memcache.cas_ids
     cdef dict awaited               # keys at whose next write somebody wants to be told
     cdef object done                # of the led request whose reply is at hand, until its effect is taken
     cdef list written               # and its keys, as far as they travel with it
@@ -42,10 +43,13 @@ cdef class StoreForms:
 
     cdef inline Slot* enqueue(self, DatastoreConn conn, Request* request, const CommandRow* row,
                               const char* p, size_t n) except? NULL:
+        if self.protocol.for_store != NULL:
+            return self.as_text(conn, row, p, n)
         if conn.database or row.is_planned or may_name_database(request.token):
             return self.recast(conn, request, row, p, n)
         return conn.enqueue(NULL, 0, p, n)
 
+    cdef Slot* as_text(self, DatastoreConn conn, const CommandRow* row, const char* p, size_t n) except? NULL
     cdef Slot* recast(self, DatastoreConn conn, Request* request, const CommandRow* row,
                       const char* p, size_t n) except? NULL
     cdef bytes finish(self, DatastoreConn conn, Recast recast, const char* p, size_t n)

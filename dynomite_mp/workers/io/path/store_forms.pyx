@@ -1,4 +1,5 @@
-"""Requests that the datastore gets in another form than nodes do: those of other databases, units, and scripts.
+"""Requests that the datastore gets in another form than nodes do: those of other databases, units, scripts, and
+all of memcached.
 
     request --enqueue--> [select its database] [parts of its plan ...] [gate] the last part: its slot, with the request
     reply   --finish---> the reply for whoever asked;  the keys that it wrote: who awaits them is told
@@ -16,7 +17,7 @@ from dynomite_mp.cluster.replicas.refused_writes cimport leave_out, take_in
 from dynomite_mp.cluster.replicas.write_table cimport key_hash
 from dynomite_mp.cluster.route cimport PLAN_LEAD
 from dynomite_mp.ipc.message_codec cimport COPY_DISORDERED
-from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport REASON_DOUBT
 from dynomite_mp.workers.links.request cimport SLOT_PART, SLOT_SELECT
@@ -47,6 +48,27 @@ cdef class StoreForms:
     def connect(self, execution):
         self.execution = execution
         self.awaited = execution.awaited
+
+    cdef Slot* as_text(self, DatastoreConn conn, const CommandRow* row, const char* p, size_t n) except? NULL:
+        cdef Recast recast = Recast.__new__(Recast)
+        cdef RequestScan scan
+        cdef Slot* slot
+        cdef bytes text
+        recast.request = p[:n]
+        request_scan_reset(&scan)
+        self.protocol.next_request(p, n, &scan)
+        buf_clear(&self.bare)
+        self.protocol.for_store(p, &scan, &self.bare)
+        p, n = buf_ptr(&self.bare), buf_len(&self.bare)
+        if row.has_ids:
+            recast.plan, text = self.ids.answered, self.ids.asked(p[:n])
+            p, n = text, len(text)
+        slot = conn.enqueue(NULL, 0, p, n)
+        buf_forget(&self.bare)
+        if slot != NULL:
+            Py_INCREF(recast)
+            slot.recast = <void*>recast
+        return slot
 
     cdef Slot* recast(self, DatastoreConn conn, Request* request, const CommandRow* row,
                       const char* p, size_t n) except? NULL:
@@ -94,6 +116,8 @@ cdef class StoreForms:
         cdef uint32_t token = 0
         cdef bytes key
         cdef list written = []
+        if self.protocol.for_store != NULL:
+            return recast.plan(p[:n])
         refusal, conn.refusal = conn.refusal, None
         done = recast.plan.finish(p[:n], refusal)
         for key in self.keys_of(recast.request, len(recast.request)) if done.is_unsure else ():

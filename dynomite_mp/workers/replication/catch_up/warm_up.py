@@ -48,6 +48,7 @@ from dynomite_mp.workers.replication.store_client import StoreClient
 log = logging.getLogger("dynomite_mp.replication")
 
 SCAN_KEYS: Final = 1000
+LISTING_MS: Final = 600_000
 IN_FLIGHT: Final = 8  # pages of a scan whose keys are being copied
 WHOLE_FROM: Final = 5_000  # keys: with fewer their leads are quicker
 MANY_MISSED: Final = 100_000  # writes: to copy the whole datastore is quicker
@@ -104,6 +105,7 @@ class WarmUp:
         self._turns = FillingTurns(calls, lambda: copies.sources.local_address, lambda: copies.sources.sharing())
         if takes_over and not state_file.exists():
             self._turns.state = Filled.WHOLE
+        calls.handlers["keys_page"] = lambda cursor: store.ask(store.dialect.page(cursor, SCAN_KEYS))
 
     def mark_empty(self, why: str) -> None:
         """The datastore has nothing yet, NEW or KEEPS_NOTHING: it is filled, whatever it gets before that begins."""
@@ -297,6 +299,9 @@ class WarmUp:
         why = ""
         for _ in range(ROUNDS):
             try:
+                if self._store.dialect.lists_keys_directly:
+                    after, keys = await self._calls.call(address, "keys_page", cursor, timeout_ms=LISTING_MS)
+                    return after, keys
                 return await self._ask(address, self._store.dialect.page(cursor, SCAN_KEYS))
             except (CallError, StoreError) as problem:
                 why = str(problem)

@@ -336,7 +336,8 @@ class KeyCopies:
 
     def _note_refusal(self, key: bytes, error: bytes) -> None:
         fate = self._dialect.fate(error)
-        if error.startswith(b"-") and (fate & Fate.LARGE or not fate & Fate.OPEN):
+        is_reply = error.endswith(b"\r\n")  # else it is what an io worker says
+        if is_reply and (fate & Fate.LARGE or not fate & Fate.OPEN):
             terms = self._terms.setdefault(key, Terms())
             terms.refusals += 1
             terms.is_large |= bool(fate & Fate.LARGE)

@@ -1,0 +1,10 @@
+# What memcached's clients send. See client_text.pyx; the functions are those of proto.protocol.
+from libc.stdint cimport int64_t
+
+from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.proto.frames cimport RequestScan
+
+
+cdef int next_text(const char* p, size_t n, RequestScan* s) noexcept nogil
+cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out) noexcept nogil
+cdef void limit_data(int64_t size_bytes) noexcept nogil

@@ -1,0 +1,284 @@
+"""What memcached's clients send: where a request ends, and the array that it travels as (commands.py).
+
+    a line --> one of the usual forms, written as everybody does: read here
+           --> anything else: command_lines, in Python
+
+Invariants: both ways make the same request of a line, but for its blanks; memory grows only with bytes that have come.
+"""
+
+from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint16_t
+from libc.string cimport memchr, memcmp, memcpy
+
+from dynomite_mp.proto.buffer cimport (
+    Buf, buf_clear, buf_free, buf_init, buf_len, buf_produce, buf_ptr, buf_reserve, buf_tail,
+)
+from dynomite_mp.proto.command_lookup cimport CommandRow, command_lookup, command_row
+from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, RequestScan, Span, request_scan_reset
+from dynomite_mp.proto.memcache.forms cimport WORD_ROOM, id_of, next_word, number_in, write_count, write_word
+from dynomite_mp.proto.memcache.replies cimport (
+    DELETING, META, NO_OP, QUIET_MISS, QUIET_SUCCESS, SILENT, STORING, VALUES,
+)
+from dynomite_mp.proto.redis.resp cimport set_max_bulk
+
+from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.proto.memcache import command_lines
+
+cdef enum:
+    KEY_MOST = 250
+    USUAL_MOST = 1024               # bytes of a line with one key
+    FLAGS_MOST = 15
+    LINE_MOST = 2048                # of one that has not ended yet, as in memcached
+    KEYS_LINE_MOST = 16777216       # of a retrieval
+    BINARY_MAGIC = 0x80
+
+    # RequestScan.args
+    AT_LINE = 0                     # without its end
+    AT_KEY = 1
+    AT_HUSH = 2                     # noreply or q, with the blank before it
+    AT_DATA = 3
+
+    # Usual.form
+    FORM_KEYS = 0
+    FORM_STORAGE = 1
+    FORM_REMOVAL = 2
+    FORM_META_GET = 3
+    FORM_META_SET = 4
+    FORM_NO_OP = 5
+    USUAL_COUNT = 11
+
+cdef struct Usual:
+    const char* word
+    size_t size
+    int form
+    const CommandRow* row
+
+_USUAL = (
+    (b"get", FORM_KEYS), (b"set", FORM_STORAGE), (b"mg", FORM_META_GET), (b"ms", FORM_META_SET), (b"mn", FORM_NO_OP),
+    (b"delete", FORM_REMOVAL), (b"gets", FORM_KEYS), (b"add", FORM_STORAGE), (b"replace", FORM_STORAGE),
+    (b"append", FORM_STORAGE), (b"prepend", FORM_STORAGE),
+)
+cdef Usual[USUAL_COUNT] USUAL
+cdef int64_t data_most = 512 << 20
+cdef uint16_t E_LONG_LINE = WIRE_ERRORS["line_too_long"].code
+cdef uint16_t E_BINARY = WIRE_ERRORS["binary_protocol"].code
+cdef uint16_t E_LARGE_DATA = WIRE_ERRORS["value_too_large"].code
+cdef uint16_t E_UNREAD = WIRE_ERRORS["internal"].code
+
+
+def _build_usual():
+    for place, (word, form) in enumerate(_USUAL):
+        USUAL[place] = Usual(<const char*>word, len(word), form, command_row(
+            command_lookup(b"ping", 4) if form == FORM_NO_OP else id_of(b"mc:" + word)))
+
+
+_build_usual()
+
+
+cdef void limit_data(int64_t size_bytes) noexcept nogil:
+    global data_most
+    data_most = size_bytes + 2
+    set_max_bulk(data_most)
+
+
+# ---- the usual forms; each says whether the line is of it
+
+cdef bint read_keys(const char* p, size_t at, RequestScan* s) noexcept nogil:
+    cdef Span key
+    s.argi = 1
+    while next_word(p, s.args[AT_LINE].len, &at, &key):
+        if key.len > KEY_MOST:
+            return False
+        s.argi += 1
+    s.manner = VALUES
+    return True
+
+
+cdef bint read_end(const char* p, size_t at, RequestScan* s, uint8_t manner) noexcept nogil:
+    cdef size_t left = s.args[AT_LINE].len - at
+    s.args[AT_HUSH] = Span(at, left)
+    s.manner = SILENT if left else manner
+    return left == 0 or (left == 8 and memcmp(p + at, b" noreply", 8) == 0)
+
+
+cdef inline int64_t read_count(const char* p, size_t* at, const RequestScan* s, int64_t most) noexcept nogil:
+    cdef Span word
+    cdef int64_t number = number_in(p, &word) if next_word(p, s.args[AT_LINE].len, at, &word) else -1
+    return number if number <= most else -1
+
+
+cdef bint read_size(const char* p, size_t* at, RequestScan* s) noexcept nogil:
+    s.bulk_left = read_count(p, at, s, INT32_MAX - 2) + 2
+    return s.bulk_left > 1
+
+
+cdef bint read_flags(const char* p, size_t at, RequestScan* s, bint is_get) noexcept nogil:
+    cdef Span flag
+    cdef int count = 0
+    cdef char letter
+    s.manner = META
+    s.args[AT_HUSH] = Span(s.args[AT_LINE].len, 0)
+    while next_word(p, s.args[AT_LINE].len, &at, &flag):
+        letter = p[flag.off]
+        count += 1
+        if letter == c"q" and s.manner == META:
+            s.manner = QUIET_MISS if is_get else QUIET_SUCCESS
+            s.args[AT_HUSH] = Span(flag.off - 1, flag.len + 1)
+        elif not (letter in b"OkPL" or (letter in b"vftslhu" if is_get else letter in b"TF")):
+            return False
+        elif letter in b"TF" and flag.len > 1 and not c"0" <= p[flag.off + 1] <= c"9":
+            return False
+    return count <= FLAGS_MOST
+
+
+cdef bint read_usual(const char* p, RequestScan* s) noexcept nogil:
+    cdef size_t end = s.args[AT_LINE].len, at = 0
+    cdef Span name
+    cdef int place, form
+    if not next_word(p, end, &at, &name) or name.off or memchr(p, 0, end) != NULL:
+        return False
+    for place in range(USUAL_COUNT):
+        if USUAL[place].size == name.len and USUAL[place].word[0] == p[0] and memcmp(
+                USUAL[place].word, p, name.len) == 0:
+            break
+    else:
+        return False
+    s.number, form = place + 1, USUAL[place].form
+    if form == FORM_NO_OP:
+        s.manner = NO_OP
+        return True
+    if not next_word(p, end, &at, &s.args[AT_KEY]) or s.args[AT_KEY].len > KEY_MOST:
+        return False
+    if form == FORM_KEYS:
+        return read_keys(p, at, s)
+    if end > USUAL_MOST:
+        return False
+    if form == FORM_REMOVAL:
+        return read_end(p, at, s, DELETING)
+    if form == FORM_STORAGE:
+        return (read_count(p, &at, s, UINT32_MAX) >= 0 and read_count(p, &at, s, INT32_MAX) >= 0
+                and read_size(p, &at, s) and read_end(p, at, s, STORING))
+    return (form == FORM_META_GET or read_size(p, &at, s)) and read_flags(p, at, s, form == FORM_META_GET)
+
+
+cdef void read_other(const char* p, RequestScan* s) noexcept with gil:
+    s.number, s.error_code = 0, E_UNREAD
+    reading = command_lines.read(p[:s.args[AT_LINE].len])
+    s.manner, s.bulk_left, s.error_code = reading.manner, reading.data_bytes, 0
+
+
+# ---- framing
+
+cdef int without_end(const char* p, size_t n, RequestScan* s) noexcept nogil:
+    cdef size_t at = 0
+    cdef Span name
+    s.pos = n
+    if n > LINE_MOST:
+        next_word(p, LINE_MOST, &at, &name)
+        if n > KEYS_LINE_MOST or not (3 <= name.len <= 4 and p[name.off] == c"g"):
+            s.error_code = E_LONG_LINE
+    return FRAME_ERROR if s.error_code else FRAME_MORE
+
+
+cdef int next_text(const char* p, size_t n, RequestScan* s) noexcept nogil:
+    cdef const char* found
+    cdef size_t end
+    if s.phase == 0:
+        if <uint8_t>p[0] == BINARY_MAGIC:
+            s.error_code = E_BINARY
+            return FRAME_ERROR
+        found = <const char*>memchr(p + s.pos, c"\n", n - s.pos)
+        if found == NULL:
+            return without_end(p, n, s)
+        end = found - p
+        s.args[AT_LINE] = Span(0, end - 1 if end > 1 and p[end - 1] == c"\r" else end)
+        if not read_usual(p, s):
+            read_other(p, s)
+        if s.bulk_left > data_most:
+            s.error_code = E_LARGE_DATA
+        if s.error_code:
+            return FRAME_ERROR
+        s.args[AT_DATA] = Span(end + 1, s.bulk_left)
+        s.pos = end + 1 + s.bulk_left
+        s.phase = s.is_inline = s.argc = 1
+    return FRAME_OK if n >= s.pos else FRAME_MORE
+
+
+# ---- as an array
+
+cdef char* write_line(char* to, const char* p, const RequestScan* s) noexcept nogil:
+    cdef Span hush = s.args[AT_HUSH]
+    cdef size_t size = s.args[AT_LINE].len - hush.len
+    to = write_count(to, c"$", size + 2)
+    memcpy(to, p, hush.off)
+    memcpy(to + hush.off, p + hush.off + hush.len, size - hush.off)
+    memcpy(to + size, b"\r\n\r\n", 4)
+    return to + size + 4
+
+
+cdef void write_other(const char* p, const RequestScan* s, Buf* out) noexcept with gil:
+    cdef bytes word
+    cdef char* to
+    words = command_lines.read(p[:s.args[AT_LINE].len]).words
+    cdef size_t size = s.args[AT_DATA].len if words[0] != command_lines.SAY else 0
+    if buf_reserve(out, sum(map(len, words)) + size + (len(words) + 2) * WORD_ROOM) < 0:
+        return
+    to = write_count(buf_tail(out), c"*", len(words) + (size > 0))
+    for word in words:
+        to = write_word(to, word, len(word))
+    if size:
+        to = write_word(to, p + s.args[AT_DATA].off, size)
+    buf_produce(out, to - buf_tail(out))
+
+
+cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out) noexcept nogil:
+    cdef size_t before = buf_len(out), at
+    cdef const Usual* usual
+    cdef size_t words
+    cdef char* to
+    cdef Span key
+    if s.number == 0:
+        write_other(p, s, out)
+        return buf_len(out) - before
+    usual = &USUAL[s.number - 1]
+    words = 1 + s.argi if usual.form == FORM_KEYS else 1 if usual.form == FORM_NO_OP else (
+        2 if usual.form == FORM_REMOVAL else 3 + (s.bulk_left > 0))
+    if buf_reserve(out, s.pos + KEY_MOST + (words + 2) * WORD_ROOM) < 0:
+        return 0
+    to = write_word(write_count(buf_tail(out), c"*", words), usual.row.name, usual.row.name_len)
+    if words > 1:
+        to = write_word(to, p + s.args[AT_KEY].off, s.args[AT_KEY].len)
+    if usual.form == FORM_KEYS:
+        at = s.args[AT_KEY].off + s.args[AT_KEY].len
+        while next_word(p, s.args[AT_LINE].len, &at, &key):
+            to = write_word(to, p + key.off, key.len)
+    elif words > 2:
+        to = write_line(to, p, s)
+        if words > 3:
+            to = write_word(to, p + s.args[AT_DATA].off, s.args[AT_DATA].len)
+    buf_produce(out, to - buf_tail(out))
+    return buf_len(out) - before
+
+
+def requests_in(bytes data, size_t step=0):
+    cdef RequestScan scan
+    cdef Buf out
+    cdef const char* p = data
+    cdef size_t at = 0, size = len(data), come = min(step, size) if step else size
+    cdef int framed
+    found = []
+    buf_init(&out)
+    request_scan_reset(&scan)
+    while at < size:
+        framed = next_text(p + at, come - at, &scan) if come > at else FRAME_MORE
+        if framed == FRAME_OK:
+            buf_clear(&out)
+            text_as_array(p + at, &scan, &out)
+            found.append((buf_ptr(&out)[:buf_len(&out)], scan.manner))
+            at += scan.pos
+            request_scan_reset(&scan)
+        elif framed == FRAME_ERROR or come == size:
+            break
+        else:
+            come = min(come + step, size)
+    buf_free(&out)
+    return found, scan.error_code

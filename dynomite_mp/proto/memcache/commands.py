@@ -1,0 +1,78 @@
+"""memcached's rows of the command table, and the form in which its requests travel.
+
+Between the client's node and the datastore a request is an array, as all that nodes tell each other; so logs, rings and
+copies need no second reader, and a key stands there as it is, be it binary:
+
+    set k 0 60 2 noreply / hi  -->  mc:set, k, "set k 0 60 2", "hi"  the datastore gets the last two, line ends and all
+    gat 60 a b                 -->  mc:gat, a, b, 60                 it gets a line made of these
+
+Replies travel as memcached words them, errors of nodes in their own form; the client's node rewords these (replies).
+The columns are those of proto.redis.commands, and ids follow those of its rows. A dot names a kind of a command.
+"""
+
+from enum import IntEnum
+from typing import Final
+
+from dynomite_mp.proto.redis.commands import Command
+
+_READ: Final = "read", "normal", "none", "none"
+_OVERWRITE: Final = "write", "normal", "overwrite", "effect:expire_at"
+_REMOVAL: Final = "write", "normal", "overwrite", "as_is"
+_LED: Final = "write", "normal", "lead", "effect:expire_at"
+_BY_VALUE: Final = "write", "normal", "lead", "effect:keys"
+_OWN_RACK: Final = "read", "rack_owner", "none", "none"
+_DESK: Final = "none", "answered", "none", "none"
+_ROWS: Final = (
+    # names, arity, keys, (access, routing, conflict, replicate)
+    ("get", -2, "1:-1:1", _READ),
+    ("gets", -2, "1:-1:1", ("write", "normal", "lead", "none")),  # only the lead's ids count
+    ("gat gats", -3, "1:-2:1", _LED),
+    ("set ms", 4, "1:1:1", _OVERWRITE),
+    ("add replace cas ms.led", 4, "1:1:1", _LED),
+    ("append prepend ms.more", 4, "1:1:1", _BY_VALUE),
+    ("incr decr ma", 3, "1:1:1", _BY_VALUE),
+    ("touch mg.led md.led", 3, "1:1:1", _LED),
+    ("delete", 2, "1:1:1", _REMOVAL),
+    ("md", 3, "1:1:1", _REMOVAL),
+    ("mg", 3, "1:1:1", _READ),
+    ("me", 3, "1:1:1", _OWN_RACK),
+    ("stats flush_all quit gat.long", -1, "none", _DESK),
+    # Of nodes: a reply that is known already, a request whose key is added to its reply here, a line for the own
+    # datastore, a value and its reading, "publish this key"
+    ("say echoing", -2, "none", _DESK),
+    ("local", 2, "none", ("none", "local_node", "none", "none")),
+    ("put", 4, "1:1:1", _REMOVAL),
+    ("peek publish.here", -2, "1:1:1", _OWN_RACK),
+    ("publish", 2, "1:1:1", _READ),
+)
+
+COMMANDS: Final = tuple(
+    Command(
+        f"mc:{name}", arity, keys, access, routing, *(("keys", "array") if "-" in keys else ("none", "none")), conflict,
+        replicate, "desk" if routing == "answered" else "none", "never", "same", "memcache",
+    )
+    for names, arity, keys, (access, routing, conflict, replicate) in _ROWS
+    for name in names.split()
+)  # fmt: skip
+WITH_IDS: Final = frozenset(
+    f"mc:{name}" for name in ("gets", "gats", "cas", "ms.led", "ms.more", "ma", "mg.led", "md.led")
+)
+"""Their requests or replies may have cas ids (cas_ids)."""
+
+
+class Manner(IntEnum):
+    """What a client is to hear of a reply; in the order of the enum of replies.pxd."""
+
+    STORING = 0
+    DELETING = 1
+    META = 2
+    VALUES = 3
+    NO_OP = 4
+    SILENT = 5
+    QUIET_MISS = 6
+    QUIET_SUCCESS = 7
+
+
+def word_of(row: Command) -> str:
+    """By which people know it."""
+    return row.name.removeprefix("mc:").partition(".")[0]

@@ -1,0 +1,99 @@
+"""What the other replicas are sent of a command that a key's lead has executed.
+
+Each datastore evicts by itself, so a replica may lack what the lead has, or have what the lead lacks. An effect never
+builds on what is there: it is a whole item, a removal, or a new expiry.
+
+    add, replace, cas, ms       the item of the request
+    append, incr, ma ..         the item as the lead has it afterwards (probes)
+    touch, gat, mg, md I        the same command, without ids and with what only the lead may decide left out
+
+Expiries in the requests at hand are absolute already.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from dynomite_mp.proto.memcache.items import Item, item_in, line_of, peek, put
+from dynomite_mp.proto.redis.requests import request
+
+UNCHANGED: Final = (b"NOT_", b"EX", b"NS", b"NF", b"EN", b"CLIENT_ERROR", b"ERROR", b"-")
+FAILED: Final = b"SERVER_ERROR"  # it may have removed the item that it could not replace
+
+Words = Sequence[bytes]
+
+
+def effect_of(words: Words, reply: bytes) -> bytes:
+    """Empty: nothing has changed."""
+    return EFFECTS[words[0]](words, reply) if words[0] in EFFECTS else b""
+
+
+def probe_of(words: Words) -> bytes:
+    return peek(words[1])
+
+
+def effect_of_probe(words: Words, reply: bytes, probed: bytes, now_ms: int) -> bytes | None:
+    """None: the datastore does not say what it has."""
+    if reply.startswith(UNCHANGED):
+        return b""
+    if not probed.startswith((b"VA ", b"EN")):
+        return None
+    is_binary = len(words) > 2 and words[2].startswith(b"m") and b"b" in _flags(words[2])
+    return put(words[1], item_in(probed, now_ms // 1000), is_binary=is_binary)
+
+
+def _flags(line: bytes, first: int = 2) -> dict[bytes, bytes]:
+    return {word[:1]: word[1:] for word in line[:-2].split(b" ")[first:] if word}
+
+
+def _stored(words: Words, reply: bytes) -> bytes:
+    if not reply.startswith(b"STORED"):
+        return b""
+    flags, expiry = [word for word in words[2].split(b" ") if word][2:4]
+    return put(words[1], Item(words[3][:-2], int(flags), int(expiry)))
+
+
+def _meta_stored(words: Words, reply: bytes) -> bytes:
+    flags = _flags(words[2], 3)
+    if reply.startswith(UNCHANGED):
+        return b""
+    if reply.startswith(FAILED) or (b"I" in flags and b"C" in flags):  # the lead may hold it as stale
+        return put(words[1], None)
+    item = Item(words[3][:-2], int(flags.get(b"F", 0)), int(flags.get(b"T", 0)))
+    return put(words[1], item, is_binary=b"b" in flags)
+
+
+def _meta_deleted(words: Words, reply: bytes) -> bytes:
+    flags = _flags(words[2])
+    if reply.startswith(UNCHANGED) and not (reply.startswith(b"NF") and b"C" not in flags):
+        return b""
+    if b"I" not in flags or b"x" in flags:
+        return put(words[1], None)
+    return request(b"mc:md.led", words[1], line_of(b"md", words[1], *_kept(flags, b"I", b"T")))
+
+
+def _meta_got(words: Words, reply: bytes) -> bytes:
+    """Where it has won, others are to say that somebody has; an item is only made where the lead has made one."""
+    if not reply.startswith((b"VA", b"HD")):
+        return b""
+    flags, said = _flags(words[2]), reply.partition(b"\r\n")[0].split(b" ")
+    is_empty = said[:2] == [b"VA", b"0"] or b"s0" in said
+    is_made = b"W" in said and b"X" not in said and (b"R" not in flags or is_empty)
+    if b"W" not in said and b"T" not in flags:
+        return b""
+    kept = _kept(flags, b"T", b"N" * is_made, b"R" * (b"W" in said))
+    return request(b"mc:mg.led", words[1], line_of(b"mg", words[1], *kept, is_binary=is_made and b"b" in flags))
+
+
+def _kept(flags: dict[bytes, bytes], *letters: bytes) -> list[bytes]:
+    """In the order of the request, on which it depends which expiry holds."""
+    return [letter + value for letter, value in flags.items() if letter in letters]
+
+
+EFFECTS: Final[dict[bytes, Callable[[Words, bytes], bytes]]] = {
+    **dict.fromkeys((b"mc:add", b"mc:replace", b"mc:cas"), _stored),
+    **dict.fromkeys((b"mc:gat", b"mc:gats"), lambda words, _: request(b"mc:gat", *words[1:])),
+    b"mc:touch": lambda words, _: request(*words),
+    b"mc:ms.led": _meta_stored,
+    b"mc:md.led": _meta_deleted,
+    b"mc:mg.led": _meta_got,
+}

@@ -1,0 +1,24 @@
+# memcached's replies. See replies.pyx; the functions are those of proto.protocol.
+from libc.stdint cimport uint8_t, uint64_t
+
+from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.proto.frames cimport ReplyScan, Span
+
+
+cdef enum:                          # commands.Manner
+    STORING = 0
+    DELETING = 1
+    META = 2
+    VALUES = 3
+    NO_OP = 4
+    SILENT = 5
+    QUIET_MISS = 6
+    QUIET_SUCCESS = 7
+
+cdef int next_answer(const char* p, size_t n, ReplyScan* s) noexcept nogil
+cdef bint is_refusal(const char* p, size_t n) noexcept nogil
+cdef uint64_t answer_digest(const CommandRow* row, const char* p, size_t n) noexcept nogil
+cdef int reword(uint8_t manner, const char* p, size_t n, Buf* out) noexcept nogil
+# Of the VALUE at p, within a whole reply: its size with its data, and its key; 0: there is none.
+cdef size_t value_at(const char* p, size_t n, Span* key) noexcept nogil

@@ -1,0 +1,104 @@
+"""Random commands, pipelined and cut anywhere, to a node and to a bare memcached: the same bytes come back.
+
+But for cas ids, of which each side uses its own, and the seconds that an item has left. In the end every replica has
+what the bare one has.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import itertools
+import random
+import re
+from collections.abc import Sequence
+
+from tests.accept.cluster_parts import Cluster, running_cluster
+from tests.accept.one_node import Findings
+from tests.e2e.harness import Node, wait_for
+from tests.load.memcache_client import BareMemcached, Text
+from tests.load.memcache_mix import CAS, KEYS, MemcacheMix
+
+TOPIC = "memcached"
+TITLE = "1: replies are those of a bare memcached"
+LAYOUTS = {"1": {"dc1": {"r1": "o"}}, "2x2": {"dc1": {"r1": "oo", "r2": "oo"}}}
+VALUE = re.compile(rb"VALUE (\S[^ ]*) (\d+) (\d+)(?: (\d+))?\r\n")
+NUMBERS = re.compile(rb"(?<= [ct])[1-9]\d*\b")
+
+
+class Side:
+    def __init__(self, client: Text, seed: int) -> None:
+        self._client = client
+        self._rng = random.Random(seed)
+        self._ids: dict[bytes, bytes] = {}
+
+    def ask(self, commands: Sequence[tuple[bytes, bytes]]) -> list[bytes]:
+        data = b"".join(text.replace(CAS, self._ids.get(key, b"99999999")) + b"\r\n" for key, text in commands)
+        data += b"version\r\n"
+        cuts = sorted(self._rng.randrange(len(data)) for _ in range(self._rng.choice((0, 1, 5))))
+        for begin, end in zip([0, *cuts], [*cuts, len(data)], strict=True):
+            self._client.sock.sendall(data[begin:end])
+        replies = []
+        try:
+            while not (reply := self._client.reply()).startswith(b"VERSION"):
+                replies.append(self._plain(reply))
+        except OSError as problem:
+            replies.append(b"%r at %r" % (problem, self._client.sock.getpeername()))
+        return replies
+
+    def _plain(self, reply: bytes) -> bytes:
+        parts, at = [], 0
+        while found := VALUE.match(reply, at):
+            at = found.end() + int(found[3]) + 2
+            parts += [*found.groups()[:3], b"with id" if found[4] else b"", reply[found.end() : at]]
+            self._ids |= {found[1]: found[4]} if found[4] else {}
+        line, end, data = reply[at:].partition(b"\r\n")
+        return b" ".join((*parts, NUMBERS.sub(b"#", line) + end + data))
+
+
+def store_of(node: Node) -> Text:
+    return Text(node.runtime_dir / "datastore.sock")
+
+
+def run(cluster: Cluster, count: int, seed: int) -> list[str]:
+    """What differs."""
+    mix, rng = MemcacheMix(seed, is_one_store=len(cluster.nodes) == 1), random.Random(seed)
+    with BareMemcached() as bare, bare.connect() as oracle, Text(rng.choice(cluster.nodes).host) as client:
+        assert client.call(b"flush_all") == b"OK\r\n"
+        sides = Side(client, seed), Side(oracle, seed)
+        while count > 0:
+            commands = [mix.next() for _ in range(rng.choice((1, 3, 20)))]
+            count -= len(commands)
+            ours, theirs = (side.ask(commands) for side in sides)
+            if ours != theirs:
+                place = next(at for at in itertools.count() if ours[at:][:1] != theirs[at:][:1])
+                asked = "\n".join(f"    {text[:200]!r}" for _, text in commands)
+                return [f"reply {place}: {ours[place:][:1]!r:.300}, not {theirs[place:][:1]!r:.300}, of\n{asked}"]
+        wanted = oracle.get(KEYS)
+
+    def unequal() -> list[str]:
+        found = []
+        for node in cluster.nodes:
+            with store_of(node) as store:
+                if store.get(KEYS) != {key: value for key, value in wanted.items() if node in cluster.owners(key)}:
+                    found.append(f"{node} has other items")
+        return found
+
+    with contextlib.suppress(AssertionError):
+        wait_for(lambda: not unequal(), 10)
+    return unequal()
+
+
+def main(argv: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(prog="memcached_01_dual", description=TITLE)
+    parser.add_argument("--short", action="store_true", help="2,000 commands")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--io-workers", type=int, default=1)
+    options, findings = parser.parse_args(argv), Findings()
+    count = 2000 if options.short else 50_000
+    for name, layout in LAYOUTS.items():
+        with running_cluster(layout, data_store="memcache", io_workers=options.io_workers) as cluster:
+            problems = run(cluster, count, options.seed)
+            findings.check(not problems, f"{name}: {count} commands, {'; '.join(problems) or 'all replies equal'}")
+            findings.check(not any("Traceback" in node.log() for node in cluster.nodes), "no defect in the nodes' logs")
+    return findings.code
