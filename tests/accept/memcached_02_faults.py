@@ -88,8 +88,8 @@ class Client(threading.Thread):
 
     def _swap(self, key: bytes) -> None:
         words, value = self._text.call(b"gets " + key).split(), b"%d" % (next(self._values) * 1000)
+        self._saw(key, words[5] if len(words) > 1 else None)
         if len(words) > 1:
-            self._saw(key, words[5])
             reply = self._text.call(b"cas %b 7 0 %d %b\r\n%b" % (key, len(value), words[4], value))
             if reply != b"EXISTS\r\n":  # else the lead has changed
                 self._wrote(key, reply, {value}, "unknown")
@@ -193,6 +193,7 @@ def main(argv: Sequence[str]) -> int:
     with cluster_with_stores(LAYOUT) as (cluster, stores):
         asked, owner, replica = cluster.nodes[:3]
         plan = [(kill_node, owner), (kill_memcached, owner), (kill_node, replica), (kill_memcached, replica)]
+        plan += [(kill_both, replica)]
         clients = [Client(asked, number) for number in range(CLIENTS)]
         for client in clients:
             client.start()

@@ -3,7 +3,7 @@ cimport cython
 from libc.stdint cimport uint16_t, uint64_t
 
 from dynomite_mp.cluster.replicas.past_numbers cimport PastNumbers
-from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.proto.command_lookup cimport EFFECT_NONE, CommandRow
 from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.completion cimport Answers
@@ -84,3 +84,8 @@ cdef class Fanout:
     cdef int target_changed(self, Conn target) except -1
     cdef void target_sent(self, Conn target, uint64_t waited_ns) noexcept
     cdef void count_reply(self, TargetConn conn, Slot* slot, size_t n, bint is_error) noexcept
+
+
+cdef inline bint reads_ids(const CommandRow* row) noexcept:
+    # It goes to the lead as a write does, for that datastore's cas ids, and changes nothing.
+    return row.has_ids and row.effect == EFFECT_NONE

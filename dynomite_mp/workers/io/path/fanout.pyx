@@ -699,7 +699,7 @@ cdef class Fanout:
     cdef bint may_repeat(self, Request* request) noexcept:
         """Whether a command that a lead was asked for can be sent again: whoever has it knows it by its id, and
         what its reply should be can be read."""
-        return request.mode == PLAN_LEAD and request.is_repeatable
+        return request.mode == PLAN_LEAD and (request.is_repeatable or reads_ids(command_row(request.command)))
 
     cdef int target_changed(self, Conn target) except -1:
         cdef DatastoreConn store

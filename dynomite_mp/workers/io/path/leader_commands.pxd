@@ -72,6 +72,7 @@ cdef class LeaderCommands:
     cdef int target_later(self, Conn target, Slot* slot, bytes data, const char* p, size_t n) except -1
     cdef int first_of_term(self, Request* request, const char* p, size_t n) except -1
     cdef int lost_lead(self, Request* request, int lost, const char* p, size_t n) except -1
+    cdef int read_again(self, Request* request, int lost, bytes copy) except -1
     cdef int repeat(self, Request* request, int lost, const CommandRow* row, const char* p, size_t n) except -1
     cdef int executed(self, Request* request, int what, const char* reply, size_t reply_len,
                       const char* p, size_t n) except -1

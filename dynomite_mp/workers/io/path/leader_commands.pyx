@@ -53,7 +53,7 @@ from dynomite_mp.workers.io.path.codes cimport E_NOT_LEAD, E_NO_LEAD, E_NO_MEMOR
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.errands cimport Errands
-from dynomite_mp.workers.io.path.fanout cimport Fanout
+from dynomite_mp.workers.io.path.fanout cimport Fanout, reads_ids
 from dynomite_mp.workers.io.path.leads cimport TERM_NS, Leads
 from dynomite_mp.workers.io.path.missed_writes cimport HINT_UNKNOWN, MissedWrites
 from dynomite_mp.workers.io.path.outcomes cimport Outcomes
@@ -339,7 +339,7 @@ cdef class LeaderCommands:
         request.is_lead_open = True
         request.lead_epoch = <unsigned char>self.shipping.lead_epoch
         self.shipping.open_leads[self.shipping.lead_epoch] += 1
-        if self.stamps.is_stamping and not request.is_foreign:
+        if self.stamps.is_stamping and not (request.is_foreign or reads_ids(row)):
             self.stamps.stamp_led(request)          # in the order in which the datastore executes
         taken = self.fanout.to_datastore(request, self.owners.table.my_rack, row, p, n, may_hold)
         if taken != TAKEN:
@@ -437,6 +437,8 @@ cdef class LeaderCommands:
         """
         cdef int rack, lead
         self.shipping.close_lead(request)
+        if reads_ids(command_row(request.command)):
+            return self.read_again(request, lost, p[:n])
         if n and self.owners.table.racks == 1 and self.owners.table.has_remote:
             # The datastore may execute it yet, and nobody would tell other datacenters: the key is compared there.
             self.unsure.copy_keys(request, p, n, REASON_DOUBT)
@@ -454,6 +456,13 @@ cdef class LeaderCommands:
                 if rack != lead:
                     self.missed.by_owner(request, rack, HINT_UNKNOWN, p, n)
         return self.answers.fail(request, E_UNKNOWN)
+
+    cdef int read_again(self, Request* request, int lost, bytes copy) except -1:
+        if not copy or request.is_lead_asked or request.state != REQUEST_WAITING:
+            return self.answers.fail(request, E_NOT_LEAD)
+        request.is_executed, request.is_declined = False, True
+        request.leads_tried |= <uint64_t>1 << lost
+        return self.ask_next(request, command_row(request.command), copy, len(copy), False)
 
     cdef int repeat(self, Request* request, int lost, const CommandRow* row, const char* p, size_t n) except -1:
         """To every rack at once: those that the lost lead has told know it by its id. Who leads now says the reply, as

@@ -100,6 +100,8 @@ class WarmUp:
         self._identity_file = state_file.with_name("datastore_run_id")
         self._whole = self._identity_file.read_bytes() if takes_over and self._identity_file.exists() else b""
         self._identity = self._whole
+        if not store.dialect.log_files and self._identity_file.exists():  # it keeps nothing: it may be new, as the node
+            self._identity = self._identity_file.read_bytes()
         self._is_first = not takes_over
         self._is_any_away = False  # of the sources, when they were asked last
         self._turns = FillingTurns(calls, lambda: copies.sources.local_address, lambda: copies.sources.sharing())
