@@ -275,11 +275,14 @@ def watch(cluster: Cluster, outcome: Outcome) -> None:
 
 
 def wait_idle(cluster: Cluster, until_s: float) -> None:
-    """Until no node writes any more."""
+    """Until no node writes any more, nor is being filled: a look that began then would outlast the limit."""
     written: list[int] = []
     while time.monotonic() < until_s - IDLE_S:
         before, written = written, [figures(node)["write_requests"] for node in cluster.nodes]
-        if before == written and not any(row["records"] for node in cluster.nodes for row in node.status()["hints"]):
+        if before == written and not any(
+            status["node_state"] != "NORMAL" or any(row["records"] for row in status["hints"])
+            for status in map(Node.status, cluster.nodes)
+        ):
             return
         time.sleep(IDLE_S)
 
