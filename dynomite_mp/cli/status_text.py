@@ -168,11 +168,12 @@ def ring_cells(row: RingRow) -> tuple[str, ...]:
 
 def activity(status: NodeStatus) -> str:
     rates = status.rates
+    by_command = ", ".join(f"{count} {word}" for word, count in status.memcached_requests.items())
     return (
         f"  {rates['requests']:.0f} requests/s ({rates['reads']:.0f} reads, {rates['writes']:.0f} writes,"
         f" {rates['errors']:.0f} errors), {size(int(rates['bytes_in']))}/s in, {size(int(rates['bytes_out']))}/s out\n"
         f"  {status.client_connections} clients, {status.requests_total} requests since start"
-    )
+    ) + (f"\n  {by_command}" if by_command else "")
 
 
 def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:

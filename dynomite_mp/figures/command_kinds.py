@@ -14,7 +14,7 @@ from dynomite_mp.proto.redis.commands import COMMANDS, command_class
 _ROWS: Final = (*COMMANDS, *memcache.COMMANDS)
 COMMAND_NAMES: Final = tuple(row.name for row in _ROWS)
 CLASS_OF_COMMAND: Final = {command_id: command_class(row) for command_id, row in enumerate(_ROWS, start=1)}
-MEMCACHE_WORDS: Final = dict(enumerate(map(memcache.word_of, memcache.COMMANDS), start=len(COMMANDS) + 1))
+_MEMCACHE_WORDS: Final = dict(enumerate(map(memcache.word_of, memcache.COMMANDS), start=len(COMMANDS) + 1))
 
 KINDS: Final = (
     "get",
@@ -64,6 +64,15 @@ KINDS_OF_NAME: Final[Mapping[str, tuple[str, ...]]] = {
     for names in _NAMES.values()
     for name in names.split()
 }
+
+
+def memcache_requests(counts: Sequence[int]) -> dict[str, int]:
+    """By command, of those that were asked for; `counts` are by id."""
+    found: dict[str, int] = {}
+    for command_id, count in enumerate(counts):
+        if count and (word := _MEMCACHE_WORDS.get(command_id)):
+            found[word] = found.get(word, 0) + count
+    return dict(sorted(found.items()))
 
 
 def counts_by_kind(command_names: Iterable[str], counts: Sequence[int]) -> dict[str, int]:

@@ -13,7 +13,6 @@ address) and for each other datacenter.
 Imports prometheus_client, so only the admin process may import it.
 """
 
-import collections
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
@@ -26,7 +25,7 @@ from prometheus_client.registry import Collector
 
 from dynomite_mp.enums import NodeState, ProcessState, Role
 from dynomite_mp.figures.cluster import datacenters_of, peers_of
-from dynomite_mp.figures.command_kinds import MEMCACHE_WORDS
+from dynomite_mp.figures.command_kinds import memcache_requests
 from dynomite_mp.figures.health import node_state
 from dynomite_mp.figures.node import NodeFigures, ProcessFigures, RingFigures
 from dynomite_mp.figures.processes import SystemFigures
@@ -283,13 +282,9 @@ def _requests(given: MetricsInput) -> Iterator[Metric]:
 
 
 def _memcache_requests(counts: Sequence[int]) -> Iterator[Metric]:
-    by_word = collections.Counter[str]()
-    for command_id, count in enumerate(counts):
-        if count and command_id in MEMCACHE_WORDS:
-            by_word[MEMCACHE_WORDS[command_id]] += count
-    if by_word:
+    if by_word := memcache_requests(counts):
         asked = _counter("memcached_requests", "requests of memcached's clients and of nodes by command", ("command",))
-        for word, count in sorted(by_word.items()):
+        for word, count in by_word.items():
             asked.add_metric((word,), count)
         yield asked
 

@@ -9,7 +9,7 @@ last ones, and they are shown as that.
 import os
 import time
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ from dynomite_mp.cluster.places import DISAGREES
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import NodeState, ProcessState, Role
 from dynomite_mp.figures.cluster import DatacenterStatus, PeerStatus, datacenters_of, peers_of
+from dynomite_mp.figures.command_kinds import memcache_requests
 from dynomite_mp.figures.health import NO_DATASTORE, node_state, ready
 from dynomite_mp.figures.node import NodeFigures, NodeIdentity, read_node
 from dynomite_mp.ipc.bulletin import HintRow, RepairRow
@@ -96,6 +97,7 @@ class NodeStatus:
     not_shown: int  # peers and members for which there was no room in shared memory
     doubtful_keys: int = 0  # whose replicas may differ, until they are compared
     doubtful_seconds: int = 0  # about how long that will take
+    memcached_requests: Mapping[str, int] = field(default_factory=dict)  # by command, since the start
 
 
 def find(config: Config) -> str | None:
@@ -157,6 +159,7 @@ def collect(slab_name: str, interval_s: float = 0.25) -> NodeStatus:
         not_shown=node.cluster.left_out,
         doubtful_keys=totals.get("doubtful_keys", 0),
         doubtful_seconds=totals.get("doubtful_keys_seconds", 0),
+        memcached_requests=memcache_requests(node.commands),
     )
 
 

@@ -107,6 +107,7 @@ def prepare_memcached(
     socket_path = runtime_dir / "datastore.sock"
     socket_path.unlink(missing_ok=True)
     argv = [binary.path, "-s", str(socket_path), "-a", "700", "-m", str(memory_bytes >> 20), "-t", str(threads)]
+    argv += ["-R", "1000"]  # requests of one connection in a row: each has a thread, and nobody waits behind it
     if os.geteuid() == 0:  # it wants to be told so; no other user could make the socket
         argv += ["-u", pwd.getpwuid(0).pw_name]
     return ManagedStore(binary, tuple(argv), str(data_dir), str(socket_path), str(data_dir / "datastore.log"))

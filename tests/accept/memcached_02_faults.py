@@ -1,4 +1,4 @@
-"""Three racks of two nodes under load; one node, worker or memcached after the other is killed or stands still.
+"""Three racks of two nodes under load; one node, worker or memcached after the other fails.
 
 Each client has keys of its own and knows what they may hold. No value is ever wrong, and none is missed. set, get and
 delete get no error; a command whose lead is lost may have an unknown outcome. FULL_S after a node is back, its
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import functools
 import itertools
 import os
 import random
@@ -18,7 +19,8 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from tests.accept.chaos_faults import signal_all
+from tests.accept import chaos_faults
+from tests.accept.chaos_faults import Cuts, HintDisks, Stage, Strike, signal_all
 from tests.accept.cluster_parts import Cluster, is_normal, running_cluster
 from tests.accept.one_node import Findings
 from tests.e2e.harness import Node, wait_for
@@ -130,6 +132,23 @@ OF_STORES: Sequence[Fault] = (kill_memcached, stop_memcached)
 FAULTS: Sequence[Fault] = (kill_node, kill_both, stop_node, *OF_STORES)
 
 
+def of_chaos(stage: Stage, rng: random.Random) -> list[Fault]:
+    """Those of its faults that ask nothing of the datastore."""
+
+    def fault_of(act: Callable[[Stage, Node, random.Random], Strike]) -> Fault:
+        @functools.wraps(act)
+        def fault(node: Node, _store: BareMemcached) -> Iterator[None]:
+            strike = act(stage, node, rng)
+            yield
+            strike.mend()
+            node.wait_ready(60)
+
+        return fault
+
+    cuts = (chaos_faults.cut_node, chaos_faults.cut_link) if stage.cuts.is_usable else ()
+    return list(map(fault_of, (chaos_faults.restart, chaos_faults.kill_supervisor, chaos_faults.kill_worker, *cuts)))
+
+
 @contextlib.contextmanager
 def cluster_with_stores(layout: dict[str, dict[str, str]], **conf: object) -> Iterator[tuple[Cluster, Stores]]:
     with contextlib.ExitStack() as stack:
@@ -186,8 +205,9 @@ def main(argv: Sequence[str]) -> int:
     rng, end_s = random.Random(options.seed), time.monotonic() + options.minutes * 60
 
     def at_random() -> Iterator[tuple[Fault, Node]]:
+        faults = [*FAULTS, *of_chaos(Stage(cluster, cuts, HintDisks()), rng)]
         while time.monotonic() < end_s:
-            fault = rng.choice(FAULTS)
+            fault = rng.choice(faults)
             yield fault, rng.choice(cluster.nodes[fault not in OF_STORES :])
 
     with cluster_with_stores(LAYOUT) as (cluster, stores):
@@ -197,10 +217,12 @@ def main(argv: Sequence[str]) -> int:
         clients = [Client(asked, number) for number in range(CLIENTS)]
         for client in clients:
             client.start()
+        cuts = Cuts()
         try:
             for fault, node in itertools.chain(plan[:2] if options.short else plan, at_random()):
                 findings.check(*strike(cluster, stores, clients, fault, node))
         finally:
+            cuts.remove()
             for client in clients:
                 client.is_over = True
                 client.join()

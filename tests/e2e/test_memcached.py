@@ -42,6 +42,7 @@ def held(node):
 def test_one_node_answers_as_memcached_does(alone):
     assert memcached_01_dual.run(alone, 3000, 1) == []
     assert 'memcached_requests_total{command="gets"}' in rest(alone.nodes[0], "/metrics")
+    assert alone.nodes[0].status()["memcached_requests"]["gets"] > 100
 
 
 def test_bad_input_gets_memcacheds_answer_and_costs_others_nothing(alone):

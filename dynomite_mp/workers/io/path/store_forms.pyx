@@ -10,6 +10,7 @@ Invariant: an effect names only keys that have the owners and the io worker of i
 for ever for the mending of a key that is not its own.
 """
 
+cimport cython
 from cpython.ref cimport Py_INCREF
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
@@ -25,6 +26,8 @@ from dynomite_mp.workers.links.request cimport SLOT_PART, SLOT_SELECT
 from dynomite_mp.ipc.messages import ANY_KEY
 
 
+@cython.no_gc
+@cython.freelist(1024)
 cdef class Recast:
     """What a slot keeps of its request where the bytes in the output are others."""
 
