@@ -177,6 +177,7 @@ class ReplicationWorker(Worker):
             missed=returning.missed,
             untold_ms=self._untold_ms,
             takes_over=self.context.boot > 1,
+            is_volatile=not self.context.dialect.log_files,
         )
         if store is not None and store.managed and self.context.boot == 1:  # else only this process is new
             if self.context.node_boot == 1:

@@ -68,7 +68,8 @@ T = TypeVar("T")
 
 class WarmUp:
     """One a replication process. `state_file` exists while a warm-up is not finished. `takes_over`: the node runs on,
-    but the process before this one has ended; which datastore it knew is on file."""
+    but the process before this one has ended; which datastore it knew is on file. `is_volatile`: datastores of this
+    kind keep nothing, so that counts after a start of the node too."""
 
     def __init__(
         self,
@@ -85,6 +86,7 @@ class WarmUp:
         missed: Callable[[], Awaitable[int]],
         untold_ms: Callable[[], int] = lambda: 0,
         takes_over: bool = False,
+        is_volatile: bool = False,
     ) -> None:
         self._calls = calls
         self._copies = copies
@@ -100,7 +102,7 @@ class WarmUp:
         self._identity_file = state_file.with_name("datastore_run_id")
         self._whole = self._identity_file.read_bytes() if takes_over and self._identity_file.exists() else b""
         self._identity = self._whole
-        if not store.dialect.log_files and self._identity_file.exists():  # it keeps nothing: it may be new, as the node
+        if is_volatile and self._identity_file.exists():
             self._identity = self._identity_file.read_bytes()
         self._is_first = not takes_over
         self._is_any_away = False  # of the sources, when they were asked last
