@@ -57,6 +57,7 @@ cdef class PeerOutConn(TargetConn):
     cdef bint is_next(self, Request* request) noexcept
     cdef bint may_join(self, Request* request, size_t n) noexcept
     cdef void seal(self) noexcept
+    cdef bint gathers(self) noexcept
     cdef Slot* enqueue_secret(self, int type, const char* data, size_t data_len, const char* p, size_t n)
     cdef int read_extension(self) except -1
     cdef int match(self, const char* p, size_t n) except -1

@@ -32,7 +32,9 @@ from dynomite_mp.proto.dnode.header cimport (
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
 from dynomite_mp.workers.links.conn cimport KEEP_BYTES
 from dynomite_mp.workers.links.hooks cimport DataPath
-from dynomite_mp.workers.links.request cimport SLOT_HANDSHAKE, SLOT_PROBE, SLOT_REQUEST, Request, Slot, slots_len
+from dynomite_mp.workers.links.request cimport (
+    SLOT_HANDSHAKE, SLOT_PROBE, SLOT_REQUEST, Request, Slot, slots_at, slots_len,
+)
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 from dynomite_mp.workers.links.value_writes cimport TOLD_ROOM
 
@@ -41,6 +43,7 @@ log = logging.getLogger("dynomite_mp.io")
 cdef enum:
     HEAD_ROOM = 512 + TOLD_ROOM
     AWAY_NS = 1000000000            # one that leads would have to stop for less
+    GATHER_NS = 3000000             # a lead that owes a reply for longer gets each request at once
     BATCH_MOST = 262144             # bytes of a batch; and of a write in it:
     BATCHED_MOST = 16384            # what a header more costs is nothing beside it
     SEVEN_DIGITS = 9999999          # of a payload length that is not known yet
@@ -185,8 +188,17 @@ cdef class PeerOutConn(TargetConn):
             self.batch_bytes = 0
 
     cdef int flush(self) except -1:
+        if self.is_for_leads and self.gathers():
+            return 0
         self.seal()
         TargetConn.flush(self)
+
+    cdef bint gathers(self) noexcept:
+        """Whether what is queued waits for the lead's next reply, behind which its own would come anyway. Only in a
+        crowd, and while the lead is quick: few clients, and those of a lead that is far, would pay with their time."""
+        return (self.poll.rest_ns > 0 and self.kept > 0 and self.cipher is None and not self.send_blocked
+                and buf_len(&self.outbuf) - self.kept < self.path.gather_bytes
+                and self.poll.now_ns < slots_at(&self.slots, self.slots.head).queued_ns + GATHER_NS)
 
     # ---- encrypted links
 
@@ -247,6 +259,8 @@ cdef class PeerOutConn(TargetConn):
             dnode_scan_reset(&self.head)
             reply_scan_reset(&self.scan)
             self.has_head = False
+        if self.is_for_leads and buf_len(&self.outbuf) > self.kept:
+            self.poll.mark_dirty(self)          # what was gathered meanwhile
         if self.inbuf.cap > KEEP_BYTES:
             buf_shrink_idle(&self.inbuf, 0)
         return 0
