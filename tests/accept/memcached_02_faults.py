@@ -201,11 +201,13 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--short", action="store_true", help="the local owner's node, and its memcached")
     parser.add_argument("--minutes", type=float, default=0.0)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--only", default="", help="of the faults at random, those whose names begin so")
     options, findings = parser.parse_args(argv), Findings()
     rng, end_s = random.Random(options.seed), time.monotonic() + options.minutes * 60
 
     def at_random() -> Iterator[tuple[Fault, Node]]:
         faults = [*FAULTS, *of_chaos(Stage(cluster, cuts, HintDisks()), rng)]
+        faults = [fault for fault in faults if fault.__name__.startswith(options.only)]
         while time.monotonic() < end_s:
             fault = rng.choice(faults)
             yield fault, rng.choice(cluster.nodes[fault not in OF_STORES :])

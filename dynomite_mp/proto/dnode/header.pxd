@@ -102,10 +102,12 @@ cpdef enum:                     # Extension.flags
     EXTENSION_LOCAL_ONLY = 1    # request: answer from your own datastore, no fail-over, no fan-out
     EXTENSION_LEAD = 2          # request: you are the key's lead; execute, then replicate the effect
     EXTENSION_RESENT = 4        # request: sent before, perhaps executed
+    EXTENSION_LACKED = 4        # reply of a lead: racks have missed the effect, and may not know; stamp has a bit for each
     EXTENSION_NOT_EXECUTED = 8  # reply: the request never reached the datastore; it counts as missed
     EXTENSION_FIRST = 8         # request: the first effect of its key since another node led it; contained says what
     #                             this one had before
     EXTENSION_STALE = 16        # reply: skipped, a newer write is there; stamp is that write's, if known
+    EXTENSION_NO_RELAY = 16     # request with EXTENSION_LEAD: not for another lead, which may lack the sender's writes
     EXTENSION_CATCHING_UP = 32  # reply to a write: counted from a value that may lack earlier writes, or all of them;
     #                             with FORCE_READ some at most, as in the reply to a read that was put off
     EXTENSION_FORCE_READ = 64   # request: read although you are catching up, and with CATCHING_UP although you may have

@@ -42,6 +42,7 @@ CALL_MS: Final = 800
 SEEN_S: Final = 3.0
 SIGHT_MS: Final = 500  # a node that answers another one within that is there
 LOOK_S: Final = 0.02
+ASIDE_S: Final = 1.5  # within that a node out of sight says that it has writes for this one (cut_links)
 
 Tell = Callable[[int, int, str, int], object]
 
@@ -49,7 +50,7 @@ Tell = Callable[[int, int, str, int], object]
 class Leadership:
     """One a replication process. `tell(worker, nonce, address, is_leading)` sends LEADING to an io worker;
     `is_lacking()`: this node has come back and knows of keys that are not whole yet; `owed(address)`: writes that it
-    keeps for another node."""
+    keeps for another node; `yields()`: one that cannot reach it has writes for it, and another one can lead."""
 
     def __init__(
         self,
@@ -58,6 +59,7 @@ class Leadership:
         tell: Tell,
         is_lacking: Callable[[], bool],
         owed: Callable[[str], int] = lambda _address: 0,
+        yields: Callable[[], bool] = lambda: False,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._calls = calls
@@ -65,6 +67,7 @@ class Leadership:
         self._tell_worker = tell
         self._is_lacking = is_lacking
         self._owed = owed
+        self._yields = yields
         self._local = ""
         self._others: tuple[str, ...] = ()  # nodes of the other racks of this datacenter
         self._neighbours: tuple[str, ...] = ()  # of its own rack: they ask it, and have nothing to agree to
@@ -79,7 +82,7 @@ class Leadership:
         self._task: asyncio.Task[None] | None = None
         self.is_leading = False
         self._is_believed = True  # others may take this node for a lead; what a process before this one said is unknown
-        self._withdrawn_s = 0.0
+        self._withdrawn_s = self._aside_until_s = 0.0
         calls.handlers["lead"] = self._on_lead
         calls.handlers["sees"] = self._on_sees
         calls.handlers["leads"] = self._on_leads
@@ -116,6 +119,12 @@ class Leadership:
         if self._ready.get(worker) != since_ns:
             self._paused.set()
             self._ready[worker] = since_ns
+            self._changed.set()
+
+    def note_kept(self) -> None:
+        """It may have to yield."""
+        if self.is_leading and not self._wants():
+            self._paused.set()
             self._changed.set()
 
     def note_seen(self, nonce: int, is_known: bool) -> None:
@@ -171,8 +180,14 @@ class Leadership:
 
     async def _settle(self, address: str) -> None:
         """As long as another node hears it say that it leads, it does, and this node asks it by way of others."""
+        was_seen = False
         while any(await asyncio.gather(*(self._is_seen(by, address) for by in self._others if by != address))):
+            was_seen = True
             await asyncio.sleep(RETRY_S)
+        if was_seen:  # what it executed last has reached those who saw it, and not this node
+            self._aside_until_s = self._loop.time() + ASIDE_S
+            self.note_kept()
+            await self._tell(self._local, Lead.NO)
         log.info("no node sees %s lead any more: others lead its keys", address)
         self._leaders.pop(address, None)
         await self._tell(address, Lead.NO)
@@ -202,7 +217,7 @@ class Leadership:
     async def _run(self) -> None:
         pause_s: float | None
         while True:
-            pause_s = RETRY_S if self._wants() and not self.is_leading else REPEAT_S
+            pause_s = RETRY_S if self._is_able() and not self.is_leading else REPEAT_S
             if not self._others:
                 pause_s = None  # nobody to tell
             try:
@@ -215,6 +230,9 @@ class Leadership:
                 await self._step()
 
     def _wants(self) -> bool:
+        return self._is_able() and not self._yields() and self._loop.time() >= self._aside_until_s
+
+    def _is_able(self) -> bool:
         return all(self._ready.get(worker, False) for worker in range(self._workers))
 
     async def _step(self) -> None:

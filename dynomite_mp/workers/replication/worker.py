@@ -49,6 +49,7 @@ from dynomite_mp.workers.replication.catch_up.known_to_peers import KnownPlace
 from dynomite_mp.workers.replication.catch_up.store_copy import StoreCopy
 from dynomite_mp.workers.replication.catch_up.store_lending import StoreLending
 from dynomite_mp.workers.replication.catch_up.warm_up import KEEPS_NOTHING, NEW, WarmUp
+from dynomite_mp.workers.replication.cut_links import CutLinks
 from dynomite_mp.workers.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.workers.replication.datacenters.mesh import WanMesh
 from dynomite_mp.workers.replication.datacenters.path import WanPath
@@ -114,8 +115,10 @@ class ReplicationWorker(Worker):
             lambda worker, nonce, address, is_leading: self.proxies.io(worker).leading(nonce, address, is_leading),
             lambda: self.returning.is_lacking,
             lambda address: self.hints.pending(address),
+            lambda: self._cut_links.yields,
         )
         self.hints = self._missed_writes()
+        self._cut_links = CutLinks(self.calls, self.hints.pending, lambda: self._leadership.is_leading, self._on_kept)
         self._syncs: list[asyncio.Task[None]] = []
         self._log_sync = log_sync_of(context)
         self._dropped: dict[Endpoint, int] = {}  # records that io workers gave up, as far as it was told to the lanes
@@ -164,6 +167,7 @@ class ReplicationWorker(Worker):
                 self.calls, store, self._store, replication, lambda: not self.returning.is_returning
             )
         returning = Returning(self.calls, self.copies, self._tell_return, config.io_workers, config.catch_up_max_ms)
+        returning.is_kept_at = self._cut_links.keeps_writes
         self.warm_up = WarmUp(
             self.calls,
             self.copies,
@@ -232,6 +236,7 @@ class ReplicationWorker(Worker):
         self._all_nodes.close()
         self._roll_call.close()
         self._leadership.close()
+        self._cut_links.close()
         self._arrivals.close()
         for sync in self._syncs:
             sync.cancel()
@@ -318,6 +323,11 @@ class ReplicationWorker(Worker):
 
     def on_lane_watch(self, sender: Endpoint, address: str, number: int) -> None:
         self.hints.watch(sender.index, address, number)
+        self._cut_links.note_missed(address)
+
+    def _on_kept(self) -> None:
+        self.returning.note_kept()
+        self._leadership.note_kept()
 
     def _tell_return(self, worker: int, missing: Missing, episode: int) -> None:
         self.proxies.io(worker).node_return(missing, episode)
@@ -388,6 +398,7 @@ class ReplicationWorker(Worker):
         self.calls.swap(topology)
         self.hints.swap(topology)
         self._leadership.swap(topology)
+        self._cut_links.swap(topology)
         racks = topology.local_dc.racks
         self._replicas = [node.address for rack in racks for node in rack.nodes] if len(racks) > 1 else []
         self.copies.offers.sources = self._sources(topology)

@@ -16,6 +16,7 @@ from dynomite_mp.workers.io.worker import IoWorker
 from dynomite_mp.workers.replication.calls import CallError, PeerCalls
 from dynomite_mp.workers.replication.catch_up.keys_from_leads import KeysFromLeads
 from dynomite_mp.workers.replication.catch_up.warm_up import WarmUp
+from dynomite_mp.workers.replication.cut_links import CutLinks
 from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.hint_lane import HintLane
 from dynomite_mp.workers.replication.leader_handover import Leadership
@@ -29,6 +30,11 @@ KILLED = ("process-killed", "node-killed")
 @mutant("reads_at_once", "a node that may lack writes serves reads", BACK, WayBack, "_set")
 def _(right: Any) -> Any:
     return lambda self, missing: right(self, Missing.NOTHING)
+
+
+@mutant("cut_untold", "who lacks writes over a cut link is not told", ("own-writes-over-a-cut",), CutLinks, "note_missed")
+def _(_right: Any) -> Any:
+    return lambda _self, _address: None
 
 
 @mutant("missed_is_lost", "what a replica missed is not brought", BACK, HintLane, "_send_writes")

@@ -9,6 +9,7 @@
         at 1..2  kill node any for 0.5..3 s
         at 1..2  kill io, stop store any for 0.1..2 s         one of them
         at 1.5   ask dc1.a SET k 1       by a client of its own
+        at 2     ask dc1.a INCR k -> 2; GET k -> 2            one after the other, and what `right` expects
         holds    equal exact right
         within   10 s                    after the last answer; default: SETTLE_S
 

@@ -162,10 +162,17 @@ class Stage:
             self.wires.after_parcels(self.rng.randrange(PARCELS_OF_A_REQUEST), strike)
 
     def ask(self, node: SimNode, words: Sequence[str]) -> None:
-        """One request on a connection of its own; its reply is noted."""
+        """Requests on a connection of their own, each when the one before is answered; the replies are noted."""
+        first, _, later = " ".join(words).partition("; ")
+        asked, _, wanted = first.partition(" -> ")
+        words = asked.split()
 
         def on_data(data: bytes) -> None:
-            self.note(f"{node.place.name} answered {' '.join(words)}: {data!r}")
+            self.note(f"{node.place.name} answered {asked}: {data!r}")
+            if wanted and data.split()[-1].lstrip(b":") != wanted.encode():
+                self.note_wrong(f"{node.place.name} answered {asked} with {data!r}, not {wanted}")
+            if later:
+                self.ask(node, later.split())
             if (
                 words[0] == "INCR"
                 and data[:1] == b":"

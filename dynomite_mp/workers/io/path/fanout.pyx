@@ -33,9 +33,9 @@ from dynomite_mp.cluster.route cimport (
 from dynomite_mp.ipc.message_codec cimport ACK_ALL_NODES, ACK_ANY, ACK_NONE, ACK_READ, ACK_WRITE
 from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_len, buf_ptr
 from dynomite_mp.proto.dnode.header cimport (
-    DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_CATCHING_UP, EXTENSION_FORCE_READ, EXTENSION_LATER, EXTENSION_LEAD,
-    EXTENSION_LEVEL_SHIFT, EXTENSION_LOCAL_ONLY, EXTENSION_MOST, EXTENSION_NOT_EXECUTED, EXTENSION_RESENT,
-    EXTENSION_STALE, Extension, encode_extension,
+    DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_CATCHING_UP, EXTENSION_FORCE_READ, EXTENSION_LACKED, EXTENSION_LATER,
+    EXTENSION_LEAD, EXTENSION_LEVEL_SHIFT, EXTENSION_LOCAL_ONLY, EXTENSION_MOST, EXTENSION_NO_RELAY,
+    EXTENSION_NOT_EXECUTED, EXTENSION_RESENT, EXTENSION_STALE, Extension, encode_extension,
 )
 from dynomite_mp.proto.command_lookup cimport (
     ACCESS_WRITE, CONFLICT_COMMUTE, CONFLICT_OVERWRITE, KEYS_NONE, ROUTING_ALL_NODES, ROUTING_LOCAL_NODE,
@@ -124,6 +124,8 @@ cdef class Fanout:
             extension.flags |= EXTENSION_LEAD | <uint32_t>request.level << EXTENSION_LEVEL_SHIFT
             if request.level == LEVEL_EACH_SAFE_QUORUM:
                 extension.flags |= EXTENSION_LATER
+            if self.path.now_ns < self.missed.unaware_until_ns:
+                extension.flags |= EXTENSION_NO_RELAY
         elif request.is_forced:
             extension.flags = EXTENSION_FORCE_READ
             if self.staleness.takes_nothing(request):
@@ -240,6 +242,8 @@ cdef class Fanout:
         if request.is_foreign and not request.is_write:
             return self.steps.asked_to_publish(request, p, n)
         if request.mode == PLAN_ONE_READ:
+            if self.path.now_ns < self.staleness.detours_until_ns:
+                self.staleness.take_detour(request)
             return self.read_next(request, row, p, n, request.parent == NULL)
         return self.copy_to_racks(request, row, p, n, self.owners.table.my_rack, request.parent == NULL)
 
@@ -567,6 +571,9 @@ cdef class Fanout:
                 return 0
             asked = buf_ptr(&conn.outbuf)           # it may have moved
             as_asked(slot, &asked, &asked_len)
+        if request.mode == PLAN_LEAD and type(conn) is PeerOutConn and (
+                (<PeerOutConn>conn).reply_marks & EXTENSION_LACKED):
+            self.staleness.note_lacked(request, (<PeerOutConn>conn).reply_stamp)
         self.outcomes.outcome(request, slot.rack, what, p, n, asked, asked_len)
         request_release(request)
         return 0
@@ -693,6 +700,8 @@ cdef class Fanout:
                     self.missed.by_target(request, conn, HINT_UNKNOWN, p, n)
                 self.outcomes.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, p, n)
                 request_release(request)
+            elif request != NULL and request.is_owed and not is_store:
+                self.missed.may_be_unaware()
             offset += slots_at(&conn.slots, at).size  # not `slot`: what has gone on may have made them move
         return 0
 

@@ -41,7 +41,7 @@ from dynomite_mp.cluster.route cimport (
 from dynomite_mp.ipc.clock cimport unix_ms
 from dynomite_mp.ipc.message_codec cimport COPY_DISORDERED, COPY_UNHEARD
 from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.dnode.header cimport EXTENSION_RESENT
+from dynomite_mp.proto.dnode.header cimport EXTENSION_NO_RELAY, EXTENSION_RESENT
 from dynomite_mp.proto.command_lookup cimport (
     ACCESS_WRITE, CLASS_LEAD, CONFLICT_LEAD, CONFLICT_ORDERED, EFFECT_EXPIRE_AT, EFFECT_KEYS, CommandRow, command_row,
 )
@@ -279,7 +279,7 @@ cdef class LeaderCommands:
             request.conflict = CONFLICT_LEAD
         if self.may_execute(request):
             taken = self.execute(request, row, p, n, True)
-        elif not request.is_foreign:
+        elif not (request.is_foreign or request.marks & EXTENSION_NO_RELAY):
             taken = self.relay(request, row, p, n)
         if taken != DOWN:
             return taken

@@ -26,6 +26,9 @@ from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport UNFIT_SIZE, Request
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
+cdef enum:
+    UNAWARE_NS = 2000000000         # by then others have told it (workers.replication.cut_links)
+
 
 cdef class MissedWrites:
     def __cinit__(self, DataPath path, Owners owners, UnsureKeys unsure):
@@ -68,9 +71,14 @@ cdef class MissedWrites:
         self.missed_ns[node] = self.path.now_ns
         if not is_known:
             self.behind_since[node] = self.path.now_ns
+            self.may_be_unaware()
             self.mark_behind(node, True)
             self.watch_lane(node, 1)
         return 0
+
+    cdef void may_be_unaware(self) noexcept:
+        """A replica has begun to miss writes, or has become silent while it owes the reply to one."""
+        self.unaware_until_ns = self.path.now_ns + UNAWARE_NS
 
     cdef int watch_lane(self, bytes node, uint64_t number) except -1:
         if self.on_behind is not None:

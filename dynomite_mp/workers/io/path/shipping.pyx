@@ -17,7 +17,7 @@ from dynomite_mp.cluster.replicas.write_table cimport key_hash
 from dynomite_mp.cluster.route cimport LEVEL_EACH_SAFE_QUORUM, LEVEL_ONE, NO_OWNER, PLAN_EFFECT
 from dynomite_mp.ipc.message_codec cimport ACK_NONE, ACK_WRITE, COPY_DISORDERED
 from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.dnode.header cimport EXTENSION_FIRST, EXTENSION_RESENT
+from dynomite_mp.proto.dnode.header cimport EXTENSION_FIRST, EXTENSION_LACKED, EXTENSION_RESENT
 from dynomite_mp.proto.command_lookup cimport (
     ACCESS_WRITE, CONFLICT_LEAD, CONFLICT_ORDERED, CONFLICT_OVERWRITE, CONFLICT_WHOLE, CommandRow, command_row,
 )
@@ -266,6 +266,9 @@ cdef class Shipping:
         self.close_lead(request)
         if self.fanout.forms.messages:
             self.fanout.forms.is_everywhere(request)
+        if missed and request.is_lead_asked and not request.is_foreign and (
+                self.path.now_ns < self.missed.unaware_until_ns):
+            request.reply_marks, request.stamp = EXTENSION_LACKED, <uint32_t>missed
         while missed:
             missed &= missed - 1
             applied -= 1

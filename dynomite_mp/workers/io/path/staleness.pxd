@@ -1,6 +1,6 @@
 # The face of staleness.pyx: what replicas may lack, and what that makes of their replies.
 cimport cython
-from libc.stdint cimport uint8_t, uint16_t, uint32_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.leads cimport Leads
@@ -43,7 +43,11 @@ cdef class Staleness:
     cdef bint is_store_closed       # the datastore gets the content of another one: neither reads nor writes
     cdef bint was_whole             # this node has had keys before
     cdef bint was_away              # is_catching_up was MISSING_EVERYTHING: what clients know may be missing here
+    cdef set detours                # nodes of this rack that are read last
+    cdef uint64_t detours_until_ns
 
+    cdef int note_lacked(self, Request* request, uint64_t racks) except -1
+    cdef int take_detour(self, Request* request) except -1
     cdef void put_off(self, Request* request, int missing, int rack) noexcept
     cdef void put_off_by(self, Request* request, TargetConn conn, int rack) noexcept
     cdef bint takes_nothing(self, Request* request) noexcept

@@ -10,7 +10,9 @@ What it is not: it sends nothing; fanout asks it.
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
 from dynomite_mp.cluster.route cimport NO_OWNER, PLAN_LEAD, PLAN_LOCAL, PLAN_ONE_READ, PLAN_ONE_WRITE
-from dynomite_mp.proto.dnode.header cimport EXTENSION_CATCHING_UP, EXTENSION_FORCE_READ, EXTENSION_LOCAL_ONLY
+from dynomite_mp.proto.dnode.header cimport (
+    EXTENSION_CATCHING_UP, EXTENSION_FORCE_READ, EXTENSION_LACKED, EXTENSION_LOCAL_ONLY,
+)
 from dynomite_mp.proto.command_lookup cimport CONFLICT_OVERWRITE
 from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.codes cimport E_STATE, RACKS_WATCHED
@@ -26,6 +28,7 @@ from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 cdef enum:
     LANE_WAIT_NS = 1000000000       # a read waits so long for a replica to get what it missed
+    DETOUR_NS = 2000000000          # by then one that a lead cannot reach knows that it lacks writes
 
 
 cdef class Staleness:
@@ -37,6 +40,22 @@ cdef class Staleness:
         self.leads = leads
         self.admission = admission
         self.missed = missed
+
+    cdef int note_lacked(self, Request* request, uint64_t racks) except -1:
+        """Its lead has executed it, and these racks have missed it."""
+        cdef int mine = self.owners.table.my_rack
+        if request.is_lead_asked:                   # it was relayed, and is not sent again from here
+            request.reply_marks, request.stamp = EXTENSION_LACKED, racks
+        if racks >> (mine & 63) & 1:
+            if self.path.now_ns >= self.detours_until_ns:
+                self.detours = set()
+            self.detours.add(self.owners.table.owner(mine, request.token))
+            self.detours_until_ns = self.path.now_ns + DETOUR_NS
+        return 0
+
+    cdef int take_detour(self, Request* request) except -1:
+        request.read_from = self.owners.table.owner(self.owners.table.my_rack, request.token) in self.detours
+        return 0
 
     cdef void put_off(self, Request* request, int missing, int rack) noexcept:
         """A replica did not take a read because of what it may lack. Of one that lacks little an old value is better

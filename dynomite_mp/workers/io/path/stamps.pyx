@@ -19,8 +19,8 @@ from dynomite_mp.cluster.route cimport PLAN_LEAD
 from dynomite_mp.ipc.clock cimport unix_ns
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr, buf_reserve
 from dynomite_mp.proto.dnode.header cimport (
-    EXTENSION_CONTAINED, EXTENSION_FIRST, EXTENSION_LATER, EXTENSION_MOST, EXTENSION_ORIGIN, EXTENSION_RESENT,
-    EXTENSION_RUN, EXTENSION_STALE, EXTENSION_STAMP, Extension, encode_extension,
+    EXTENSION_CONTAINED, EXTENSION_FIRST, EXTENSION_LACKED, EXTENSION_LATER, EXTENSION_MOST, EXTENSION_ORIGIN,
+    EXTENSION_RESENT, EXTENSION_RUN, EXTENSION_STALE, EXTENSION_STAMP, Extension, encode_extension,
 )
 from dynomite_mp.proto.frames cimport Span
 from dynomite_mp.workers.io.path.owners cimport Owners
@@ -241,7 +241,7 @@ cdef class Stamps:
             extension.clock = self.clock.reading(self.turn_unix_ns())
         extension.flags = request.reply_marks
         extension.protocol = 2 + request.group
-        if request.reply_marks & EXTENSION_STALE:
+        if request.reply_marks & (EXTENSION_STALE | EXTENSION_LACKED):
             extension.fields = EXTENSION_STAMP
             extension.stamp = request.stamp
         return encode_extension(data, &extension)

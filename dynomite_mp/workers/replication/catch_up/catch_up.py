@@ -5,7 +5,7 @@
     its datastore was lost and is back      RESUMING --NODE_EVENT-->       begin()
     its event loop stood still (SIGSTOP)    RESUMING --NODE_EVENT-->       begin()
     a peer's io worker sees it again        RESUMING --NODE_EVENT-->       begin()
-    a peer holds hints for it                                              begin(), by the call `resume`
+    a peer holds hints for it                                              begin(), by the call `resume`, or cut_links
                                             <--NODE_RETURN-- told at once, when only keys are missing that it knows,
                                                              and when it is over
 
@@ -70,6 +70,7 @@ class Returning:
         self._missing = Missing.NOTHING
         self._is_heard = False  # whether any peer has answered
         self.steps: list[Step] = []
+        self.is_kept_at: Callable[[str], bool] = lambda _peer: False  # as others say of one that does not answer
         self.times = 0
         calls.handlers["resume"] = self._on_resume
 
@@ -96,10 +97,13 @@ class Returning:
         self.begin(what, missing)
 
     async def _on_resume(self, *_args: object) -> bool:
+        self.note_kept()
+        return True
+
+    def note_kept(self) -> None:
         """A peer holds hints for this node."""
         if not self.is_returning:
             self.begin("a peer holds hints for this node", Missing.WRITES)
-        return True
 
     def begin(self, reason: str, missing: Missing) -> None:
         """Again from the start, if it is going on already."""
@@ -238,5 +242,5 @@ class Returning:
             answer = await self._calls.call(peer, "hints", self._own, timeout_ms=ANSWER_MS, is_hasty=True)
         except CallError as failure:
             log.debug("hints at %s: %s", peer, failure)
-            return None
+            return (1, False) if self.is_kept_at(peer) else None
         return int(answer[0]), bool(answer[1])
