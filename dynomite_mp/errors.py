@@ -280,7 +280,6 @@ _LATER: tuple[Row, ...] = (
         " datastore itself",
     ),
     ("line_too_long", "-ERR dynomite-mp: the line does not end; send fewer keys at a time, and values as announced"),
-    ("binary_protocol", "-ERR dynomite-mp: memcached's binary protocol is not served; switch the client to text"),
     ("not_everywhere", "-ERR dynomite-mp: some nodes do not answer, and keep their items; see dynomite-mp status"),
 )
 

@@ -14,9 +14,11 @@ cdef struct Protocol:
     bint (*peek_key)(const char* p, size_t n, Span* key) noexcept nogil
 
     # Where clients and datastores speak otherwise than nodes: a client's request, which `line` makes one of nodes; what
-    # the client hears of the reply; what the datastore gets. The last two are NULL where all speak alike
+    # is kept of it behind the `notes` of earlier ones; what the client hears of the reply, by the first of these; what
+    # the datastore gets. The last three are NULL where all speak alike
     int (*next_of_client)(const char* p, size_t n, RequestScan* s) noexcept nogil
-    int (*for_client)(uint8_t manner, const char* p, size_t n, Buf* out) noexcept nogil
+    int (*note)(const char* p, const RequestScan* s, Buf* notes) noexcept nogil
+    int (*for_client)(Buf* notes, const char* p, size_t n, Buf* out) except -1
     int (*for_store)(const char* p, const RequestScan* s, Buf* out) except -1
     # A datastore may refuse a value before it has all of it, and then passes over the rest
     bint refuses_early

@@ -9,11 +9,12 @@ What it is not: it has no state, and decides nothing; who asks goes by DataPath.
 from dynomite_mp.proto.buffer cimport Buf, buf_append
 from dynomite_mp.proto.command_lookup cimport CommandRow, command_lookup
 from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.proto.memcache.client_notes cimport as_noted, note_request
 from dynomite_mp.proto.memcache.client_text cimport limit_data, next_text, text_as_array
 from dynomite_mp.proto.memcache.forms cimport (
     conflict_of_effect, id_of, own_row, put_about_key, with_absolute_expiry, write_text,
 )
-from dynomite_mp.proto.memcache.replies cimport answer_digest, is_refusal, next_answer, reword
+from dynomite_mp.proto.memcache.replies cimport answer_digest, is_refusal, next_answer
 from dynomite_mp.proto.memcache.retrievals cimport Retrievals
 from dynomite_mp.proto.redis.databases cimport in_database, put_select, without_database
 from dynomite_mp.proto.redis.effects cimport (
@@ -152,7 +153,8 @@ cdef int probed_memcache(const CommandRow* row, const char* p, RequestScan* s, c
 cdef Protocol MEMCACHE = REDIS
 MEMCACHE.next_of_client = next_text
 MEMCACHE.line = text_as_array
-MEMCACHE.for_client = reword
+MEMCACHE.note = note_request
+MEMCACHE.for_client = as_noted
 MEMCACHE.for_store = write_text
 MEMCACHE.refuses_early = True
 MEMCACHE.next_reply = next_answer

@@ -12,6 +12,8 @@ the ledger that its one client keeps; counters that all clients increment are ad
 
 `--rate full` adds writes of six kinds as fast as the nodes take them (tests.load.full_load), and `--layout` has several
 nodes a rack; then the replicas of those keys are compared as well, and what was counted is added up.
+With `--memcached` that is the datastore and the protocol; it has no lists, and no counter is shared: of two increments
+on two sides one stays.
 
 Counted against the run: values that are wrong, lost or doubled; processes that ended and were not meant to; replicas
 that never became equal. The share of requests that were acknowledged is printed: clients do not retry, but a client
@@ -331,6 +333,7 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--go-on", action="store_true", help="after a fault whose replicas do not become equal")
     parser.add_argument("--persistence", default="mixed", choices=("none", "aof_everysec", "mixed"))
     parser.add_argument("--keep-logs", metavar="DIR", help="where the logs of all nodes go; of a failed run: /tmp")
+    parser.add_argument("--memcached", action="store_true", help="not with `--rate full`")
     parser.add_argument("--short", action="store_true", help="one minute")
     options = parser.parse_args(list(argv))
     options.kinds = options.kinds.split(",")
@@ -338,6 +341,8 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     options.rate = float(POLITE if options.is_full else options.rate)
     if unknown := set(options.kinds) - ALL_FAULTS.keys():
         parser.error(f"no such fault: {', '.join(sorted(unknown))}")
+    if options.memcached and options.is_full:
+        parser.error("the load at full speed is one of Redis")
     if options.short:
         options.minutes = 1.0
     return options
@@ -357,7 +362,7 @@ def running_stage(options: argparse.Namespace) -> Iterator[Stage]:
                 first, *newer[node.host] = stores[place % len(stores)]
                 node.environ["PATH"] = f"{first}:{os.environ['PATH']}"
             kept = ("none", "aof_everysec")[place % 2] if options.persistence == "mixed" else options.persistence
-            node.conf["datastore_persistence"] = kept
+            node.conf |= {"data_store": "memcache"} if options.memcached else {"datastore_persistence": kept}
             if OFFSET_KEY in SETTINGS:
                 node.conf[OFFSET_KEY] = rng.randint(-OFFSET_MS_MOST, OFFSET_MS_MOST)
             if "fill-disks" in options.kinds:
@@ -383,8 +388,9 @@ def _plan(stage: Stage, datacenter: str, options: argparse.Namespace, seed: int)
         timeout_s=2.0,
         seed=seed,
         delete_share=0.05,
-        shared=tuple(b"chaos:shared:%d" % n for n in range(4)),
+        shared=tuple(b"chaos:shared:%d" % n for n in range(0 if options.memcached else 4)),
         fail_over=True,
+        is_memcache=options.memcached,
     )
 
 

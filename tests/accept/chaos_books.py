@@ -18,6 +18,7 @@ from typing import Any
 
 from tests.accept.cluster_parts import many
 from tests.e2e.harness import Node
+from tests.load.memcache_client import Text
 from tests.load.steady import SteadyLoad
 from tests.load.steady_ledger import Entry, Ledger, make_value, sequence_of
 
@@ -60,6 +61,9 @@ class Books:
         asked = [pair for ledger in self._ledgers for pair in ledger.reads()]
         asked += [(key, (b"GET", key)) for key in self._shared()]
         asked = [(key, words) for key, words in asked if node.host in self._owners(key)]
+        if node.conf.get("data_store") == "memcache":
+            with Text(node.runtime_dir / "datastore.sock") as text:
+                return dict.fromkeys(keys := [key for key, _ in asked]) | text.get(keys)
         with node.store() as store:
             replies = many(store, [words for _, words in asked])
         return {key: reply for (key, _), reply in zip(asked, replies, strict=True)}

@@ -1,7 +1,7 @@
 """Random commands, pipelined and cut anywhere, to a node and to a bare memcached: the same bytes come back.
 
-But for cas ids, of which each side uses its own, and the seconds that an item has left. In the end every replica has
-what the bare one has.
+But for cas ids, of which each side uses its own, the seconds that an item has left and, in the binary protocol, blanks
+behind a number. In the end every replica has what the bare one has.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from tests.accept.one_node import Findings
 from tests.e2e.harness import Node, wait_for
 from tests.load.memcache_client import BareMemcached, Text
 from tests.load.memcache_mix import CAS, KEYS, MemcacheMix
+from tests.load.memcache_packets import KEYS as BINARY_KEYS
+from tests.load.memcache_packets import Packet, Packets, random_packet
 
 TOPIC = "memcached"
 TITLE = "1: replies are those of a bare memcached"
@@ -89,6 +91,46 @@ def run(cluster: Cluster, count: int, seed: int) -> list[str]:
     return unequal()
 
 
+def plain(reply: Packet, cas: int) -> Packet:
+    return reply._replace(cas=cas, value=reply.value.rstrip(b" ") if reply.extras else reply.value)
+
+
+def in_binary(client: Packets, ids: dict[bytes, int], packets: Sequence[Packet]) -> list[Packet]:
+    """`ids`: those that this side has given last."""
+    keys = {one.opaque: one.key for one in packets}
+    replies = client.ask(*(one._replace(cas=one.cas and ids.get(one.key, 99999999)) for one in packets))
+    ids |= {keys[one.opaque]: one.cas for one in replies if one.cas}
+    return [plain(one, bool(one.cas)) for one in replies]
+
+
+def run_binary(cluster: Cluster, count: int, seed: int) -> list[str]:
+    """What differs, of replies and then of replicas."""
+    rng, own_ids, its_ids = random.Random(seed), dict[bytes, int](), dict[bytes, int]()
+    reads = [Packet(0x0D, key) for key in BINARY_KEYS]
+    with BareMemcached() as bare, Packets(bare.host, bare.port) as oracle, Packets(cluster.nodes[-1].host) as client:
+        assert client.ask(Packet(0x18)) == []
+        while count > 0:
+            packets = [random_packet(rng) for _ in range(rng.choice((1, 3, 20)))]
+            count -= len(packets)
+            for ours, theirs in itertools.zip_longest(
+                in_binary(client, own_ids, packets), in_binary(oracle, its_ids, packets)
+            ):
+                if ours != theirs:
+                    opaques = {reply.opaque for reply in (ours, theirs) if reply}
+                    asked = [one for one in packets if one.opaque in opaques]
+                    return [f"{ours!r:.300}, not {theirs!r:.300}, of {asked!r:.600}"]
+        wanted = oracle.ask(*reads)
+
+    def is_unequal(node: Node) -> bool:
+        with Packets(node.runtime_dir / "datastore.sock") as store:
+            own = [plain(one, 0) for one in wanted if node in cluster.owners(one.key)]
+            return [plain(one, 0) for one in store.ask(*reads)] != own
+
+    with contextlib.suppress(AssertionError):
+        wait_for(lambda: not any(map(is_unequal, cluster.nodes)), 10)
+    return [f"{node} has other items" for node in filter(is_unequal, cluster.nodes)]
+
+
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="memcached_01_dual", description=TITLE)
     parser.add_argument("--short", action="store_true", help="2,000 commands")
@@ -98,7 +140,8 @@ def main(argv: Sequence[str]) -> int:
     count = 2000 if options.short else 50_000
     for name, layout in LAYOUTS.items():
         with running_cluster(layout, data_store="memcache", io_workers=options.io_workers) as cluster:
-            problems = run(cluster, count, options.seed)
-            findings.check(not problems, f"{name}: {count} commands, {'; '.join(problems) or 'all replies equal'}")
+            for kind, compare in (("commands", run), ("packets", run_binary)):
+                problems = compare(cluster, count, options.seed)
+                findings.check(not problems, f"{name}: {count} {kind}, {'; '.join(problems) or 'all replies equal'}")
             findings.check(not any("Traceback" in node.log() for node in cluster.nodes), "no defect in the nodes' logs")
     return findings.code

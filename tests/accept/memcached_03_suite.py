@@ -25,7 +25,7 @@ TOPIC = "memcached"
 TITLE = "3: a node passes what a bare memcached passes of its own tests"
 LISTED = Path(__file__).resolve().parents[2] / "docs" / "memcached.md"
 AS_IT_COMES = re.compile(r"new_memcached(\(\))?;")
-OTHER_SUBJECTS = re.compile(r"00-startup|binary|ssl|shutdown|malicious|maxconns|item_size_max")
+OTHER_SUBJECTS = re.compile(r"00-startup|binary(-sasl|-extstore)?\.t|ssl|shutdown|malicious|maxconns|item_size_max")
 FILE_S = 60
 
 

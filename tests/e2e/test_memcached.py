@@ -13,6 +13,7 @@ from tests.accept.cluster_parts import is_normal, rest, running_cluster
 from tests.accept.memcached_01_dual import store_of
 from tests.e2e.harness import wait_for
 from tests.load.memcache_client import Text
+from tests.load.memcache_packets import GET, HEADER, SET, STAT, Packet, Packets
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
 KEYS = [b"item:%d" % number for number in range(40)]
@@ -58,7 +59,7 @@ def test_bad_input_gets_memcacheds_answer_and_costs_others_nothing(alone):
         assert client.call(b"mg CkVORA0K b k N30 s") == b"HD s0 W kCkVORA0K b\r\n"  # its key has line ends
         assert client.call(b"gat 100 " + b" ".join([b"k" * 250] * 30) + b" mine") == b"VALUE mine 0 1\r\n1\r\nEND\r\n"
         assert b"administration" in client.call(b"shutdown") and b"dynomite_rack r1" in client.call(b"stats")
-        for last in (b"\x80\x00\x00\x00", b"x" * 4096, b"set k 0 0 9000000\r\n"):
+        for last in (b"x" * 4096, b"set k 0 0 9000000\r\n"):
             with Text(host) as ended:
                 ended.sock.sendall(last)
                 assert ended.reply().startswith(b"SERVER_ERROR dynomite-mp") and ended.file.read() == b""
@@ -66,6 +67,33 @@ def test_bad_input_gets_memcacheds_answer_and_costs_others_nothing(alone):
         client.sock.shutdown(socket.SHUT_WR)
         assert client.file.read() == b""
         assert bystander.get([b"mine", b"storm", b"last"]) == {b"mine": b"1", b"last": b"2"}
+
+
+def test_the_binary_protocol_is_answered_as_by_memcached(alone, cluster):
+    assert memcached_01_dual.run_binary(alone, 1500, 1) == []
+    assert memcached_01_dual.run_binary(cluster, 1500, 2) == []
+    with Packets(alone.nodes[0].host) as client:
+        *figures, last = client.ask(Packet(STAT))
+        assert {one.key: one.value for one in figures}[b"dynomite_rack"] == b"r1" and last == Packet(STAT)
+        too_large, absent = client.ask(Packet(SET, b"k", bytes(8), bytes(2 << 20)), Packet(GET, b"k"))
+        assert (too_large.status, absent.status) == (3, 1)
+
+
+@pytest.mark.parametrize(
+    ("last", "status"),
+    [
+        (bytes(Packet(GET, b"k" * 251)), 4),
+        (bytes(Packet(GET, b"k" * 300)), 4),
+        (bytes(Packet(SET, b"k", bytes(4), b"v")), 4),
+        (HEADER.pack(0x80, GET, 9, 0, 0, 0, 1, 0, 0) + b"k", 4),
+        (HEADER.pack(0x80, SET, 1, 8, 0, 0, 2**32 - 1, 0, 0), 3),
+    ],
+    ids=["key", "longer key", "extras", "lengths", "value"],
+)
+def test_a_misshapen_packet_is_the_last_of_its_connection(alone, last, status):
+    with Packets(alone.nodes[0].host) as client:
+        client.sock.sendall(bytes(Packet(GET, b"absent")) + last)
+        assert [client.packet().status, client.packet().status, client.file.read()] == [1, status, b""]
 
 
 def test_an_id_of_before_a_restart_of_memcached_matches_nothing(alone):

@@ -10,23 +10,33 @@ import sys
 import time
 from collections.abc import Iterator
 
-from dynomite_mp.proto.memcache import command_lines
+from dynomite_mp.proto.memcache import binary, command_lines
 from dynomite_mp.proto.memcache.client_text import requests_in
 from dynomite_mp.proto.memcache.commands import COMMANDS, Manner
 from dynomite_mp.proto.memcache.forms import text_of
 from dynomite_mp.proto.redis.units import words_of
 from tests.fuzz.fuzz_proto import mutated
 from tests.load.memcache_mix import CAS, MemcacheMix
+from tests.load.memcache_packets import random_packet
 
 FOR_STORE = {row.name.encode() for row in COMMANDS if row.routing != "answered"}
 HUSHED = (Manner.SILENT, Manner.QUIET_MISS, Manner.QUIET_SUCCESS)
+PACKET_MOST = (512 << 20) + 1024
 
 Request = tuple[list[bytes], int]
 
 
 def by_python(data: bytes) -> list[Request]:
     found, at = [], 0
-    while (end := data.find(b"\n", at)) >= 0:
+    while (is_packet := data.startswith(b"\x80", at)) or (end := data.find(b"\n", at)) >= 0:
+        if is_packet:
+            size = int.from_bytes(data[at + 8 : at + 12])
+            manner, size = (Manner.BINARY, size) if size <= PACKET_MOST else (Manner.BINARY_TOO_LARGE, 0)
+            packet, at = data[at : at + binary.HEADER.size + size], at + binary.HEADER.size + size
+            if at > len(data):
+                break
+            found.append((words_of(binary.request_of(packet)), manner))
+            continue
         line = data[at:end].removesuffix(b"\r") if end - at > 1 else data[at:end]
         reading, at = command_lines.read(line), end + 1
         value, at = data[at : at + reading.data_bytes], at + reading.data_bytes
@@ -61,6 +71,7 @@ def inputs(seed: int) -> Iterator[tuple[bytes, int]]:
     while True:
         texts = (mix.next()[1].replace(CAS, b"12") + b"\r\n" for _ in range(50))
         corpus = [text for text in texts if len(text) < 400]
+        corpus += [packet for packet in (bytes(random_packet(rng)) for _ in range(15)) if len(packet) < 400]
         for _ in range(50):
             yield mutated(rng, corpus), rng.randrange(1, 20)
 

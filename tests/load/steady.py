@@ -34,6 +34,7 @@ import uvloop
 from tests.load.bare_store import BareStore
 from tests.load.checked_load import parse_addresses
 from tests.load.steady_ledger import Address, Ledger, Operation, fetch_all
+from tests.load.steady_text import TextReader, as_text
 
 CATCH_UP_S = 1.0
 PAUSE_POLL_S = 0.005
@@ -59,6 +60,7 @@ class SteadyPlan:
     delete_share: float = 0.0  # of the writes are DEL
     shared: tuple[bytes, ...] = ()  # counters that other loads increment too
     fail_over: bool = False  # a client whose connection is lost or refused goes to the next target, as Dyno does
+    is_memcache: bool = False  # it has no lists
 
 
 @dataclass(frozen=True)
@@ -145,9 +147,10 @@ class SteadyResult:
 class Link(asyncio.Protocol):
     """One connection with at most one request under way."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_memcache: bool = False) -> None:
         self.transport: asyncio.Transport | None = None
-        self.reader = hiredis.Reader()
+        self.reader = TextReader() if is_memcache else hiredis.Reader()
+        self._spell = as_text if is_memcache else hiredis.pack_command
         self.waiting: asyncio.Future[Any] | None = None
         self.asked_at = 0.0
         self.closed = False
@@ -187,7 +190,7 @@ class Link(asyncio.Protocol):
             raise ConnectionResetError("closed by the other side")
         self.waiting = asyncio.get_running_loop().create_future()
         self.asked_at = time.monotonic()
-        self.transport.write(b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(a), a) for a in args))
+        self.transport.write(self._spell(args))
         return await self.waiting
 
     def expire(self, before: float) -> None:
@@ -211,7 +214,7 @@ class SteadyClient:
         self.rng = random.Random(plan.seed * 7919 + number)
         self.ledger = Ledger(
             b"steady:%s:%d:" % (load.run_id, number), plan.keys_per_client, plan.value_bytes,
-            shared=plan.shared, delete_share=plan.delete_share,
+            shared=plan.shared, delete_share=plan.delete_share, has_list=not plan.is_memcache,
         )  # fmt: skip
         self.link: Link | None = None
         self.away = 0  # how many targets it has gone on from its own
@@ -290,7 +293,7 @@ class SteadyClient:
         host, port = self._target()
         loop = asyncio.get_running_loop()
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            _, link = await loop.create_connection(Link, host, port)
+            _, link = await loop.create_connection(lambda: Link(self.plan.is_memcache), host, port)
             if self.plan.protocol == 3:
                 await link.ask(b"HELLO", b"3")
         self.link = link

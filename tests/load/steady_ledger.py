@@ -57,8 +57,10 @@ class Ledger:
     """Keys with `prefix`: values, one counter, one list; and counters that are `shared` with other clients."""
 
     def __init__(
-        self, prefix: bytes, keys: int, value_bytes: int, *, shared: Sequence[bytes] = (), delete_share: float = 0.0
-    ) -> None:
+        self, prefix: bytes, keys: int, value_bytes: int, *, shared: Sequence[bytes] = (), delete_share: float = 0.0,
+        has_list: bool = True,
+    ) -> None:  # fmt: skip
+        self.has_list = has_list
         self.keys = [prefix + b"%d" % n for n in range(keys)]
         self.counter = prefix + b"count"
         self.list = prefix + b"list"
@@ -76,7 +78,7 @@ class Ledger:
         self.sequence += 1
         number = b"%d" % self.sequence
         dice = rng.random()
-        if dice < count_share / 2:
+        if dice < count_share / (1 + self.has_list):
             return Operation("INCR", self.counter, (b"INCR", self.counter))
         if dice < count_share:
             return Operation("LPUSH", self.list, (b"LPUSH", self.list, number), self.sequence)
@@ -179,7 +181,7 @@ class Ledger:
         """The requests that show everything."""
         wanted: list[tuple[bytes, tuple[bytes, ...]]] = [(key, (b"GET", key)) for key in self.keys]
         wanted.append((self.counter, (b"GET", self.counter)))
-        wanted.append((self.list, (b"LRANGE", self.list, b"0", b"-1")))
+        wanted += [(self.list, (b"LRANGE", self.list, b"0", b"-1"))] * self.has_list
         return wanted
 
     def final_problem(self, key: bytes, reply: Frame) -> str:

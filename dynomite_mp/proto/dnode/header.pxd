@@ -102,7 +102,7 @@ cpdef enum:                     # Extension.flags
     EXTENSION_LOCAL_ONLY = 1    # request: answer from your own datastore, no fail-over, no fan-out
     EXTENSION_LEAD = 2          # request: you are the key's lead; execute, then replicate the effect
     EXTENSION_RESENT = 4        # request: sent before, perhaps executed
-    EXTENSION_LACKED = 4        # reply of a lead: racks have missed the effect, and may not know; stamp has a bit for each
+    EXTENSION_LACKED = 4        # reply of a lead: racks have missed the effect, and may not know; stamp: a bit each
     EXTENSION_NOT_EXECUTED = 8  # reply: the request never reached the datastore; it counts as missed
     EXTENSION_FIRST = 8         # request: the first effect of its key since another node led it; contained says what
     #                             this one had before

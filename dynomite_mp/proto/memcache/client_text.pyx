@@ -2,6 +2,7 @@
 
     a line --> one of the usual forms, written as everybody does: read here
            --> anything else: command_lines, in Python
+    a packet of the binary protocol --> binary, in Python
 
 Invariants: both ways make the same request of a line, but for its blanks; memory grows only with bytes that have come.
 """
@@ -10,18 +11,19 @@ from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint16_t
 from libc.string cimport memchr, memcmp, memcpy
 
 from dynomite_mp.proto.buffer cimport (
-    Buf, buf_clear, buf_free, buf_init, buf_len, buf_produce, buf_ptr, buf_reserve, buf_tail,
+    Buf, buf_append, buf_clear, buf_free, buf_init, buf_len, buf_produce, buf_ptr, buf_reserve, buf_tail,
 )
 from dynomite_mp.proto.command_lookup cimport CommandRow, command_lookup, command_row
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, RequestScan, Span, request_scan_reset
 from dynomite_mp.proto.memcache.forms cimport WORD_ROOM, id_of, next_word, number_in, write_count, write_word
 from dynomite_mp.proto.memcache.replies cimport (
-    DELETING, META, NO_OP, QUIET_MISS, QUIET_SUCCESS, SILENT, STORING, VALUES,
+    BINARY, BINARY_TOO_LARGE, DELETING, META, NO_OP, PACKET_HEADER, QUIET_MISS, QUIET_SUCCESS, SILENT, STORING, VALUES,
+    packet_body,
 )
 from dynomite_mp.proto.redis.resp cimport set_max_bulk
 
 from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.proto.memcache import command_lines
+from dynomite_mp.proto.memcache import binary, command_lines
 
 cdef enum:
     KEY_MOST = 250
@@ -60,7 +62,6 @@ _USUAL = (
 cdef Usual[USUAL_COUNT] USUAL
 cdef int64_t data_most = 512 << 20
 cdef uint16_t E_LONG_LINE = WIRE_ERRORS["line_too_long"].code
-cdef uint16_t E_BINARY = WIRE_ERRORS["binary_protocol"].code
 cdef uint16_t E_LARGE_DATA = WIRE_ERRORS["value_too_large"].code
 cdef uint16_t E_UNREAD = WIRE_ERRORS["internal"].code
 
@@ -179,13 +180,22 @@ cdef int without_end(const char* p, size_t n, RequestScan* s) noexcept nogil:
     return FRAME_ERROR if s.error_code else FRAME_MORE
 
 
+cdef int next_packet(const char* p, size_t n, RequestScan* s) noexcept nogil:
+    """One that is too large ends with its header, and so does its connection."""
+    if n < PACKET_HEADER:
+        return FRAME_MORE
+    s.manner = BINARY if packet_body(p) <= <size_t>data_most + USUAL_MOST else BINARY_TOO_LARGE
+    s.pos = PACKET_HEADER + (packet_body(p) if s.manner == BINARY else 0)
+    s.phase = s.is_inline = s.argc = 1
+    return FRAME_OK if n >= s.pos else FRAME_MORE
+
+
 cdef int next_text(const char* p, size_t n, RequestScan* s) noexcept nogil:
     cdef const char* found
     cdef size_t end
     if s.phase == 0:
         if <uint8_t>p[0] == BINARY_MAGIC:
-            s.error_code = E_BINARY
-            return FRAME_ERROR
+            return next_packet(p, n, s)
         found = <const char*>memchr(p + s.pos, c"\n", n - s.pos)
         if found == NULL:
             return without_end(p, n, s)
@@ -230,12 +240,20 @@ cdef void write_other(const char* p, const RequestScan* s, Buf* out) noexcept wi
     buf_produce(out, to - buf_tail(out))
 
 
+cdef void write_packet(const char* p, size_t n, Buf* out) noexcept with gil:
+    cdef bytes array = binary.request_of(p[:n])
+    buf_append(out, array, len(array))
+
+
 cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out) noexcept nogil:
     cdef size_t before = buf_len(out), at
     cdef const Usual* usual
     cdef size_t words
     cdef char* to
     cdef Span key
+    if s.manner >= BINARY:
+        write_packet(p, s.pos, out)
+        return buf_len(out) - before
     if s.number == 0:
         write_other(p, s, out)
         return buf_len(out) - before

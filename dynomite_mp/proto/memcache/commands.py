@@ -71,6 +71,8 @@ class Manner(IntEnum):
     SILENT = 5
     QUIET_MISS = 6
     QUIET_SUCCESS = 7
+    BINARY = 8
+    BINARY_TOO_LARGE = 9
 
 
 def word_of(row: Command) -> str:

@@ -6,7 +6,7 @@ from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport ReplyScan, Span
 
 
-cdef enum:                          # commands.Manner
+cpdef enum:                         # commands.Manner
     STORING = 0
     DELETING = 1
     META = 2
@@ -15,6 +15,15 @@ cdef enum:                          # commands.Manner
     SILENT = 5
     QUIET_MISS = 6
     QUIET_SUCCESS = 7
+    BINARY = 8
+    BINARY_TOO_LARGE = 9
+
+cdef enum:
+    PACKET_HEADER = 24              # bytes, of the binary protocol
+
+cdef inline size_t packet_body(const char* header) noexcept nogil:
+    cdef const uint8_t* p = <const uint8_t*>header
+    return <size_t>p[8] << 24 | p[9] << 16 | p[10] << 8 | p[11]
 
 cdef int next_answer(const char* p, size_t n, ReplyScan* s) noexcept nogil
 cdef bint is_refusal(const char* p, size_t n) noexcept nogil

@@ -3,7 +3,7 @@
 Where two nodes do not see each other and both see the rest, each lacks writes that the other has acknowledged. Not
 knowing that, it would serve old values, and as a lead count on from them.
 
-    has missed writes for L, which does not answer --"pass_on", L--> an owner of L's keys in another rack, which lacks none
+    has missed writes for L, which does not answer --"pass_on", L--> an owner of L's keys that lacks none
     L: no reads, and no lead while the third one leads <--"kept", by whom, whether the third one leads--+
 
 What it is not: it brings no write; these come when the link is back (hint_delivery).

@@ -26,10 +26,10 @@ def with_pymemcache():
     assert client.stats()[b"curr_connections"] >= 1 and client.version().startswith(b"1.")
 
 
-def with_pylibmc():
+def with_pylibmc(binary=False):
     import pylibmc
 
-    client = pylibmc.Client([SERVER], behaviors={"cas": True, "tcp_nodelay": True})
+    client = pylibmc.Client([SERVER], binary=binary, behaviors={"cas": True, "tcp_nodelay": True})
     for number in range(ROUNDS):
         values = {f"l{number}:{place}": {"place": place} for place in range(9)}
         key = next(iter(values))
@@ -37,6 +37,10 @@ def with_pylibmc():
         assert client.cas(key, 1, client.gets(key)[1]) and client.incr(key) == 2
         assert client.delete_multi(list(values)) and client.get(key) is None
     assert client.get_stats()
+
+
+def with_pylibmc_binary():
+    with_pylibmc(binary=True)
 
 
 def with_aiomcache():

@@ -32,7 +32,7 @@ def _(right: Any) -> Any:
     return lambda self, missing: right(self, Missing.NOTHING)
 
 
-@mutant("cut_untold", "who lacks writes over a cut link is not told", ("own-writes-over-a-cut",), CutLinks, "note_missed")
+@mutant("cut_untold", "over a cut link nobody is told", ("own-writes-over-a-cut",), CutLinks, "note_missed")
 def _(_right: Any) -> Any:
     return lambda _self, _address: None
 

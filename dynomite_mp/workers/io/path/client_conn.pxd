@@ -15,7 +15,7 @@ cdef class ClientConn(SourceConn):
     cdef uint64_t overlap_tail      # position in the queue behind the last request that others need not wait for
     cdef bint is_lingering          # write side shut down, input is thrown away
     cdef uint64_t linger_until_ns
-    cdef Buf manners                # one for each request without a reply yet, where the protocol rewords them
+    cdef Buf notes                  # one for each request without a reply yet, where the protocol rewords them
     cdef uint64_t opened_ns
     cdef uint64_t fed_ns
     cdef readonly int last_command  # its id; 0: none yet

@@ -8,8 +8,6 @@ Invariant: after its last word (QUIT, protocol error, EOF) it is closed once eve
 protocol error it lingers until the other side closes, lest a reset take the error reply away.
 """
 
-from libc.stdint cimport uint8_t
-
 from dynomite_mp.ipc.clock cimport monotonic_ns
 from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_consume, buf_free, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, request_scan_reset
@@ -43,7 +41,7 @@ cdef class ClientConn(SourceConn):
         path.slab.put(path.cells.clients, path.clients)
 
     def __dealloc__(self):
-        buf_free(&self.manners)
+        buf_free(&self.notes)
 
     cdef int feed(self) except -1:
         cdef int budget = REQUESTS_PER_TURN
@@ -93,23 +91,20 @@ cdef class ClientConn(SourceConn):
 
     cdef int handle_in_manner(self) except -1:
         cdef int taken
-        if buf_append(&self.manners, <const char*>&self.scan.manner, 1) < 0:
+        cdef size_t before = buf_len(&self.notes)
+        if self.path.protocol.note(buf_ptr(&self.inbuf), &self.scan, &self.notes) < 0:
             raise MemoryError
+        cdef size_t size = buf_len(&self.notes) - before
         taken = self.path.handle(self, buf_ptr(&self.inbuf), &self.scan)
         if taken == HOLD:
-            self.manners.tail -= 1
+            self.notes.tail -= size
         return taken
 
     cdef int emit(self, Request* request, const char* p, size_t n) except -1:
-        cdef uint8_t manner = 0                     # of what could not be framed
         if self.path.protocol.for_client == NULL:
             buf_append(&self.outbuf, p, n)
             return 0
-        if buf_len(&self.manners):
-            manner = buf_ptr(&self.manners)[0]
-            buf_consume(&self.manners, 1)
-        self.path.protocol.for_client(manner, p, n, &self.outbuf)
-        return 0
+        return self.path.protocol.for_client(&self.notes, p, n, &self.outbuf)
 
     @property
     def unread_bytes(self):

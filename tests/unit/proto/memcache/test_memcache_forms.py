@@ -5,9 +5,10 @@ import itertools
 import pytest
 
 from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.proto.memcache import effects
+from dynomite_mp.proto.memcache import effects, replies
 from dynomite_mp.proto.memcache.cas_ids import ID_BITS, CasIds
 from dynomite_mp.proto.memcache.client_text import requests_in
+from dynomite_mp.proto.memcache.commands import Manner
 from dynomite_mp.proto.memcache.forms import text_of
 from dynomite_mp.proto.memcache.replies import reply_size
 from dynomite_mp.proto.redis.units import words_of
@@ -25,6 +26,10 @@ def asked(text):
     return words_of(array)
 
 
+def test_manners_have_the_same_numbers_where_they_are_compiled():
+    assert [getattr(replies, manner.name) for manner in Manner] == list(Manner)
+
+
 def test_both_readers_agree_and_the_datastore_gets_one_request():
     for data, step in itertools.islice(fuzz_memcache.inputs(1), 3000):
         assert fuzz_memcache.finding(data, step) is None, data
@@ -32,8 +37,8 @@ def test_both_readers_agree_and_the_datastore_gets_one_request():
 
 @pytest.mark.parametrize(
     ("data", "row"),
-    [(b"\x80\x00", "binary_protocol"), (b"x" * 3000, "line_too_long"), (b"ms k 2000000000\r\n", "value_too_large")],
-    ids=["binary", "line", "value"],
+    [(b"x" * 3000, "line_too_long"), (b"ms k 2000000000\r\n", "value_too_large")],
+    ids=["line", "value"],
 )
 def test_what_cannot_be_framed_is_named(data, row):
     assert requests_in(data) == ([], WIRE_ERRORS[row].code)

@@ -1,0 +1,1 @@
+"""What is kept of a client's request until its reply comes; nothing of it is for Python."""
