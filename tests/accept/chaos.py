@@ -13,7 +13,7 @@ the ledger that its one client keeps; counters that all clients increment are ad
 `--rate full` adds writes of six kinds as fast as the nodes take them (tests.load.full_load), and `--layout` has several
 nodes a rack; then the replicas of those keys are compared as well, and what was counted is added up.
 With `--memcached` that is the datastore and the protocol; it has no lists, and no counter is shared: of two increments
-on two sides one stays.
+on two sides one stays. What a node that is cut off cannot reach is a miss there, where Redis' clients get an error.
 
 Counted against the run: values that are wrong, lost or doubled; processes that ended and were not meant to; replicas
 that never became equal. The share of requests that were acknowledged is printed: clients do not retry, but a client
@@ -192,15 +192,18 @@ class Chaos:
         if full is not None:
             done.full = full.tally
         self._settle(done, before, strike)
-        self._count(done, marks, met_s)
+        self._count(done, marks, met_s, strike.alone if self.options.memcached and self._has_wide_racks() else "")
         if kind in HALTS:
             done.out_of_reach = sum(
                 error.target == victim.host and error.kind in ("lost", "timeout") and error.at_s <= mended_s
                 for error in done.errors
             )
-        elif len(self.stage.cluster.nodes) > len(self.stage.cluster.racks):
+        elif self._has_wide_racks():
             done.out_of_reach = sum(error.target == strike.alone for error in done.errors)
         return done
+
+    def _has_wide_racks(self) -> bool:
+        return len(self.stage.cluster.nodes) > len(self.stage.cluster.racks)
 
     def _is_only_rack(self, node: Node) -> bool:
         """Whether nobody else in its datacenter has its keys: what it had answered last stands in its memory alone."""
@@ -251,7 +254,8 @@ class Chaos:
         for load in self.loads:
             load.resume()
 
-    def _count(self, done: Round, marks: list[tuple[int, int, int]], apart_until_s: float) -> None:
+    def _count(self, done: Round, marks: list[tuple[int, int, int]], apart_until_s: float, missing: str) -> None:
+        """`missing`: the host of a node that says "miss" of keys that it cannot reach."""
         for load, (errors, acknowledged, wrong) in zip(self.loads, marks, strict=True):
             done.errors += load.result.errors[errors:]
             done.acknowledged += load.result.acknowledged - acknowledged
@@ -260,6 +264,8 @@ class Chaos:
                 if reply.operation in ("INCR", "LPUSH"):  # right in the end, but answered by a replica that lags
                     (done.apart if is_apart else done.late).append(str(reply))
                 elif is_apart and reply.is_older and reply.came_s > done.began_s:  # its writes are on the other side
+                    done.apart.append(str(reply))
+                elif is_apart and reply.target == missing and "gave nothing" in reply.text:
                     done.apart.append(str(reply))
                 else:
                     done.wrong.append(str(reply))
