@@ -22,6 +22,8 @@ cdef struct Protocol:
     int (*for_store)(const char* p, const RequestScan* s, Buf* out) except -1
     # A datastore may refuse a value before it has all of it, and then passes over the rest
     bint refuses_early
+    # It sends the replies to a batch of requests a few at a time
+    bint answers_in_pieces
 
     # Of a whole request: its row, or NULL and the error in `out`; what its arguments ask for in vain, a code; its keys
     CommandRow* (*row_of)(const char* p, const RequestScan* s, Buf* out) noexcept nogil

@@ -156,7 +156,7 @@ MEMCACHE.line = text_as_array
 MEMCACHE.note = note_request
 MEMCACHE.for_client = as_noted
 MEMCACHE.for_store = write_text
-MEMCACHE.refuses_early = True
+MEMCACHE.refuses_early = MEMCACHE.answers_in_pieces = True
 MEMCACHE.next_reply = next_answer
 MEMCACHE.row_of = own_row
 MEMCACHE.limit_values = limit_data

@@ -4,7 +4,7 @@ What it is not: it does not read what clients send (client_text).
 """
 
 from libc.stdint cimport int64_t, uint16_t
-from libc.string cimport memcpy
+from libc.string cimport memchr, memcpy
 
 from dynomite_mp.proto.buffer cimport (
     Buf, buf_append, buf_free, buf_init, buf_len, buf_produce, buf_ptr, buf_reserve, buf_tail,
@@ -25,6 +25,7 @@ cdef enum:
     RELATIVE_MOST = 2592000         # seconds; what is more is a point in time
     LINE_ROOM = 2200
     DIGITS_ROOM = 20
+    LONG_REST = 12                  # of a line: more is searched faster by the C library
     NAME_AT = 3                     # of the command, behind "mc:"
 
 cdef uint16_t E_OTHER_PROTOCOL = WIRE_ERRORS["memcache_not_spoken"].code
@@ -32,9 +33,13 @@ cdef uint16_t E_OTHER_PROTOCOL = WIRE_ERRORS["memcache_not_spoken"].code
 
 cdef bint next_word(const char* p, size_t end, size_t* at, Span* word) noexcept nogil:
     cdef size_t i = at[0]
+    cdef const char* blank
     while i < end and p[i] == c" ":
         i += 1
     word.off = i
+    if end > i + LONG_REST:
+        blank = <const char*>memchr(p + i, c" ", end - i)
+        i = end if blank == NULL else <size_t>(blank - p)
     while i < end and p[i] != c" ":
         i += 1
     word.len = i - word.off

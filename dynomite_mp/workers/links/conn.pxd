@@ -52,6 +52,7 @@ cdef class PollSet:
     cdef uint64_t reads             # reads that brought them requests
     cdef uint64_t requests
     cdef uint64_t sent_on           # frames that went to peers for them
+    cdef bint hears_pieces          # the datastore sends the replies to a batch a few at a time
     cdef uint64_t rest_ns           # before a turn that lingers; 0: none
 
     cdef int add(self, Conn conn, uint32_t events) except -1
@@ -114,6 +115,7 @@ cdef class Conn:
     cdef int close_now(self, int error) except -1
 
 
+cpdef uint64_t rest_for_pieces(uint64_t window_ns, uint64_t sources, uint64_t reads, uint64_t requests) noexcept
 cpdef uint64_t rest_after(uint64_t window_ns, uint64_t sources, uint64_t reads, uint64_t requests,
                           uint64_t sent_on) noexcept
 

@@ -93,8 +93,9 @@ cdef enum:
     WINDOW_NS = 1000000             # so long sources are counted before the next rest is set
     RESTING_SOURCES = 16            # fewer are served as they come
     REST_NS_PER_SOURCE = 1250       # a small part of what one round of all of them takes
+    REST_NS_PER_REQUEST = 500
     REST_NS = 60000                 # at most
-    LONG_REST_NS = 100000           # the same where pipelined requests go to peers
+    LONG_REST_NS = 100000           # the same where pipelined requests go to peers, or are answered in pieces
     TIMER_SLACK_NS = 1000           # how late the kernel may end a rest; its default is as long as a rest
 
 
@@ -203,6 +204,8 @@ cdef class PollSet:
     cdef void end_window(self) noexcept:
         """Sets how long to rest before each turn of the next window."""
         self.rest_ns = rest_after(self.now_ns - self.window, self.sources, self.reads, self.requests, self.sent_on)
+        if self.hears_pieces and self.rest_ns == 0:
+            self.rest_ns = rest_for_pieces(self.now_ns - self.window, self.sources, self.reads, self.requests)
         self.window = self.now_ns
         self.sources = self.reads = self.requests = self.sent_on = 0
 
@@ -378,6 +381,13 @@ cpdef uint64_t rest_after(uint64_t window_ns, uint64_t sources, uint64_t reads, 
     if 4 * sent_on >= requests > sent_on:
         return min(2 * sources * REST_NS_PER_SOURCE, <uint64_t>LONG_REST_NS)
     return 0
+
+
+cpdef uint64_t rest_for_pieces(uint64_t window_ns, uint64_t sources, uint64_t reads, uint64_t requests) noexcept:
+    """The same for pipelines where the datastore answers a batch in small pieces, each of which would make a turn."""
+    if window_ns >= 2 * WINDOW_NS or 2 * sources < RESTING_SOURCES or requests < 2 * reads:
+        return 0
+    return min(requests * REST_NS_PER_REQUEST, <uint64_t>LONG_REST_NS)
 
 
 cdef void rest(uint64_t rest_ns) noexcept:

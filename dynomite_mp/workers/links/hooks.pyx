@@ -26,6 +26,7 @@ cdef class DataPath(PollSet):
         self.schedule_tick = schedule_tick
         self.slab = slab
         self.protocol = protocol_of(data_store)
+        self.hears_pieces = self.protocol.answers_in_pieces
         self.sessions = sessions
         self.lingering = []
         self.timeout_ns = self.silence_ns = 5000000000

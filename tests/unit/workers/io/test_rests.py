@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynomite_mp.workers.links.conn import rest_after
+from dynomite_mp.workers.links.conn import rest_after, rest_for_pieces
 
 MS = 1_000_000
 
@@ -30,3 +30,17 @@ def test_a_rest_is_for_many_sources_that_ask_for_little(
     window_ns: int, sources: int, reads: int, requests: int, sent_on: int, rest_ns: int
 ) -> None:
     assert rest_after(window_ns, sources, reads, requests, sent_on) == rest_ns
+
+
+@pytest.mark.parametrize(
+    ("window_ns", "sources", "reads", "requests", "rest_ns"),
+    [
+        (MS, 17, 17, 272, 100_000),
+        (MS, 8, 40, 80, 40_000),
+        (MS, 7, 17, 272, 0),  # few
+        (MS, 15, 90, 90, 0),  # no pipelines
+        (2 * MS, 17, 17, 272, 0),
+    ],
+)
+def test_pipelines_rest_where_replies_come_in_pieces(window_ns, sources, reads, requests, rest_ns):
+    assert rest_for_pieces(window_ns, sources, reads, requests) == rest_ns
