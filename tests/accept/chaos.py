@@ -13,7 +13,8 @@ the ledger that its one client keeps; counters that all clients increment are ad
 `--rate full` adds writes of six kinds as fast as the nodes take them (tests.load.full_load), and `--layout` has several
 nodes a rack; then the replicas of those keys are compared as well, and what was counted is added up.
 With `--memcached` that is the datastore and the protocol; it has no lists, and no counter is shared: of two increments
-on two sides one stays. What a node that is cut off cannot reach is a miss there, where Redis' clients get an error.
+on two sides one stays, so a client that changes sides begins a new counter. What a node that is cut off cannot reach is
+a miss there, where Redis' clients get an error.
 
 Counted against the run: values that are wrong, lost or doubled; processes that ended and were not meant to; replicas
 that never became equal. The share of requests that were acknowledged is printed: clients do not retry, but a client
@@ -172,6 +173,8 @@ class Chaos:
         if self.options.is_full:
             empty(self.stage.cluster)
         began, began_s = datetime.datetime.now(datetime.UTC), self.loads[0].now_s()
+        for load in self.loads:
+            load.is_split = kind == "cut"
         with self._full() as full:
             strike = ALL_FAULTS[kind](self.stage, victim, self.rng)
             time.sleep(lasts_s)

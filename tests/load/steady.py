@@ -247,12 +247,12 @@ class SteadyClient:
     async def _operation(self, due: float) -> None:
         if self.homesick:
             self._go_home()
-        operation = self.ledger.choose(self.rng, self.plan.read_share, self.plan.count_share)
         try:
             link = await self._connected()
         except (OSError, TimeoutError) as error:
-            self._failed(operation.name, "refused", str(error) or type(error).__name__)
+            self._failed(self._next().name, "refused", str(error) or type(error).__name__)
             return
+        operation = self._next()
         self.ledger.sent(operation)
         try:
             reply = await link.ask(*operation.args)  # SteadyLoad.watch sees to its time-out
@@ -275,6 +275,9 @@ class SteadyClient:
             self.load.result.latency_s.append(now - due)
             if problem:
                 self._wrong(operation, reply, problem)
+
+    def _next(self) -> Operation:
+        return self.ledger.choose(self.rng, self.plan.read_share, self.plan.count_share)
 
     async def _connected(self) -> Link:
         if self.link is not None:
@@ -299,6 +302,8 @@ class SteadyClient:
         self.link = link
         if host != self.host:
             self.host, self.came_s = host, self.load.now_s()
+            if self.plan.is_memcache and self.load.is_split:  # of what two sides count, that of one stays
+                self.ledger.new_counter()
         return link
 
     def _target(self) -> Address:
@@ -332,6 +337,7 @@ class SteadyLoad:
         self.started = 0.0
         self.stopping = False
         self.pausing = False
+        self.is_split = False  # nodes may be cut off from all others
         self.resting: set[int] = set()
         self.clients: list[SteadyClient] = []
         self._thread = threading.Thread(target=lambda: uvloop.run(self.run()), name="steady load", daemon=True)

@@ -484,6 +484,9 @@ cdef class Fanout:
                 return DOWN
             if self.staleness.may_wait(request):
                 return self.steps.ask_later(request, p, n)
+            if request.mode == PLAN_LEAD and not request.is_foreign and self.staleness.has_time(request):
+                request.is_declined = True          # it would count on from what it has
+                return DOWN
             self.staleness.guess(request, rack)
         if conn.is_silent and not self.is_usable(request, conn, E_PEER_TIMEOUT):
             return DOWN
