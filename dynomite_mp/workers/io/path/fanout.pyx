@@ -484,8 +484,8 @@ cdef class Fanout:
                 return DOWN
             if self.staleness.may_wait(request):
                 return self.steps.ask_later(request, p, n)
-            if request.mode == PLAN_LEAD and not request.is_foreign and self.staleness.has_time(request):
-                request.is_declined = True          # it would count on from what it has
+            if request.mode == PLAN_LEAD and not (request.is_foreign or conn.is_silent) and self.missed.awaits_lane():
+                request.is_declined = True
                 return DOWN
             self.staleness.guess(request, rack)
         if conn.is_silent and not self.is_usable(request, conn, E_PEER_TIMEOUT):
@@ -732,6 +732,7 @@ cdef class Fanout:
             if peer.is_up and peer.is_behind:
                 peer.behind_ns = self.missed.behind_since[self.owners.address_of(peer)]
                 peer.probe()                        # which tells it
+                self.missed.awaited_ns = 0
             self.errands.peer_changed(peer)
         if (<TargetConn>target).is_up:
             conns[at] = target

@@ -26,6 +26,7 @@ cdef class MissedWrites:
     cdef object on_behind           # called with (address, that number)
     cdef object on_own_missed       # called when this node's datastore is there and did not take a write
     cdef uint64_t unaware_until_ns  # so long one that has begun to miss writes may not have heard of it
+    cdef uint64_t awaited_ns        # since when requests wait for a lead to have them; 0: none has
     cdef bint lanes_are_slow        # a read has waited in vain for one of these to have all
 
     cdef int by_target(self, Request* request, TargetConn conn, int kind, const char* p, size_t n) except -1
@@ -33,6 +34,7 @@ cdef class MissedWrites:
     cdef int hint(self, Request* request, bytes node, int kind, const char* p, size_t n) except -1
     cdef int note_behind(self, bytes node) except -1
     cdef void may_be_unaware(self) noexcept
+    cdef bint awaits_lane(self) noexcept
     cdef int refused_for_now(self, Request* request, int rack, const char* p, size_t n) except -1
     cdef int watch_lane(self, bytes node, uint64_t number) except -1
     cdef int one_good(self, Request* request, const char* p, size_t n) except -1

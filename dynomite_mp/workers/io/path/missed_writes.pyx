@@ -28,6 +28,7 @@ from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 cdef enum:
     UNAWARE_NS = 2000000000         # by then others have told it (workers.replication.cut_links)
+    AWAITED_NS = 1000000000
 
 
 cdef class MissedWrites:
@@ -80,6 +81,14 @@ cdef class MissedWrites:
         """A replica has begun to miss writes, or has become silent while it owes the reply to one."""
         self.unaware_until_ns = self.path.now_ns + UNAWARE_NS
 
+    cdef bint awaits_lane(self) noexcept:
+        """Whether a request waits until its lead has what it missed: that would count on from less. Not for long."""
+        self.awaited_ns = self.awaited_ns or self.path.now_ns
+        if self.path.now_ns > self.awaited_ns + AWAITED_NS:
+            return False
+        self.may_be_unaware()
+        return True
+
     cdef int watch_lane(self, bytes node, uint64_t number) except -1:
         if self.on_behind is not None:
             self.on_behind(node.decode(), number)
@@ -128,6 +137,7 @@ cdef class MissedWrites:
             del self.behind[node], self.behind_since[node], self.missed_ns[node]
             self.mark_behind(node, False)
             self.lanes_are_slow = False
+            self.awaited_ns = 0
 
     def ask_again(self):
         """Now and then, for questions that a replication process did not live to answer."""

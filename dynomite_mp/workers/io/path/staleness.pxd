@@ -57,7 +57,6 @@ cdef class Staleness:
     cdef uint16_t latest_rack(self, uint32_t token) except? 65535
     cdef bint is_put_off(self, Request* request) noexcept
     cdef bint may_wait(self, Request* request) noexcept
-    cdef bint has_time(self, Request* request) noexcept
     cdef void forget_racks(self, Request* request) noexcept
     cdef void doubt(self, Request* request, int rack, int missing) noexcept
     cdef void lacks(self, Request* request, int rack) noexcept

@@ -27,7 +27,7 @@ from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 
 cdef enum:
-    LANE_WAIT_NS = 1000000000       # a request waits so long for a replica to get what it missed
+    LANE_WAIT_NS = 1000000000       # a read waits so long for a replica to get what it missed
     DETOUR_NS = 2000000000          # by then one that a lead cannot reach knows that it lacks writes
 
 
@@ -137,12 +137,8 @@ cdef class Staleness:
 
     cdef bint may_wait(self, Request* request) noexcept:
         """Whether a read that has nowhere else to go waits until the replica has what it missed of this coordinator's
-        writes."""
-        return request.is_forced and not request.is_write and request.mode == PLAN_ONE_READ and self.has_time(request)
-
-    cdef bint has_time(self, Request* request) noexcept:
-        """To wait for that. Not if others have waited in vain: an old value is better than none."""
-        if self.missed.lanes_are_slow:
+        writes. Not if others have waited in vain: an old value is better than none."""
+        if not request.is_forced or request.is_write or request.mode != PLAN_ONE_READ or self.missed.lanes_are_slow:
             return False
         self.missed.lanes_are_slow = self.path.now_ns > request.started_ns + LANE_WAIT_NS
         return not self.missed.lanes_are_slow
