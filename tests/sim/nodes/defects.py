@@ -24,6 +24,7 @@ from dynomite_mp.workers.replication.repair.repairs import Repairs
 from tests.sim.mutants import mutant
 
 BACK = ("node-stopped", "datastore-hurt", "node-killed")
+BROUGHT = ("read-while-writes-are-brought",)
 KILLED = ("process-killed", "node-killed")
 
 
@@ -64,7 +65,7 @@ def _(right: Any) -> Any:
     return deliver
 
 
-@mutant("nothing_is_kept", "a node is told that nobody keeps writes for it", BACK, HintLanes, "_on_hints")
+@mutant("nothing_is_kept", "a node is told that nobody keeps writes for it", BROUGHT, HintLanes, "_on_hints")
 def _(right: Any) -> Any:
     async def on_hints(self: HintLanes, address: str) -> list[Any]:
         return [0, False]
