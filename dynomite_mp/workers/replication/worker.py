@@ -109,14 +109,7 @@ class ReplicationWorker(Worker):
             on_change=self._on_peer_change,
         )
         self.calls = PeerCalls(self._loop, context.port.slab, ways)
-        self._leadership = Leadership(
-            self.calls,
-            config.io_workers,
-            lambda worker, nonce, address, is_leading: self.proxies.io(worker).leading(nonce, address, is_leading),
-            lambda: self.returning.is_lacking,
-            lambda address: self.hints.pending(address),
-            lambda: self._cut_links.yields,
-        )
+        self._leadership = self._leading()
         self.hints = self._missed_writes()
         self._cut_links = CutLinks(self.calls, self.hints.pending, lambda: self._leadership.is_leading, self._on_kept)
         self._syncs: list[asyncio.Task[None]] = []
@@ -156,6 +149,16 @@ class ReplicationWorker(Worker):
         hints.tell_empty = lambda worker, address, number: self.proxies.io(worker).lane_empty(address, number)
         self._path.set_logs(hints.queue_log, hints.log_of, hints.wrote, config.hint_age_ms_max)
         return hints
+
+    def _leading(self) -> Leadership:
+        return Leadership(
+            self.calls,
+            self.config.io_workers,
+            lambda worker, nonce, address, is_leading: self.proxies.io(worker).leading(nonce, address, is_leading),
+            lambda: self.returning.is_lacking,
+            lambda address: self.hints.pending(address),
+            lambda: self._cut_links.yields,
+        )
 
     def _way_back(self) -> Returning:
         config, slab, store = self.config, self.context.port.slab, self.context.datastore

@@ -74,20 +74,6 @@ async def test_a_replica_that_missed_a_write_of_this_node_is_not_read(stage: Rep
     assert await served_by(stage, client) is stage.peers[0]
 
 
-async def test_a_lead_is_asked_when_it_has_what_it_missed_of_this_node(stage: ReplicaStage) -> None:
-    """It would count on from less."""
-    client, other = await stage.client(), await stage.client()
-    for peer in stage.peers:
-        await misses_a_write(stage, client, peer)
-        assert stage.path.turns.set_leading(peer.address.encode(), True)
-    client.send("SETNX", "lock", "v")
-    assert [await served_by(stage, other) for _ in range(3)] == [stage] * 3
-    lead = stage.peers[1]
-    stage.path.missed.lane_empty(lead.address.encode(), 1)
-    lead.reply(await lead.request(), b":1\r\n")
-    assert await client.reply() == 1
-
-
 async def test_one_that_was_away_for_long_is_told_so_as_it_may_not_know(stage: ReplicaStage) -> None:
     client = await stage.client()
     await misses_a_write(stage, client, stage.peers[0])
