@@ -264,11 +264,10 @@ class Chaos:
             done.acknowledged += load.result.acknowledged - acknowledged
             for reply in load.result.wrong[wrong:]:
                 is_apart = reply.at_s < apart_until_s
+                is_missed = reply.target == missing and "gave nothing" in reply.text
                 if reply.operation in ("INCR", "LPUSH"):  # right in the end, but answered by a replica that lags
                     (done.apart if is_apart else done.late).append(str(reply))
-                elif is_apart and reply.is_older and reply.came_s > done.began_s:  # its writes are on the other side
-                    done.apart.append(str(reply))
-                elif is_apart and reply.target == missing and "gave nothing" in reply.text:
+                elif is_apart and (is_missed or (reply.is_older and reply.came_s > done.began_s)):  # on the other side
                     done.apart.append(str(reply))
                 else:
                     done.wrong.append(str(reply))

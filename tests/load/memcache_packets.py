@@ -14,7 +14,8 @@ GETS, TOUCHES = (GET, 0x09, 0x0C, 0x0D), (0x1C, 0x1D, 0x1E, 0x23, 0x24)
 STORES, JOINS = (SET, 0x02, 0x03, 0x11, 0x12, 0x13), (0x0E, 0x0F, 0x19, 0x1A)
 DELETES, COUNTS, UNKNOWN = (0x04, 0x14), (0x05, 0x06, 0x15, 0x16), (0x20, 0x55)
 KEYS = (*(b"b%d" % number for number in range(8)), b"with blank", b"line\r\nEND\r\n", b"\0\xff", b"k" * 250)
-VALUES = (b"", b"1", b"41", b"18446744073709551615", b"text", b"\r\nEND\r\n", b"v" * 3000)
+# No number reaches 2**63: of those memcached looks for a minus sign beyond the end of the value.
+VALUES = (b"", b"1", b"41", b"99999999999", b"text", b"\r\nEND\r\n", b"v" * 3000)
 
 
 class Packet(NamedTuple):
@@ -49,7 +50,7 @@ def random_packet(rng: random.Random) -> Packet:
     if rng.random() < 0.01:  # without a key, which memcached would pass over twice
         return Packet(rng.choice(UNKNOWN), opaque=1)
     expiry = struct.pack(">I", rng.choice((0, 1000, 2_000_000_000)))
-    step = struct.pack(">QQ", rng.choice((1, 7, 2**63)), rng.choice((0, 99)))
+    step = struct.pack(">QQ", rng.choice((1, 7, 2**40)), rng.choice((0, 99)))
     opcodes, extras, value, may_compare = rng.choice(
         (
             *[(GETS, b"", b"", False)] * 2,
