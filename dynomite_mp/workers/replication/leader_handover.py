@@ -19,7 +19,8 @@ Invariants:
 - it does not ask either while another one leads that has still to get writes of this one, and a lead does not agree
   before it has published what it has to;
 - an io worker that has stood still leads only when this has been said of the time since: others may lead meanwhile;
-- a node that does not answer for GRACE_S is taken for dead and not waited for;
+- a node that does not answer for GRACE_S is taken for dead and not waited for, unless a third one says that it has
+  writes for this one (cut_links);
 - what was said is said again now and then: a node may have lost the connection for a moment.
 """
 
