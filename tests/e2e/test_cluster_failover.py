@@ -9,8 +9,8 @@ from tests.accept.cluster_03_failover import FAULTS, Fault, Stage, run, running_
 
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
-    """Deadlines of a second, so that a client that were kept waiting for a stopped node would get an error."""
-    with running_stage(timeout=1000) as running:
+    """Deadlines within the outage, so that a client that were kept waiting for a stopped node would get an error."""
+    with running_stage(timeout=1500) as running:
         yield running
 
 

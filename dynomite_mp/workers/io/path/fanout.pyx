@@ -689,6 +689,8 @@ cdef class Fanout:
                 self.spread.has_arrived(slot, buf_ptr(&conn.outbuf) + offset + slot.head_len, slot.size - slot.head_len)
             if request != NULL and (
                     request.mode == PLAN_EFFECT or self.may_repeat(request)
+                    or (request.is_lead_asked and not (is_store or request.is_executed)
+                        and request.command == self.protocol.publish)   # relayed: other replies wait behind it
                     or (self.errands.may_go(request) and self.errands.may_repeat(request))
                     or (request.mode == PLAN_ONE_READ and self.staleness.leaves_silent(request))
                     or (request.mode == PLAN_ONE_WRITE and slot.rack == request.primary and request.pending > 1)

@@ -35,6 +35,7 @@ from dynomite_mp.cluster.route cimport LEVEL_ONE, PLAN_LEAD
 from dynomite_mp.ipc.message_codec cimport COPY_LACKING
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_LEAD, CommandRow, command_row
+from dynomite_mp.proto.dnode.header cimport EXTENSION_NO_RELAY
 from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.codes cimport ALL_RACKS, E_NOT_LEAD, E_UNKNOWN, REASON_DOUBT
 from dynomite_mp.workers.io.path.completion cimport Answers
@@ -106,7 +107,7 @@ cdef class Publishing:
         if row.access == ACCESS_WRITE:
             return self.commands.execute_for(request, row, p, n)
         if not self.leads.may_lead(request.token):
-            if not request.is_foreign and row.id == self.protocol.publish and (
+            if not (request.is_foreign or request.marks & EXTENSION_NO_RELAY) and row.id == self.protocol.publish and (
                     self.commands.relay(request, row, p, n) == TAKEN):
                 return TAKEN
             self.answers.fail(request, E_NOT_LEAD)
