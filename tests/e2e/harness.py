@@ -29,9 +29,10 @@ from typing import Any, Self, TypeVar
 import hiredis
 import psutil
 
+from dynomite_mp.enums import ProcessState
 from dynomite_mp.figures import status
 from dynomite_mp.ipc.segment import forget, slab_name
-from dynomite_mp.ipc.slab import SlabError
+from dynomite_mp.ipc.slab import Slab, SlabError
 from dynomite_mp.local_cluster.addresses import LOCKS as BLOCKS
 
 T = TypeVar("T")
@@ -258,12 +259,13 @@ class Node:
         return self.states() == {"running"} and self.accepts()
 
     def states(self) -> set[str]:
-        """The states of all its processes; empty before there is a slab of this start."""
+        """The states of all its processes; empty before there is a slab of this start, and after its end."""
         try:
-            document = self.status()
+            slab = Slab.open(self.slab_name)
         except SlabError:  # none yet, or still being made
             return set()
-        return {row["state"] for row in document["processes"]} if document["supervisor_pid"] == self.pid else set()
+        rows = slab.processes() if slab.supervisor_pid == self.pid and not slab.is_stale else ()
+        return {ProcessState(row.state).name.lower() for row in rows if row.pid or row.boot_count}
 
     def restart(self) -> Self:
         """Stop and start again, with the same files and whatever `conf` says now."""
@@ -392,6 +394,14 @@ def holders(locks: set[str]) -> list[psutil.Process]:
     return found
 
 
+def has_ended(process: psutil.Process) -> bool:
+    """An orphan may wait for seconds until it is collected; by then its last thread has closed all that it had."""
+    try:
+        return process.status() == psutil.STATUS_ZOMBIE and process.num_threads() == 1
+    except psutil.NoSuchProcess:
+        return True
+
+
 def destroy_all(nodes: Sequence[Node]) -> None:
     """End whatever is left of these nodes, together: their supervisors first, lest they start anything anew."""
     supervisors = [node.process for node in nodes if node.process is not None and node.process.poll() is None]
@@ -407,7 +417,7 @@ def destroy_all(nodes: Sequence[Node]) -> None:
     for process in left:
         with contextlib.suppress(psutil.NoSuchProcess):
             process.kill()
-    psutil.wait_procs(left, timeout=10)
+    wait_for(lambda: all(map(has_ended, left)), 10, "the end of what was killed", poll_s=0.005)
     for node in nodes:
         forget(node.slab_name)
         shutil.rmtree(node.runtime_dir, ignore_errors=True)

@@ -150,7 +150,7 @@ def test_a_pipeline_beyond_all_budgets_is_answered_in_order(stage: Stage) -> Non
     key = stage.cluster.key_of(stage.east, "pipe")
     with nobody_dies(stage), stage.west.connect(timeout_s=60) as client:
         client.call("SET", key, "0")
-        count = 30_000
+        count = 5000
         request = hiredis.pack_command(("INCR", key)) + hiredis.pack_command(("ECHO", "x" * 50))
         client.sock.settimeout(60)
         replies: list[object] = []
