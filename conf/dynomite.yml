@@ -124,6 +124,9 @@ dyn_o_mite:
   # MULTI with keys of several owners: whole (it is refused) or split (each owner's part is one unit).
   #transactions: whole
 
+  # slots: clients of Redis Cluster are told who owns which slot. Needs hash: redis_slot and hash_tag: "{}".
+  #cluster_mode: none
+
   # Whether a script may write, without an error, keys that it has not declared and that another node owns. Only
   # scripts with the same first key find them, and they are not compared or copied.
   #stray_script_keys: false

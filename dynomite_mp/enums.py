@@ -97,6 +97,13 @@ class Transactions(Enum):
     SPLIT = "split"
 
 
+class ClusterMode(Enum):
+    """What clients of Redis Cluster are told (`cluster_mode:`)."""
+
+    NONE = "none"
+    SLOTS = "slots"
+
+
 class SecureServerOption(Enum):
     """Which peer links are encrypted (`secure_server_option:`)."""
 

@@ -32,7 +32,7 @@ from dynomite_mp.config.values import (
     Server,
     digits,
 )
-from dynomite_mp.enums import Consistency, DataStore, SecureServerOption
+from dynomite_mp.enums import ClusterMode, Consistency, DataStore, SecureServerOption
 from dynomite_mp.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -390,6 +390,10 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
         reading.notes.append(f"{here}; C Dynomite's default is 0.0.0.0:22222")
     if config.data_store is DataStore.MEMCACHE:
         check_memcache(config, given, reading)
+    is_by_slot = (config.hash, config.hash_tag) == ("redis_slot", b"{}") or reading.broken & {"hash", "hash_tag"}
+    if config.cluster_mode is ClusterMode.SLOTS and not is_by_slot:
+        hint = 'clients hash by slot, so it needs hash: redis_slot and hash_tag: "{}", in a new cluster'
+        reading.directive(given["cluster_mode"], "cluster_mode", "has an invalid value", hint)
     if config.read_repairs_enabled and Consistency.DC_ONE in (config.read_consistency, config.write_consistency):
         reading.notes.append("read_repairs_enabled: no effect while a consistency level is DC_ONE")
     note_prefixes(config, given, reading)

@@ -17,7 +17,7 @@ from typing import Any
 
 from dynomite_mp.config import values as read
 from dynomite_mp.config.values import Address, DatastorePersistence, LogFormat, Seed, SeedProvider, Server
-from dynomite_mp.enums import Consistency, DataStore, SecureServerOption, Transactions, WarmUpMode
+from dynomite_mp.enums import ClusterMode, Consistency, DataStore, SecureServerOption, Transactions, WarmUpMode
 
 DEFAULT_POOL = "dyn_o_mite"
 KIB, MIB, GIB = 1024, 1024**2, 1024**3
@@ -245,6 +245,9 @@ class Config:
     transactions: Transactions = setting(
         "clients", read.choice(Transactions), "whole",
         "MULTI with keys of several owners: whole (it is refused) or split (each owner's part is one unit).")
+    cluster_mode: ClusterMode = setting(
+        "clients", read.choice(ClusterMode), "none",
+        'slots: clients of Redis Cluster are told who owns which slot. Needs hash: redis_slot and hash_tag: "{}".')
     stray_script_keys: bool = setting(
         "clients", read.read_bool, "false",
         "Whether a script may write, without an error, keys that it has not declared and that another node owns. Only"

@@ -43,7 +43,8 @@ class ClusterDocument:
                     ],
                 }
                 for dc in self._view.topology.datacenters
-            ]
+            ],
+            **({"cluster_mode": "slots"} if self._who.has_slots else {}),
         }
 
     def _server(self, node: Node) -> dict[str, Any]:

@@ -116,6 +116,7 @@ METRICS: Final[Mapping[str, str]] = {
     "peer_ejects": "peer_ejects",
     "peer_requests": "peer_requests",
     "peer_request_bytes": "peer_request_bytes",
+    "forwarded_requests": "forwarded_requests",
     "peer_responses": "peer_responses",
     "peer_response_bytes": "peer_response_bytes",
     "peer_dropped_requests": "peer_dropped_requests",

@@ -11,7 +11,7 @@ from typing import Final
 
 from dynomite_mp import __version__
 from dynomite_mp.config.reading import Config
-from dynomite_mp.enums import ProcessState, Role
+from dynomite_mp.enums import ClusterMode, ProcessState, Role
 from dynomite_mp.ipc.bulletin import Bulletin, decode, merged
 from dynomite_mp.ipc.counter_table import COUNTERS, Merge
 from dynomite_mp.ipc.slab import HistogramValues, ProcessValues, RingValues, Slab
@@ -40,6 +40,7 @@ class NodeIdentity:
     public_name: str = ""
     version: str = __version__
     started_at_s: float = 0.0
+    has_slots: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +118,7 @@ def identity_of(config: Config, started_at_s: float, environ: Mapping[str, str])
         public_address=environ.get("EC2_PUBLIC_IPV4", ""),
         public_name=environ.get("EC2_PUBLIC_HOSTNAME", ""),
         started_at_s=started_at_s,
+        has_slots=config.cluster_mode is ClusterMode.SLOTS,
     )
 
 

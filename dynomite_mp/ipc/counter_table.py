@@ -151,6 +151,7 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _count("peer_timedout", "outbound peer connections closed for silence"),
     _count("peer_requests", "requests sent to peers of this datacenter"),
     _count("peer_request_bytes", "their bytes"),
+    _count("forwarded_requests", "requests for keys that another node of this rack owns"),
     _count("peer_responses", "replies of peers of this datacenter"),
     _count("peer_response_bytes", "their bytes"),
     _count("peer_dropped_requests", "requests for peers dropped before they were sent"),

@@ -3,7 +3,7 @@
 from typing import Final
 
 from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.proto.redis.commands import COMMANDS, Command, key_spec
+from dynomite_mp.proto.redis.commands import COMMANDS, WITH_SLOTS, Command, key_spec
 
 HEAD: Final = """\
 # Table of commands
@@ -23,6 +23,8 @@ BY_FAMILY: Final = {
 
 
 def _served_by(row: Command) -> str:
+    if row.name in WITH_SLOTS:
+        return "this node, with `cluster_mode: slots`"
     if row.refusal:
         return "nobody: " + WIRE_ERRORS[row.refusal].text.removeprefix("-ERR ").removeprefix("dynomite-mp: ")
     if row.routing == "answered":

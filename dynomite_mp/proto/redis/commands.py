@@ -61,6 +61,13 @@ SHAPES = frozenset(
 )
 PLANNED = frozenset({"eval", "dyno:unit", "dyno:apply", "dyno:await", "dyno:in"})
 """A datastore may get these in another form than nodes do (workers.io.path.store_forms)."""
+WITH_SLOTS = frozenset(
+    {
+        *("asking", "readonly", "readwrite", "cluster|slots", "cluster|shards", "cluster|nodes", "cluster|info"),
+        *("cluster|myid", "cluster|keyslot", "cluster|countkeysinslot", "cluster|getkeysinslot"),
+    }
+)
+"""Refused, unless `cluster_mode` is slots."""
 SPECIAL_KEYS = frozenset({"sort", "sort_ro", "georadius", "georadiusbymember"})
 
 

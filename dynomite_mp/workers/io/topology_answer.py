@@ -6,13 +6,17 @@ is made at most once a second, so a client that asks too often costs little.
 
 import json
 import os
+from collections.abc import Iterable
 
+from dynomite_mp.cluster.slots import Member
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
+from dynomite_mp.enums import NodeState
 from dynomite_mp.figures import health
 from dynomite_mp.figures.describe import ClusterDocument
 from dynomite_mp.figures.node import identity_of, read_node
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.workers.links.peer_link import PeerLink
 
 
 class TopologyAnswer:
@@ -40,3 +44,14 @@ class TopologyAnswer:
             made = ClusterDocument(self._view, self._identity, health.node_state(node), node.cluster)
             self._answer = json.dumps(made.nested(), separators=(",", ":")).encode()
         return self._answer
+
+    def members(self, links: Iterable[PeerLink]) -> list[Member]:
+        """For CLUSTER SLOTS. By this worker's connections: gossip would know of a death seconds later."""
+        heard = {link.node.address for link in links if link.is_up and not any(conn.is_silent for conn in link.conns)}
+        found = []
+        for row in self._view.rows:
+            node = row.node()
+            if row.dc == self._identity.dc:
+                is_there = row.is_local or (node.address in heard and row.state is not NodeState.STANDBY)
+                found.append(Member(node, row.client_port or self._identity.client_port, is_there))
+        return found

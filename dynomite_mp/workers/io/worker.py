@@ -19,7 +19,7 @@ from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS, told
-from dynomite_mp.enums import DataStore, Missing, NodeState, Role
+from dynomite_mp.enums import ClusterMode, DataStore, Missing, NodeState, Role
 from dynomite_mp.ipc import messages, proxies
 from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.ring import SpscRing
@@ -121,6 +121,8 @@ class IoWorker(Worker):
 
     def _serve_clients(self) -> None:
         context = self.context
+        self._sessions.has_slots = self.config.cluster_mode is ClusterMode.SLOTS
+        self._sessions.members = lambda: self._topology_answer.members(self._mesh.links)
         self._doors = Doors(self._path, self._gauges, self._key, context.index, self.config)
         self._hearing = Hearing(self._path, self._on_call, self.config.io_workers)
         desk = DESKS[self.config.data_store]

@@ -37,6 +37,7 @@ cdef struct IoCells:
     int peer_responses
     int peer_response_bytes
     int peer_dropped
+    int forwarded
     int peer_timeouts
     int peer_mismatches
     int dnode_clients

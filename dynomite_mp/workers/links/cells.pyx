@@ -35,6 +35,7 @@ cdef int bind_cells(IoCells* cells) except -1:
     cells.no_quorum_reads = cell_index("client_non_quorum_r_responses")
     cells.peer_requests = cell_index("peer_requests")
     cells.peer_request_bytes = cell_index("peer_request_bytes")
+    cells.forwarded = cell_index("forwarded_requests")
     cells.peer_responses = cell_index("peer_responses")
     cells.peer_response_bytes = cell_index("peer_response_bytes")
     cells.peer_dropped = cell_index("peer_dropped_requests")

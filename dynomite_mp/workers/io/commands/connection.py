@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from dynomite_mp.cluster.slots import Member
 from dynomite_mp.enums import Consistency
 from dynomite_mp.errors import WIRE_ERRORS, ProtocolError
 from dynomite_mp.proto.redis import commands
@@ -126,6 +127,8 @@ class Sessions:
         self.write_consistency = write_consistency
         self.server_version = "7.0.0"  # of the datastore, once it has told
         self.resp3 = True
+        self.has_slots = False  # cluster_mode
+        self.members: Callable[[], list[Member]] = list
         self._topology = topology
         self._databases = databases
         self.users = {DEFAULT: default_user(None)}
@@ -246,7 +249,7 @@ class Sessions:
             "version": self.server_version,
             "proto": session.protocol,
             "id": session.id,
-            "mode": "standalone",
+            "mode": "cluster" if self.has_slots else "standalone",
             "role": "master",
             "modules": [],
         }

@@ -22,6 +22,7 @@ from dynomite_mp.workers.io.commands.busy_store import BusyStore
 from dynomite_mp.workers.io.commands.catalogue import Catalogue
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.clients import Clients
+from dynomite_mp.workers.io.commands.cluster_mode import ClusterCommands
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
 from dynomite_mp.workers.io.commands.execution import Execution
 from dynomite_mp.workers.io.commands.functions import Functions
@@ -66,6 +67,7 @@ class Desk:
         self._newer = NewerCommands(reach)
         self._replicas = ReplicaCount(reach)
         self._tracked = TrackedClients(reach, sessions, store)
+        self._cluster = ClusterCommands(reach, sessions)
         scripts = Scripts(reach, self._functions)
         self._busy = BusyStore(reach, path, store, self._follow)
         self._oversight = Oversight(reach, scripts, self._follow)
@@ -74,6 +76,7 @@ class Desk:
             **self._access.handlers,
             **self._oversight.handlers,
             **self._busy.handlers,
+            **self._cluster.handlers,
             **Catalogue(reach, self._newer, self._by_table).handlers,
             **self._replicas.handlers,
             **self._tracked.handlers,
@@ -189,7 +192,7 @@ class Desk:
         if session.queued and row.name in REFUSED_IN_MULTI:
             session.note_refusal()
             return b"-ERR Command not allowed inside a transaction\r\n"
-        if row.refusal and not (row.name in FOR_TESTS and (self.reach.config.admin_commands or sets_flags(words))):
+        if row.refusal and not self._is_switched_on(row, words):
             session.note_refusal()
             return None
         if session.subscriptions and (reply := self._channels.to_subscriber(session, row.name, words)):
@@ -205,6 +208,12 @@ class Desk:
             if isinstance(verdict, Instead):
                 return Later(self.reach.at_lead(session, verdict.request))
         return verdict
+
+    def _is_switched_on(self, row: Command, words: list[bytes]) -> bool:
+        """Of a command that the table refuses."""
+        if row.name in FOR_TESTS:
+            return self.reach.config.admin_commands or sets_flags(words)
+        return self._cluster.serves(row.name)
 
     async def _reply_to(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         """As if the client asked now."""

@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
+from dynomite_mp.enums import ClusterMode
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.replies import elements_of, is_error, plain_text, text_of
 from dynomite_mp.workers.io.commands.connection import Session
@@ -31,7 +32,10 @@ class Info:
             found = await reach.hearing.ask(OWN_NODE, "count_clients")
             for name in found[0] if found else ():
                 text = re.sub(rb"(?m)(?<=^%b:)\d+" % name.encode(), b"%d" % sum(one[name] for one in found), text)
-        if not (reach.has_one_owner or reach.conversations.has_older_nodes) and KEYSPACE.search(text):
+        if reach.config.cluster_mode is ClusterMode.SLOTS:
+            text = text.replace(b"_mode:standalone", b"_mode:cluster")
+            text = text.replace(b"cluster_enabled:0", b"cluster_enabled:1")
+        elif not (reach.has_one_owner or reach.conversations.has_older_nodes) and KEYSPACE.search(text):
             text = await self._with_all_keys(text)
         return plain_text(text, session.protocol)
 

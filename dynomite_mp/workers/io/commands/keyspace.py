@@ -46,6 +46,8 @@ class Keyspace:
         reach = self._reach
         if reach.is_alone:
             return Later(reach.at_lead(session, request(*words))) if session.database else None
+        if self._sessions.has_slots and not session.database:  # its clients ask every primary, and add up
+            return Later(self._here(session, words))
         if reach.has_one_owner and word != "page" and not session.database and reach.conversations.is_whole():
             return Later(self._here(session, words))  # a cursor has to be one that other nodes understand
         return Later(self._ask_all(word, session.protocol, session.database, words[1:]))

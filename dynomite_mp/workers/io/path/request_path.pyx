@@ -494,6 +494,9 @@ cdef class RequestPath(DataPath):
                 self.stamps.adopt_extension(request, self.stamps.incoming)
         if place.shard != self.owners.shard_index:
             return self.shards.send(request, place, p, n)
+        if not (self.owners.table.is_node_rack or request.is_local_only or row.key_kind == KEYS_NONE) and (
+                self.owners.table.owner(self.owners.table.my_rack, place.token) != self.owners.table.local_node):
+            self.slab.add(self.cells.forwarded, 1)
         return self.fanout.dispatch(request, row, p, n)
 
     @cython.final

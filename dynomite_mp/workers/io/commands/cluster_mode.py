@@ -1,0 +1,58 @@
+"""CLUSTER and its like, for clients of Redis Cluster: served with `cluster_mode: slots`, else refused by the table."""
+
+from typing import Final
+
+from dynomite_mp.cluster.slots import SLOTS, SlotMap
+from dynomite_mp.cluster.token import hash_key, tagged
+from dynomite_mp.proto.redis.commands import WITH_SLOTS
+from dynomite_mp.proto.redis.replies import OK_LINE, elements_of, encode_reply, is_error, plain_text, text_of
+from dynomite_mp.proto.redis.requests import integer_of, request
+from dynomite_mp.workers.io.commands.connection import Session, Sessions
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+
+RACK_HINT: Final = b"rack="  # at the head of a client's name
+PAGE_KEYS: Final = 1000
+
+
+class ClusterCommands:
+    def __init__(self, reach: Reach, sessions: Sessions) -> None:
+        self._reach = reach
+        self._sessions = sessions
+        self.handlers: Handlers = {
+            "cluster|slots": lambda session, _: encode_reply(self._map(session).slots(), session.protocol),
+            "cluster|shards": lambda session, _: encode_reply(self._map(session).shards(), session.protocol),
+            "cluster|nodes": lambda session, _: plain_text(self._map(session).nodes().encode(), session.protocol),
+            "cluster|info": lambda session, _: plain_text(self._map(session).info().encode(), session.protocol),
+            "cluster|myid": lambda session, _: encode_reply(self._map(session).local.id, 2),
+            "cluster|keyslot": lambda _, words: b":%d\r\n" % slot_of(words[2]),
+            "cluster|countkeysinslot": lambda _, words: Later(self._keys_in(words[2:])),
+            "cluster|getkeysinslot": lambda _, words: Later(self._keys_in(words[2:])),
+            **dict.fromkeys(("asking", "readonly", "readwrite"), lambda *_: OK_LINE),
+        }
+
+    def serves(self, name: str) -> bool:
+        return self._sessions.has_slots and name in WITH_SLOTS
+
+    def _map(self, session: Session) -> SlotMap:
+        rack = session.name.removeprefix(RACK_HINT) if session.name.startswith(RACK_HINT) else b""
+        return SlotMap(self._sessions.members(), rack.decode())
+
+    async def _keys_in(self, options: list[bytes]) -> bytes:
+        """The slot, and how many of them to name. The datastore has no list by slot, so all its keys are looked at."""
+        numbers = [number for number in map(integer_of, options) if number is not None and number >= 0]
+        if len(numbers) < len(options) or numbers[0] >= SLOTS:
+            return b"-ERR Invalid slot or number of keys\r\n"
+        found: dict[bytes, None] = {}
+        cursor = b""
+        while cursor != b"0":
+            page = await self._reach.send(None, request(b"SCAN", cursor or b"0", b"COUNT", PAGE_KEYS))
+            if is_error(page):
+                return page
+            after, keys = elements_of(page)
+            cursor = text_of(after)
+            found |= {key: None for key in map(text_of, elements_of(keys)) if slot_of(key) == numbers[0]}
+        return encode_reply(list(found)[: numbers[1]] if numbers[1:] else len(found), 2)
+
+
+def slot_of(key: bytes) -> int:
+    return hash_key("redis_slot", tagged(key, "{}") or key)
