@@ -30,7 +30,8 @@ from tests.load.bare_store import die_with_parent
 
 TOPIC = "programs"
 TITLE = "Celery, RQ, BullMQ and others do each job once"
-FOLDER = Path(__file__).parents[2] / ".venv" / "programs"
+ROOT = Path(__file__).parents[2]
+FOLDER = ROOT / ".venv" / "programs"
 FROM_PYPI = "celery packaging redis rq huey dramatiq django-redis cachelib pottery channels_redis"
 FROM_PYPI += " aiocache python-socketio"
 FROM_NPM = "bullmq bull ioredis socket.io @socket.io/redis-adapter redis connect-redis express-session redlock@4"
@@ -65,6 +66,7 @@ PROGRAMS = {
     **dict.fromkeys(("socketio", "python_socketio"), Program(1)),
     **dict.fromkeys(("caches", "aiocache", "sessions"), Program(0)),
 }
+THROUGH_DYNO = {"dyno_celery": PROGRAMS["celery"], "dyno_django": Program(0)}
 
 
 def install() -> None:
@@ -100,7 +102,7 @@ class Killer:
 
 def run(cluster: Cluster, name: str, jobs: int, folder: Path, with_kills: bool) -> tuple[bool, str]:
     (source,) = (Path(__file__).parent / "programs_as_written").glob(f"with_{name}.*")
-    (runner, needed), program = RUNNERS[source.suffix], PROGRAMS[name]
+    (runner, needed), program = RUNNERS[source.suffix], (PROGRAMS | THROUGH_DYNO)[name]
     if not shutil.which(needed):
         return False, f"not run, as there is no {needed}"
     ledger, sent, began_s = folder / "ledger", folder / "sent", time.monotonic()
@@ -117,11 +119,11 @@ def run(cluster: Cluster, name: str, jobs: int, folder: Path, with_kills: bool) 
             told = {"REDIS_URL": url, "JOBS": str(jobs), "FIRST": str(first), "LEDGER": str(ledger), "SENT": str(sent)}
             process = subprocess.Popen(
                 [runner, source, "work" if place else "produce"],
-                env={**os.environ, **told, "NODE_PATH": str(FOLDER / "node_modules")},
-                stdout=log, stderr=log, preexec_fn=die_with_parent,
+                env={**os.environ, **told, "NODE_PATH": str(FOLDER / "node_modules"), "PYTHONPATH": str(ROOT)},
+                stdout=log, stderr=log, preexec_fn=die_with_parent, start_new_session=True,
             )  # fmt: skip
             stack.enter_context(process)
-            stack.callback(process.kill)
+            stack.callback(_end_group, process.pid)
             return process
 
         def undone() -> int:
@@ -148,6 +150,11 @@ def run(cluster: Cluster, name: str, jobs: int, folder: Path, with_kills: bool) 
         return False, f"{line}; {problem}"
     is_allowed = lost <= program.may_lose * killer.kills and doubled <= program.may_double * killer.kills
     return is_allowed, f"{line}, replicas equal" + ("" if is_allowed else f"\n{(folder / 'log').read_text()[-1500:]}")
+
+
+def _end_group(pid: int) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(pid, signal.SIGKILL)
 
 
 def main(argv: Sequence[str]) -> int:

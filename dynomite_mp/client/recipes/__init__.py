@@ -1,0 +1,1 @@
+"""What Netflix' Dyno builds of plain commands, for sync clients; docs/client/recipes.md has the caveats."""

@@ -1,0 +1,236 @@
+"""DynoRedis for applications without an event loop. `client.asyncio.redis_client` is its twin."""
+
+import weakref
+from collections.abc import Sequence
+from typing import Any, Self
+
+import redis
+from redis.client import Pipeline
+from redis.connection import Connection, SSLConnection
+
+from dynomite_mp.client import redis_options
+from dynomite_mp.client.calls import Call
+from dynomite_mp.client.cluster import Cluster
+from dynomite_mp.client.config import options_of_url, take_config
+from dynomite_mp.client.errors import TRANSPORT
+from dynomite_mp.client.gateway import Gateway
+from dynomite_mp.client.health import State
+from dynomite_mp.client.hosts import Host
+from dynomite_mp.client.pool import Asked, Lease
+from dynomite_mp.client.redis_plans import RedisPlans
+from dynomite_mp.client.roaming import Roaming
+from dynomite_mp.client.runtime import Threads, finish
+
+
+class RedisLine:
+    """A pool.Line."""
+
+    def __init__(self, connection: Any, consistency: str) -> None:
+        self.connection = connection
+        self._consistency = consistency
+
+    async def open(self) -> None:
+        self.connection.connect()
+        if self._consistency:
+            self._call("DYNO_CONFIG:CONN_CONSISTENCY", self._consistency)
+
+    async def close(self) -> None:
+        self.connection.disconnect()
+
+    async def is_stale(self) -> bool:
+        try:
+            return not self.connection.is_connected or bool(self.connection.can_read())
+        except TRANSPORT:
+            return True
+
+    async def send(self, requests: Sequence[Asked]) -> None:
+        self.connection.send_packed_command(self.connection.pack_commands([request.args for request in requests]))
+
+    async def read(self, requests: Sequence[Asked], replies: list[Any], parse: Any) -> None:
+        for request in requests:
+            try:
+                replies.append(parse(self.connection, request.args[0], **request.options))
+            except redis.ResponseError as error:
+                replies.append(error)
+
+    async def ping(self) -> None:
+        self._call("PING")
+
+    async def topology(self) -> Any:
+        return self._call("DYNO", "TOPOLOGY")
+
+    def _call(self, *words: str) -> Any:
+        self.connection.send_command(*words)
+        return self.connection.read_response()
+
+
+def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type[Connection]:
+    class RoamingConnection(kind):  # type: ignore[valid-type,misc]
+        def _connect(self) -> Any:
+            return finish(roaming.connect(self, self._connect_there))
+
+        async def _connect_there(self) -> Any:
+            return super()._connect()
+
+        def on_connect_check_health(self, check_health: bool = True) -> None:
+            super().on_connect_check_health(check_health)
+            if consistency:
+                self.send_command("DYNO_CONFIG:CONN_CONSISTENCY", consistency, check_health=False)
+                self.read_response()
+
+    return RoamingConnection
+
+
+class DynoPool(redis.ConnectionPool):
+    """All connections to one cluster; several clients may share it. What it lends as a ConnectionPool, as for pubsub(),
+    goes to the nearest host that is there."""
+
+    def __init__(self, connection_class: type[Connection] = Connection, **options: Any) -> None:
+        options.setdefault("secure_ports", issubclass(connection_class, SSLConnection) or None)
+        self.config = config = take_config(options)
+        options = redis_options.of_connections(config, options)
+        of_lines, database = redis_options.of_lines(options), int(options.get("db") or 0)
+
+        def connect(host: str, port: int) -> RedisLine:
+            return RedisLine(connection_class(host=host, port=port, **of_lines), config.consistency)
+
+        self.cluster = Cluster(config, connect, Threads)
+        kind = _roaming(connection_class, Roaming(self.cluster, database), config.consistency)
+        super().__init__(kind, config.max_connections, retry=config.retry, **options)
+        self.plans = RedisPlans(self.get_encoder(), database, config.connect_to_datastore)
+        self.gateway = Gateway(self.cluster, self.plans)
+        self.leases: dict[Any, Lease] = {}
+        weakref.finalize(self, self.cluster.stop)
+
+    @classmethod
+    def from_url(cls, url: str, **options: Any) -> Self:
+        return cls(**options | options_of_url(url))
+
+    def release(self, connection: Any) -> None:
+        if lease := self.leases.pop(connection, None):
+            finish(lease.pool.give_back(lease, connection.is_connected))
+        else:
+            super().release(connection)
+
+    def disconnect(self, inuse_connections: bool = True) -> None:
+        finish(self.cluster.close())
+        super().disconnect(inuse_connections)
+
+
+_MADE_FOR: weakref.WeakKeyDictionary[Any, DynoPool] = weakref.WeakKeyDictionary()
+
+
+class DynoRedis(redis.Redis):
+    """A redis.Redis, with its keywords and those of DynoConfig. Any one node is enough for `host`."""
+
+    connection_pool: DynoPool
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        is_single, pool = options.pop("single_connection_client", False), options.pop("connection_pool", None)
+        is_own = pool is None
+        if is_own:
+            pool = DynoPool(**redis_options.of_client(redis.Redis, args, options))
+        elif not isinstance(pool, DynoPool):
+            pool = _MADE_FOR.get(pool) or _MADE_FOR.setdefault(pool, DynoPool(**redis_options.of_pool(pool)))
+        super().__init__(connection_pool=pool, single_connection_client=is_single)
+        self.auto_close_connection_pool = is_own
+
+    @classmethod
+    def from_url(cls, url: str, **options: Any) -> Self:
+        """`dyno://h1,h2/1?rack=r1&dc=dc1`, or a URL of Redis."""
+        is_single = options.pop("single_connection_client", False)
+        client = cls(connection_pool=DynoPool.from_url(url, **options), single_connection_client=is_single)
+        client.auto_close_connection_pool = True
+        return client
+
+    def execute_command(self, *args: Any, **options: Any) -> Any:
+        if self.connection is not None:  # it was asked for one connection of its own
+            return super().execute_command(*args, **options)
+        return finish(self.connection_pool.gateway.one(args, options, self.parse_response))
+
+    def pipeline(self, transaction: bool | None = None, shard_hint: Any = None, *, pin: bool = False) -> Pipeline:
+        """In database 0 a batch that is split by owner, unless it is a `transaction`; in the others a transaction, as
+        with redis-py. `pin`: all on one connection, and nothing is sent twice."""
+        if transaction is None:
+            transaction = bool(self.connection_pool.connection_kwargs.get("db")) and not pin
+        return DynoPipeline(self, transaction, pin)
+
+    def drain(self, host: Host | str, timeout_s: float = 30.0) -> bool:
+        """No more traffic for it; returns when what is in flight has ended, False if that takes too long."""
+        return finish(self.connection_pool.cluster.drain(host, timeout_s))
+
+    def undrain(self, host: Host | str) -> None:
+        finish(self.connection_pool.cluster.undrain(host))
+
+    def refresh(self) -> None:
+        finish(self.connection_pool.cluster.refresh())
+
+    def topology(self) -> dict[str, dict[str, dict[int, tuple[str, State]]]]:
+        """Address and state, by datacenter, rack and token."""
+        return finish(self.connection_pool.cluster.view())
+
+    def owners(self, key: str | bytes) -> list[Host]:
+        """In the order in which they are asked."""
+        pool = self.connection_pool
+        replicas = pool.plans.replicas_of(finish(pool.cluster.ring()), [(("GET", key), {})])
+        return [one.host for one in (*replicas.near, *replicas.far)]
+
+    def stats(self) -> dict[str, Any]:
+        return self.connection_pool.cluster.figures()
+
+
+class DynoPipeline(Pipeline):
+    connection_pool: DynoPool
+
+    def __init__(self, client: DynoRedis, transaction: bool, is_pinned: bool) -> None:
+        super().__init__(client.connection_pool, client.response_callbacks, transaction, None)
+        self._client = client
+        self._gateway = client.connection_pool.gateway
+        self._is_unit = transaction
+        self._is_pinned = is_pinned
+
+    def immediate_execute_command(self, *args: Any, **options: Any) -> Any:
+        if self.connection is None and args[0] != "WATCH":
+            return self._client.execute_command(*args, **options)
+        return finish(self._gateway.around(str(args[0]), [(args, options)], False, self._immediately))
+
+    def execute(self, raise_on_error: bool = True) -> list[Any]:
+        commands = self.command_stack
+        try:
+            if not commands and not self.watching:
+                return []
+            if self.scripts:
+                self.load_scripts()
+                self.scripts = set()
+            if self._is_unit or self.explicit_transaction or self.watching:
+                results: list[Any] = finish(self._gateway.around("MULTI", commands, True, self._as_unit))
+            else:
+                results = finish(self._gateway.batch(commands, self._client.parse_response, self._is_pinned))
+        finally:
+            self.reset()
+        if raise_on_error:
+            redis_options.raise_first(self, commands, results)
+        return results
+
+    async def _lease(self, call: Call) -> Lease:
+        if self.connection is None:
+            lease: Any = await self._gateway.lend(call.commands)
+            self.connection = lease.line.connection
+            self.connection_pool.leases[self.connection] = lease
+        return self.connection_pool.leases[self.connection]
+
+    async def _immediately(self, call: Call) -> Any:
+        await self._lease(call)
+        ((args, options),) = call.commands
+        return super().immediate_execute_command(*args, **options)
+
+    async def _as_unit(self, call: Call) -> list[Any]:
+        lease = await self._lease(call)
+        self.command_stack, self.explicit_transaction = call.commands, True
+        try:
+            return super().execute(raise_on_error=False)
+        except redis.RedisError as problem:
+            judged = await self._gateway.judged(lease, problem)
+            if judged is problem:
+                raise
+            raise judged from problem

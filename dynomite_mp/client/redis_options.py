@@ -1,0 +1,49 @@
+"""What the two kinds of DynoRedis make of their keywords, and of a batch's results."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from redis.maint_notifications import MaintNotificationsConfig
+
+from dynomite_mp.client.calls import Command
+from dynomite_mp.client.config import SETTINGS, DynoConfig
+from dynomite_mp.client.errors import DynoUnsupportedError
+from dynomite_mp.client.hosts import CLIENT_PORT
+
+NO_MAINTENANCE: Final = MaintNotificationsConfig(enabled=False)  # redis-py would move connections to other hosts
+OF_THE_TEMPLATE: Final = ("maint_", "orig_", "maintenance_", "oss_cluster_")
+
+
+def of_client(kind: Callable[..., Any], args: Sequence[Any], options: dict[str, Any]) -> dict[str, Any]:
+    """Those of a client as those of a pool: `kind`, redis-py's own client, knows how."""
+    own = {name: options.pop(name) for name in (SETTINGS | {"config"}) & options.keys()}
+    if options.get("cache") or options.get("cache_config") or options.get("unix_socket_path"):
+        raise DynoUnsupportedError("client-side caching and unix sockets are for one server; use redis.Redis")
+    if len(args) < 2:
+        options.setdefault("port", CLIENT_PORT)
+    found = of_pool(kind(*args, **options).connection_pool)
+    return {name: value for name, value in found.items() if name not in SETTINGS} | own
+
+
+def of_pool(pool: Any) -> dict[str, Any]:
+    found = {name: value for name, value in pool.connection_kwargs.items() if not name.startswith(OF_THE_TEMPLATE)}
+    return found | {"connection_class": pool.connection_class, "max_connections": pool.max_connections}
+
+
+def of_connections(config: DynoConfig, options: dict[str, Any]) -> dict[str, Any]:
+    timeouts = {"socket_timeout": config.socket_timeout, "socket_connect_timeout": config.socket_connect_timeout}
+    return options | timeouts | {"maint_notifications_config": NO_MAINTENANCE}
+
+
+def of_lines(options: dict[str, Any]) -> dict[str, Any]:
+    """Without retries of their own: those know neither other hosts nor what may be sent twice."""
+    left_out = ("retry", "retry_on_error", "retry_on_timeout", "health_check_interval", "host", "port")
+    return {name: value for name, value in options.items() if name not in left_out}
+
+
+def raise_first(pipeline: Any, commands: Sequence[Command], results: list[Any]) -> None:
+    for place, result in enumerate(results):
+        if isinstance(result, Exception):
+            pipeline.annotate_exception(result, place + 1, commands[place][0])
+            result.partial_results = results  # type: ignore[attr-defined]
+            raise result

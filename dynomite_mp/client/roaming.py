@@ -1,0 +1,42 @@
+"""Connections that somebody keeps, for a subscription or a framework's own loop: each time that one connects, it goes
+to the nearest host that is there."""
+
+import weakref
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from dynomite_mp.client.batches import NOBODY
+from dynomite_mp.client.cluster import Cluster
+from dynomite_mp.client.errors import NoAvailableHostsError
+from dynomite_mp.client.pool import HostPool
+
+
+class Roaming:
+    def __init__(self, cluster: Cluster, database: int) -> None:
+        self._cluster = cluster
+        self._database = database
+        self._places: weakref.WeakKeyDictionary[Any, HostPool] = weakref.WeakKeyDictionary()
+        cluster.on_drain = self._leave
+
+    async def connect(self, connection: Any, connect_there: Callable[[], Awaitable[Any]]) -> Any:
+        ring = await self._cluster.ring()
+        replicas = ring.of_database(self._database) if self._database else ring.of_any()
+        tried: set[HostPool] = set()
+        problem = NoAvailableHostsError(NOBODY)
+        while (pool := replicas.choose(tried, False)) and pool not in tried:
+            tried.add(pool)
+            connection.host, connection.port = pool.host.host, pool.port
+            try:
+                made = await connect_there()
+            except OSError as refusal:
+                problem = NoAvailableHostsError(f"{pool.host.address} takes no connection: {refusal}")
+                await self._cluster.note_failure(pool, problem)
+            else:
+                self._places[connection] = pool
+                return made
+        raise problem
+
+    def _leave(self, drained: HostPool) -> None:
+        for connection, pool in list(self._places.items()):
+            if pool is drained:
+                connection.mark_for_reconnect()
