@@ -3,8 +3,6 @@
     requests --> lanes --choose--> parts, all at once --> replies in their places
                    ^---- not sent, refused for now, or harmless to repeat ----+
 
-A single command is a batch of one.
-
 Invariants: requests for one key keep their order; one that may have been executed goes again only if that changes
 nothing, and else ends with an UnknownOutcomeError; no reply is made of a later write.
 """
@@ -92,17 +90,38 @@ class Batches:
             lane = by_replicas.get(request.replicas) or by_replicas.setdefault(request.replicas, Lane(request.replicas))
             lane.queue.append(request)
             lane.is_read = lane.is_read and request.shape.is_read
-        lanes = list(by_replicas.values())
-        while parts := self._share_out(lanes):
+        await self._run(list(by_replicas.values()), [], call, parse, may_resend)
+
+    async def run_one(self, request: Request, call: Call, parse: Any) -> None:
+        """The same; it needs no lane while all goes well."""
+        pool = request.replicas.near[0]
+        if not pool.is_active:
+            return await self.run([request], call, parse)
+        part = Part(pool, True, [], [request], [])
+        self._counts["HopsLocal" if pool.is_home else "HopsRemote"] += 1
+        await self._attempt(part, call, parse, nothing)
+        if part.problem is None and not isinstance(part.replies[0], Exception):
+            pool.counts["success"] += 1
+            request.result = part.replies[0]
+            return None
+        part.lanes.append(lane := Lane(request.replicas))
+        lane.is_read = request.shape.is_read
+        return await self._run([lane], [part], call, parse, True)
+
+    async def _run(self, lanes: list[Lane], parts: list[Part], call: Call, parse: Any, may_resend: bool) -> None:
+        """`parts` have had their attempt."""
+        while True:
+            if failed := [failure for part in parts for failure in await self._settle(part, may_resend)]:
+                await self._back_off(failed)
+            if not (parts := self._share_out(lanes)):
+                return
+            self._counts["BatchParts"] += len(parts) * call.is_batch
             if len(parts) == 1:
                 await self._attempt(parts[0], call, parse, nothing)
             else:
                 # In one order for all, or two batches could each hold the last line that the other one waits for.
                 parts.sort(key=lambda part: id(part.pool))
                 await self._cluster.runtime.together([partial(self._attempt, part, call, parse) for part in parts])
-            failed = [failure for part in parts for failure in await self._settle(part, may_resend)]
-            if failed:
-                await self._back_off(failed)
 
     async def lend(self, replicas: Replicas) -> Lease:
         """A line of its own, for a transaction."""
@@ -139,7 +158,6 @@ class Batches:
                 lane.queue.clear()
             else:
                 part.requests += [lane.queue.popleft() for _ in range(self._config.batch_commands)]
-        self._counts["BatchParts"] += len(parts)
         return list(parts.values())
 
     def _count_hop(self, pool: HostPool, replicas: Replicas) -> None:
@@ -152,7 +170,7 @@ class Batches:
                 await self._exchange(part, parse, meanwhile)
                 return
             commands = [(request.args, request.options) for request in part.requests]
-            number = 1 + max(len(lane.tried) for lane in part.lanes)
+            number = 1 + max((len(lane.tried) for lane in part.lanes), default=0)
             attempt = replace(call, commands=commands, is_batch=True, host=part.pool.host, attempt=number)
             await self._attempts.run(attempt, partial(self._exchange, part, parse, meanwhile))
             if not part.is_whole:

@@ -1,8 +1,9 @@
 """Where every operation of a client passes: its interceptors, then its plan and its batches, then its figures."""
 
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Protocol
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any, Final, Protocol, cast
 
 import redis
 
@@ -51,14 +52,8 @@ class Gateway:
         self._batches = Batches(cluster)
         self._chain = Chain(cluster.config.interceptors)
 
-    async def one(self, args: Args, options: dict[str, Any], parse: Any) -> Any:
-        async def act(call: Call) -> Any:
-            (result,) = await self._results(call, parse, False)
-            if isinstance(result, Exception):
-                raise result
-            return result
-
-        return await self.around(self._planner.shape_of(args).name, [(args, options)], False, act)
+    def one(self, args: Args, options: dict[str, Any], parse: Any) -> Coroutine[Any, Any, Any]:
+        return self.around(self._planner.shape_of(args).name, [(args, options)], False, partial(self._result, parse))
 
     async def batch(self, commands: Sequence[Command], parse: Any, is_pinned: bool) -> list[Any]:
         """Errors stand in their places."""
@@ -84,14 +79,22 @@ class Gateway:
         counts["OperationSuccess"] += 1
         return result
 
+    async def _result(self, parse: Any, call: Call) -> Any:
+        plan = self._planner.plan(await self.cluster.ring(), *call.commands[0])
+        if isinstance(plan, Request):
+            await self._batches.run_one(plan, call, parse)
+            result = plan.result
+        else:
+            await self._batches.run(plan[0], call, parse)
+            result = _merged(*plan)
+        if isinstance(result, Exception):
+            raise result
+        return result
+
     async def _results(self, call: Call, parse: Any, is_pinned: bool) -> list[Any]:
         ring, plan = await self.cluster.ring(), self._planner.plan
         plans = [plan(ring, args, options) for args, options in call.commands]
-        if len(plans) == 1 and isinstance(plans[0], Request):
-            runs = [[plans[0]]]
-        else:
-            runs = [self._pinned(ring, call, plans)] if is_pinned else _runs(plans)
-        for requests in runs:
+        for requests in [self._pinned(ring, call, plans)] if is_pinned else _runs(plans):
             await self._batches.run(requests, call, parse, not is_pinned)
         return [one.result if isinstance(one, Request) else _merged(*one) for one in plans]
 
@@ -123,6 +126,8 @@ class Gateway:
 def _runs(plans: list[Request | Pieces]) -> list[list[Request]]:
     """What has no key (PUBLISH, FLUSHDB) keeps its place among all others: the batch is cut before and behind it,
     unless all go the same way."""
+    if all(type(one) is Request and not one.has_no_key for one in plans):
+        return [cast(list[Request], plans)]
     runs: list[list[Request]] = [[]]
     only: Replicas | None = None  # of the last run, if it has one lane
     is_ordered = False  # it has one without a key

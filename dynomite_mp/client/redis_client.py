@@ -44,7 +44,7 @@ class RedisLine:
             return True
 
     async def send(self, requests: Sequence[Asked]) -> None:
-        self.connection.send_packed_command(self.connection.pack_commands([request.args for request in requests]))
+        self.connection.send_packed_command(redis_options.packed(self.connection, requests))
 
     async def read(self, requests: Sequence[Asked], replies: list[Any], parse: Any) -> None:
         for request in requests:

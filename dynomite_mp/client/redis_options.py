@@ -1,4 +1,4 @@
-"""What the two kinds of DynoRedis make of their keywords, and of a batch's results."""
+"""What the two kinds of DynoRedis make of their keywords, and of a batch."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final
@@ -9,6 +9,7 @@ from dynomite_mp.client.calls import Command
 from dynomite_mp.client.config import SETTINGS, DynoConfig
 from dynomite_mp.client.errors import DynoUnsupportedError
 from dynomite_mp.client.hosts import CLIENT_PORT
+from dynomite_mp.client.pool import Asked
 
 NO_MAINTENANCE: Final = MaintNotificationsConfig(enabled=False)  # redis-py would move connections to other hosts
 OF_THE_TEMPLATE: Final = ("maint_", "orig_", "maintenance_", "oss_cluster_")
@@ -39,6 +40,12 @@ def of_lines(options: dict[str, Any]) -> dict[str, Any]:
     """Without retries of their own: those know neither other hosts nor what may be sent twice."""
     left_out = ("retry", "retry_on_error", "retry_on_timeout", "health_check_interval", "host", "port")
     return {name: value for name, value in options.items() if name not in left_out}
+
+
+def packed(connection: Any, requests: Sequence[Asked]) -> Any:
+    if len(requests) == 1:
+        return connection.pack_command(*requests[0].args)
+    return connection.pack_commands([request.args for request in requests])
 
 
 def raise_first(pipeline: Any, commands: Sequence[Command], results: list[Any]) -> None:

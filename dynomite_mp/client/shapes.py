@@ -37,8 +37,8 @@ class Shape:
 
     def keys_in(self, args: Args) -> Args:
         spec = self.keys
-        if spec.kind == "none":
-            return ()
+        if spec.kind == "range":
+            return args[spec.first : (spec.last + 1) or None : spec.step]
         if spec.kind == "streams":
             places = range(4 if self.name == "XREADGROUP" else 1, len(args))  # behind the names of group and reader
             first = next((at + 1 for at in places if text_of(args[at]).lower() == "streams"), len(args))
@@ -47,7 +47,7 @@ class Shape:
             count = text_of(args[spec.first]) if len(args) > spec.first else ""
             listed = args[spec.first + 1 : spec.first + 1 + (int(count) if count.isdecimal() else 0)]
             return (args[spec.last], *listed) if spec.last and listed else listed
-        return args[spec.first : (spec.last + 1) or None : spec.step]
+        return ()
 
     def is_repeatable(self, args: Args) -> bool:
         """Whether a second execution leaves what the first one has left."""

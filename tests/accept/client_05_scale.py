@@ -2,21 +2,27 @@
 
 What the nodes take when idle is measured before and after, and subtracted. Clients are one process for each rack, with
 four reads to a write; latency is that of the call. The largest cluster gets half of what the machine can do with it.
+To wake a processor that sleeps costs more than a request, and small clusters would pay that more often; so the time
+that is left is used up at the lowest priority.
 """
 
 from __future__ import annotations
 
+import contextlib
 import multiprocessing
+import os
 import random
 import statistics
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 import psutil
 
 from dynomite_mp.client import DynoRedis
 from tests.accept.cluster_parts import Cluster, running_cluster
 from tests.accept.one_node import Findings, options
+from tests.load.bare_store import die_with_parent
 
 TOPIC = "client"
 TITLE = "5: linear scale"
@@ -65,11 +71,29 @@ def window(cluster: Cluster, per_second: float | None, seconds: float) -> tuple[
         return cpu_s(processes) - before, time.monotonic() - began_s, sorted(found)
 
 
+def spin(core: int) -> None:
+    os.setsid()  # sessions share a processor evenly, whatever their processes' priorities
+    with contextlib.suppress(FileNotFoundError):
+        Path("/proc/self/autogroup").write_text("19")
+    die_with_parent()
+    os.sched_setaffinity(0, {core})
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+    while True:
+        pass
+
+
+@contextlib.contextmanager
+def no_sleep() -> Iterator[None]:
+    with multiprocessing.get_context("fork").Pool(len(os.sched_getaffinity(0))) as spinners:
+        spinners.map_async(spin, os.sched_getaffinity(0), 1)
+        yield
+
+
 def main(argv: Sequence[str]) -> int:
     findings, seconds = Findings(), 2 if options(argv, TITLE).short else 5
     costs, each_per_second = {}, 0.0
     for size in SIZES:
-        with running_cluster({"dc1": dict.fromkeys(RACKS, "o" * (size // 3))}) as cluster:
+        with running_cluster({"dc1": dict.fromkeys(RACKS, "o" * (size // 3))}) as cluster, no_sleep():
             _, took_s, all_of_it = window(cluster, 0, seconds)
             each_per_second = each_per_second or len(all_of_it) / seconds / 2 / size
             idle, found, times_s = [], [], []

@@ -52,7 +52,7 @@ class RedisLine:
 
     async def read(self, requests: Sequence[Asked], replies: list[Any], parse: Any) -> None:
         connection = self.connection
-        packed = connection.pack_commands([request.args for request in requests])
+        packed = redis_options.packed(connection, requests)
         connection.socket_timeout = None
         try:
             async with asyncio.timeout(self._config.socket_timeout):
