@@ -7,7 +7,7 @@ import pytest
 
 from tests.accept.cluster_03_failover import signal_all
 from tests.accept.cluster_08_dead_dc import LAYOUT, here, there
-from tests.accept.cluster_parts import Cluster, running_cluster
+from tests.accept.cluster_parts import Cluster, many, running_cluster
 from tests.accept.one_node import MB, own_pids
 from tests.e2e.harness import Node, Resp
 from tests.load import process_tree
@@ -45,3 +45,21 @@ def test_it_costs_the_other_one_no_memory(cluster: Cluster) -> None:
     write(node, 5000)
     grown = process_tree.pss_bytes(own_pids(node)) - before
     assert grown < 6 * MB, f"{5000 * len(VALUE)} bytes written, grown by {grown}"
+
+
+def test_a_datacenter_whose_racks_are_all_empty_is_filled_from_another() -> None:
+    """Its counters too, of which the other one's queue brings only the last increments."""
+    with running_cluster({"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o"}}) as cluster:
+        *lost, other = cluster.nodes
+        with other.connect() as client:
+            many(client, [(b"INCR", b"k%d" % number) for number in range(100)])
+            cluster.wait_equal()
+            for node in lost:
+                node.stop()
+            many(client, [(b"INCR", b"k%d" % number) for number in range(60)])
+        for node in lost:
+            node.start(wait=False)
+        for node in lost:
+            node.wait_ready()
+        cluster.wait_equal()
+        assert lost[0].call("MGET", "k0", "k99") == [b"2", b"1"]

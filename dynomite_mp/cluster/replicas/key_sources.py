@@ -271,6 +271,10 @@ class Sources:
         """The nodes of every rack that is a source, in the order of preference."""
         return [list(rack.nodes) for rack, _ in self._racks]
 
+    def far_holders(self) -> list[list[Node]]:
+        """The same of other datacenters, when this one has sources."""
+        return [list(rack.nodes) for rack, _ in self._far]
+
     def twin(self, nodes: Sequence[Node]) -> str:
         """Which of the nodes of a rack here holds just what this one is to hold; empty: none."""
         if nodes[0].dc != self._local.dc or {node.tokens for node in nodes} != {one.tokens for one in self._own_nodes}:

@@ -82,6 +82,9 @@ class FillingTurns:
                 return False
             await asyncio.sleep(LOOK_S)
 
+    async def is_whole(self, address: str) -> bool:
+        return (await self._ask(address))[0] is Filled.WHOLE
+
     async def _ask(self, address: str) -> tuple[Filled, int]:
         try:
             state, keys = await self._calls.call(address, VERB, timeout_ms=ANSWER_MS, is_hasty=True)

@@ -17,6 +17,7 @@ A datastore that was started anew is filled whatever it has kept: what its last 
 to be told from outside.
 
 Where all nodes that have the same keys are to be filled, one takes first what the others have more (filling_turns).
+Where no rack of its datacenter is whole, it takes the keys of another datacenter as well.
 
 What it is not: it moves no value itself: the leads of the keys publish them, in order with the writes of clients, and
 key_copies fetch what has no lead that does.
@@ -144,11 +145,14 @@ class WarmUp:
             self._turns.begin(await self._store.ask(self._store.dialect.count()))
             if not await self._turns.wait():
                 await self._take_more(why)
+                await self._take_from_afar(why)
+                self._state_file.unlink(missing_ok=True)
                 return
             await self._tell_others()
             source = await self._reach_source()
         if source is None:  # what the others have got since then comes here by itself
-            log.info("no warm-up (%s): every source is empty or away", why)
+            if not await self._take_from_afar(why):
+                log.info("no warm-up (%s): every source is empty or away", why)
             self._state_file.unlink(missing_ok=True)
             return
         nodes, total = source
@@ -190,7 +194,32 @@ class WarmUp:
             else:
                 if failed:
                     log.error("warm-up: %d keys of %s could not be copied", len(failed), address)
-        self._state_file.unlink(missing_ok=True)
+
+    async def _take_from_afar(self, why: str) -> bool:
+        """Whether it has. All keys, not only those that are missing: what that datacenter has sent meanwhile was
+        counted and appended to nothing. A datastore that has kept most of its keys is left as it is."""
+        racks = self._copies.sources.far_holders()
+        sizes = await asyncio.gather(*(self._whole_size(nodes) for nodes in racks))
+        size, nodes = max(zip(sizes, racks, strict=True), key=lambda one: one[0], default=(0, []))
+        if not size:
+            return False
+        total, own = size // max(1, self._own_rack_nodes()), await self._store.ask(self._store.dialect.count())
+        if own * 2 >= total and why not in (NEW, KEEPS_NOTHING, UNFINISHED):
+            return False
+        log.warning("warm-up from datacenter %s, as no rack here is whole: %s; about %d keys", nodes[0].dc, why, total)
+        self._state_file.write_text(f"begun: {why}\n")
+        self._turns.begin(own)
+        self._slab.set_gauge("warm_up_keys", total)
+        self._slab.set_gauge("warm_up_copied_keys", 0)
+        await self._tell_others()
+        for node in nodes:
+            await self._mend(await self._copy_all(self._keys_of(node.address), far=node.address), (node.address,))
+        return True
+
+    async def _whole_size(self, nodes: Sequence[Node]) -> int:
+        """Keys of a rack; 0 unless all its nodes answer, and none is to be filled itself."""
+        are_whole = await asyncio.gather(*(self._turns.is_whole(node.address) for node in nodes))
+        return await self._size(nodes) or 0 if all(are_whole) else 0
 
     # ---- whether, and from where
 
@@ -331,9 +360,9 @@ class WarmUp:
             missing += [key for key, is_there in zip(of, found, strict=True) if not is_there]
         return missing
 
-    async def _copy_all(self, pages: AsyncIterator[list[bytes]], unfilled: str = "") -> list[bytes]:
+    async def _copy_all(self, pages: AsyncIterator[list[bytes]], unfilled: str = "", far: str = "") -> list[bytes]:
         """The keys that could not be copied; a few pages at a time are under way. `unfilled`: only from this node, that
-        may lack others."""
+        may lack others. `far`: only from this one of another datacenter."""
         failed: list[bytes] = []
         room = asyncio.Semaphore(IN_FLIGHT)
         tasks: set[asyncio.Task[None]] = set()
@@ -342,6 +371,8 @@ class WarmUp:
             try:
                 if unfilled:
                     await self._copies.copy(keys, (unfilled,), is_unfilled=True)
+                elif far:
+                    await self._copies.copy(keys, (far,), is_lost=True)
                 else:
                     await self._copies.copy(await self._from_leads.fetch(keys), is_lost=True)
             except CopyError as failure:
@@ -359,13 +390,13 @@ class WarmUp:
             await asyncio.wait(tasks)
         return failed
 
-    async def _mend(self, failed: list[bytes]) -> None:
+    async def _mend(self, failed: list[bytes], sources: Sequence[str] = ()) -> None:
         for _ in range(ROUNDS):
             if not failed:
                 return
             await asyncio.sleep(ROUND_PAUSE_S)
             try:
-                await self._copies.copy(failed, is_lost=True)
+                await self._copies.copy(failed, sources, is_lost=True)
                 return
             except CopyError as failure:
                 failed = list(failure.keys)

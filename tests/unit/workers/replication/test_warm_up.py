@@ -21,7 +21,7 @@ def made(tmp_path: Path, kept: int = 0) -> WarmUp:
     async def missed() -> int:
         return kept
 
-    sources = SimpleNamespace(holders=lambda: [[]], sharing=list, local_address="a:1")
+    sources = SimpleNamespace(far_holders=list, holders=lambda: [[]], sharing=list, local_address="a:1")
     parts: dict[str, Any] = dict.fromkeys(("from_leads", "store_copy", "store", "slab"))
     return WarmUp(
         SimpleNamespace(handlers={}), SimpleNamespace(sources=sources), *parts.values(),
