@@ -11,7 +11,9 @@ Invariants: an encoded bulletin fits the board; rows that do not are left out, t
 ignores columns and keys that it does not know, and takes the default of a column that is missing.
 """
 
-from collections.abc import Iterable, Sequence
+import functools
+import operator
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any, Final, TypeVar
 
@@ -142,11 +144,14 @@ def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
     """At most `limit_bytes`; repairs, datacenters and hints are kept first, then the peers, then the members."""
     room = limit_bytes - _ENVELOPE_BYTES
     left_out = bulletin.left_out
-    document: dict[str, Any] = {}
-    for key in ("repairs", "datacenters", "hints", "peers", "members"):
+    keys = ("repairs", "datacenters", "hints", "peers", "members")
+    document: dict[str, Any] = {key: [_plain(row) for row in getattr(bulletin, key)] for key in keys}
+    packed: bytes = msgpack.packb(document | {"left_out": left_out})
+    if len(packed) <= room:
+        return packed
+    for key in keys:
         kept: list[list[Any]] = []
-        for row in getattr(bulletin, key):
-            plain = _plain(row)
+        for plain in document[key]:
             room -= len(msgpack.packb(plain))
             if room < 0:
                 left_out += 1
@@ -154,8 +159,7 @@ def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
                 kept.append(plain)
         document[key] = kept
     document["left_out"] = left_out
-    packed: bytes = msgpack.packb(document)
-    return packed
+    return bytes(msgpack.packb(document))
 
 
 def decode(value: bytes) -> Bulletin:
@@ -174,7 +178,13 @@ def decode(value: bytes) -> Bulletin:
 
 
 def _plain(row: Row) -> list[Any]:
-    return [getattr(row, field.name) for field in fields(row)]
+    kind: type = type(row)
+    return list(_reader_of(kind)(row))
+
+
+@functools.cache
+def _reader_of(kind: Any) -> Callable[[Row], tuple[Any, ...]]:
+    return operator.attrgetter(*(field.name for field in fields(kind)))
 
 
 def _rows(kind: type[RowT], plain: Iterable[Sequence[Any]]) -> tuple[RowT, ...]:

@@ -69,6 +69,7 @@ class IoWorker(Worker):
         self._loop = asyncio.get_running_loop()
         self._timeout_factor = 1
         self._view = ClusterView.configured(config)
+        self._members = self._view.members()
         self._topology_answer = TopologyAnswer(context.slab_name, config, self._view)
         self._sessions = Sessions(
             listen=str(config.listen), worker_index=context.index, worker_count=config.io_workers,
@@ -293,8 +294,7 @@ class IoWorker(Worker):
         self._desk.tick()
         self._hearing.expire()
         # Who is in the cluster is the same for all io workers; the first one says it.
-        members = self._view.members() if self.context.index == 0 else ()
-        self.slab.post(encode(Bulletin(members, peer_rows(self._mesh.links))))
+        self.slab.post(encode(Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._mesh.links))))
         self._tell_ready(again=True)
         self.proxies.flush()
 
@@ -321,6 +321,7 @@ class IoWorker(Worker):
     def on_topology(self, topology_version: int, blob: bytes) -> None:
         """Who is where, whole; the data path and its links change over in one step."""
         self._view = ClusterView.published(blob)
+        self._members = self._view.members()
         self._topology_answer.take(self._view)
         topology = self._view.topology
         self._way_back.has_others = has_replicas(topology)

@@ -21,15 +21,18 @@ Invariants:
 - an io worker that has stood still leads only when this has been said of the time since: others may lead meanwhile;
 - a node that does not answer for GRACE_S is taken for dead and not waited for, unless a third one says that it has
   writes for this one (cut_links);
-- what was said is said again now and then: a node may have lost the connection for a moment.
+- what was said is said again now and then: a node may have lost the connection for a moment. Those without keys of
+  this one hear that in turn, so that it costs the same in any cluster, unless one has asked who leads.
 """
 
 import asyncio
 import itertools
 import logging
+from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
+from dynomite_mp.cluster.route import RouteTable
 from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.enums import Lead
 from dynomite_mp.workers.replication.calls import CallError, PeerCalls
@@ -39,6 +42,7 @@ log = logging.getLogger("dynomite_mp.replication")
 GRACE_S: Final = 1.0
 RETRY_S: Final = 0.05
 REPEAT_S: Final = 2.0
+REPEATED_TO: Final = 3  # nodes at a time, beside those that have keys of this one
 CALL_MS: Final = 800
 SEEN_S: Final = 3.0
 SIGHT_MS: Final = 500  # a node that answers another one within that is there
@@ -72,6 +76,9 @@ class Leadership:
         self._local = ""
         self._others: tuple[str, ...] = ()  # nodes of the other racks of this datacenter
         self._neighbours: tuple[str, ...] = ()  # of its own rack: they ask it, and have nothing to agree to
+        self._sharing: tuple[str, ...] = ()  # of the others, those that have keys of this one
+        self._unconcerned: deque[str] = deque()  # the rest of both
+        self._is_routine = self._is_asked = False
         self._ready: dict[int, int] = {}  # by io worker: since when it can execute commands; 0: it cannot
         self._paused = asyncio.Event()  # an io worker, or its datastore, since this node has asked to lead
         self._leaders: dict[str, int] = {}  # other nodes that said they lead, or ask to
@@ -108,6 +115,13 @@ class Leadership:
             for node in rack.nodes
             if node.address != self._local
         )
+        table = RouteTable(topology)
+        own_rack = [rack.name for rack in topology.local_dc.racks].index(topology.local.rack)
+        ends = {token for node in table.node_list for token in node.tokens}
+        ours = [token for token in ends if table.node_list[table.owner_of(own_rack, token)].is_local]
+        owners = {table.node_list[table.owner_of(rack, token)].address for rack in range(table.racks) for token in ours}
+        self._sharing = tuple(address for address in self._others if address in owners)
+        self._unconcerned = deque(address for address in (*self._others, *self._neighbours) if address not in owners)
         self._silent_since = {a: since for a, since in self._silent_since.items() if a in self._others}
         known = {*self._others, *self._neighbours}
         self._leaders = {address: said for address, said in self._leaders.items() if address in known}
@@ -211,6 +225,7 @@ class Leadership:
         return address not in self._doubted and asked.result()
 
     async def _on_leads(self) -> bool:
+        self._is_asked = True
         return self.is_leading
 
     # ---- this node
@@ -226,6 +241,8 @@ class Leadership:
                     await self._changed.wait()
             except TimeoutError:
                 pass  # time to say it again
+            self._is_routine = self.is_leading and not (self._changed.is_set() or self._is_asked)
+            self._is_asked = False
             self._changed.clear()
             if self._others:
                 await self._step()
@@ -290,9 +307,12 @@ class Leadership:
             pausing.cancel()
 
     async def _ask_all(self, lead: Lead) -> bool:
-        told = self._neighbours if lead == Lead.YES else ()
-        answers = await asyncio.gather(*(self._say(address, lead) for address in (*self._others, *told)))
-        return all(answers[: len(self._others)])
+        asked, told = self._others, self._neighbours if lead == Lead.YES else ()
+        if self._is_routine and lead == Lead.YES:
+            self._unconcerned.rotate(REPEATED_TO)
+            asked, told = self._sharing, tuple(itertools.islice(self._unconcerned, REPEATED_TO))
+        answers = await asyncio.gather(*(self._say(address, lead) for address in (*asked, *told)))
+        return all(answers[: len(asked)])
 
     async def _withdraw(self) -> None:
         """All others hear it: who has not agreed, or not in time, may ask this node nevertheless, and nobody else."""

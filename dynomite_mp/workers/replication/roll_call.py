@@ -18,7 +18,7 @@ from dynomite_mp.ipc.bulletin import PeerRow
 from dynomite_mp.proto.dnode import questions
 from dynomite_mp.workers.replication.calls import NEWS, CallError, CNodeError, PeerCalls
 
-ASKED_MOST: Final = 8  # nodes a second
+ASKED_MOST: Final = 5  # nodes a second
 ANSWER_MS: Final = 1500
 MISSES: Final = 2  # one may be a pause of this process
 NOT_THERE: Final = os.strerror(errno.ECONNREFUSED)  # all connections show that, and show sooner that it is over

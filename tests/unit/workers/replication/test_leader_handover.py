@@ -28,6 +28,7 @@ class Calls:
         self.refuses = ""  # address of a node that does not agree
         self.told: list[bool] = []
         self.neighbour_told: list[bool] = []
+        self.addresses: list[str] = []
 
     def hurry(self, address: str) -> None:
         pass
@@ -44,6 +45,7 @@ class Calls:
             self.neighbour_told.append(bool(args[1]))
             raise CallError("it is busy")
         self.told.append(bool(args[1]))
+        self.addresses.append(address)
         if self.is_late:
             raise CallError(f"no answer within {timeout_ms} ms")
         return address != self.refuses
@@ -200,3 +202,18 @@ async def test_who_does_not_take_the_lead_after_all_says_so(why: str, monkeypatc
         while stage.calls.told[-1]:
             await asyncio.sleep(0)
     stage.leadership.close()
+
+
+async def test_to_say_it_again_costs_the_same_in_a_large_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(subject, "REPEAT_S", 0.001)
+    stage = Stage()
+    far = [Node("dc", "r2", f"127.0.1.{place}", 8101, (place * 100,)) for place in range(13)]
+    near = [Node("dc", "r1", f"127.0.2.{place}", 8101, (place * 100,), is_local=not place) for place in range(13)]
+    stage.leadership.swap(Topology.build(near + far, version=2))
+    assert await stage.leads(5)
+    async with asyncio.timeout(10):
+        while len(stage.calls.addresses) < 200:
+            await asyncio.sleep(0)
+    stage.leadership.close()
+    lately = stage.calls.addresses[-64:]
+    assert lately.count(far[0].address) == 16 and len(set(lately)) == 25
