@@ -29,6 +29,16 @@ TOPIC = "client"
 TITLE = "3: failures reach no application; batches, drains and quotas"
 USERS, KEYS = 8, 5
 NAMES = itertools.count()
+ANYWHERE = {"other_datacenters": "always"}
+OF_ONE_NODE = [(1, "killed", {}), (1, "ended", {}), (1, "stopped", {"socket_timeout": 1})]
+OUTAGES = {
+    "2x3x2": (
+        LAYOUTS["2x3x2"],
+        [*OF_ONE_NODE, (1, "killed", {"consistency": "DC_QUORUM"}), (2, "killed", {}), (6, "killed", ANYWHERE)],
+    ),
+    "2x1x2": ({"dc1": {"r1": "oo"}, "dc2": {"r1": "oo"}}, [*OF_ONE_NODE, (2, "killed", ANYWHERE)]),
+}
+"""How many of the first nodes, what is done to them, and the client's settings."""
 
 
 @dataclass
@@ -90,6 +100,13 @@ def kill(nodes: Sequence[Node]) -> None:
         node.wait()
 
 
+BREAKS = {
+    "killed": kill,
+    "ended": lambda nodes: [node.stop() for node in nodes],
+    "stopped": lambda nodes: signal_all([process for node in nodes for process in node.processes()], signal.SIGSTOP),
+}
+
+
 def successes(client: Any, node: Node) -> int:
     return int(client.stats()["hosts"][f"{node.host}:{CLIENT_PORT}"]["success"])
 
@@ -98,7 +115,7 @@ def restart(cluster: Cluster, client: Any, nodes: Sequence[Node]) -> float:
     """How long after the first of them takes connections the client uses it."""
     before = successes(client, nodes[0])
     for node in nodes:
-        node.start(wait=False)
+        signal_all(node.processes(), signal.SIGCONT) if node.process.poll() is None else node.start(wait=False)
     wait_for(nodes[0].accepts, 60)
     began_s = time.monotonic()
     wait_for(lambda: successes(client, nodes[0]) > before, 60, "the client's return")
@@ -109,11 +126,11 @@ def restart(cluster: Cluster, client: Any, nodes: Sequence[Node]) -> float:
     return seconds
 
 
-def outage(cluster: Cluster, client: Any, victims: Sequence[Node], rounds: int) -> tuple[bool, str]:
+def outage(cluster: Cluster, client: Any, victims: Sequence[Node], how: str, rounds: int) -> tuple[bool, str]:
     """At DC_ONE a killed node takes with it what it has answered and not yet passed on; that is shown, not judged."""
     with load(client) as books:
         books.wait(rounds)
-        kill(victims)
+        BREAKS[how](victims)
         books.wait(rounds)
         back_s = restart(cluster, client, victims)
         books.wait(rounds)
@@ -195,18 +212,15 @@ def throttled(cluster: Cluster, kind: str, per_second: int, seconds: float) -> t
 
 def main(argv: Sequence[str]) -> int:
     findings, rounds = Findings(), 200 if options(argv, TITLE).short else 2000
+    for name, (layout, outages) in OUTAGES.items():
+        with running_cluster(layout) as cluster:
+            for kind in KINDS:
+                for count, how, settings in outages:
+                    with opened(kind, f"dyno://{cluster.nodes[0].host}", **settings) as client:
+                        is_good, line = outage(cluster, client, cluster.nodes[:count], how, rounds)
+                    findings.check(is_good, f"{name}, {kind}, {count} nodes {how} {settings or ''}: {line}")
     with running_cluster(LAYOUTS["2x3x2"]) as cluster:
         for kind in KINDS:
-            for what, count, level in (
-                ("node", 1, ""),
-                ("node", 1, "DC_QUORUM"),
-                ("rack", 2, ""),
-                ("datacenter", 6, ""),
-            ):
-                settings = {"other_datacenters": "always", "consistency": level}
-                with opened(kind, f"dyno://{cluster.nodes[0].host}", **settings) as client:
-                    is_good, line = outage(cluster, client, cluster.nodes[:count], rounds)
-                findings.check(is_good, f"{kind}, the {what} is killed, {level or 'DC_ONE'}: {line}")
             with opened(kind, f"dyno://{cluster.nodes[0].host}") as client:
                 found = {"drain": drained(cluster, client, rounds)}
             found["batch"] = batch_with_a_death(cluster, kind, 10_000)
