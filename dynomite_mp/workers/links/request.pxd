@@ -75,7 +75,7 @@ cdef struct Request:              # four cache lines, in the order in which they
     uint8_t reserve_len             # of reserve, when it is short; else it stands in .reply
     uint8_t is_guess                # this rack's owner does not know what the reply should be
     uint8_t has_c_owner             # it went to a C node, whose replies to writes are compared
-    uint8_t is_restamped            # sent once more with a newer stamp
+    uint8_t is_restamped            # sent once more with a newer stamp; a read: as all replies differed
     uint8_t is_executed             # class lead: it went to this node's datastore, not to another lead
     uint8_t is_wide                 # several keys
     uint8_t level                   # consistency asked for

@@ -32,6 +32,8 @@ cdef class Outcomes:
     cdef int use_reserve(self, Request* request) except -1
     cdef int quorum_outcome(self, Request* request, int rack, int what, const char* reply, size_t n,
                             const char* p, size_t size) except -1
+    cdef bint may_read_anew(self, Request* request) noexcept
+    cdef int read_anew(self, Request* request, const char* p, size_t n) except -1
     cdef int ask_missed(self, Request* request, const char* p, size_t n) except -1
     cdef int watch_read(self, Request* request, int what, const char* reply, size_t reply_len,
                         const char* p, size_t n) except -1

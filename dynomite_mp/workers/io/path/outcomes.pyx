@@ -16,7 +16,7 @@ from libc.string cimport memcpy
 
 from dynomite_mp.cluster.replicas.quorum cimport (
     QUORUM_DIFFER, QUORUM_FAILED, QUORUM_WAIT, ReplySet, reply_set_again, reply_set_answer, reply_set_bad,
-    reply_set_differing, reply_set_good, reply_set_keep, reply_set_kept,
+    reply_set_differing, reply_set_free, reply_set_good, reply_set_keep, reply_set_kept, reply_set_new,
 )
 from dynomite_mp.cluster.route cimport PLAN_LEAD, PLAN_ONE_READ, PLAN_ONE_WRITE, PLAN_QUORUM
 from dynomite_mp.ipc.message_codec cimport COPY_READ
@@ -26,11 +26,12 @@ from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NO_QUORUM, E_PEER_
 from dynomite_mp.workers.io.path.completion cimport Answers
 from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.owners cimport Owners
+from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.staleness cimport GRADE_EMPTY, GRADE_ERROR, GRADE_NONE, GRADE_WHOLE, Staleness
 from dynomite_mp.workers.io.path.steps cimport DOWN, OUT_ERROR, OUT_GOOD, OUT_UNREACHABLE, Steps
 from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.links.hooks cimport DataPath
-from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, request_release
+from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, RequestQueue, request_release
 
 
 cdef enum:
@@ -163,7 +164,38 @@ cdef class Outcomes:
         if ((verdict == QUORUM_FAILED or verdict == QUORUM_DIFFER) and size and replies.missed
                 and request.put_off >= replies.missed and not request.is_write and not request.is_forced):
             return self.ask_missed(request, p, size)
+        if verdict == QUORUM_DIFFER and size and self.may_read_anew(request):
+            return self.read_anew(request, p, size)
         return self.decide(request, verdict)
+
+    cdef bint may_read_anew(self, Request* request) noexcept:
+        """Of three replies that differ one may be older than what a quorum has taken. Not with later requests of its
+        client under way: it would see their writes."""
+        cdef RequestQueue* queue
+        cdef Request* whole = request.parent if request.parent != NULL else request
+        if request.is_write or request.is_restamped or request.mode != PLAN_QUORUM or whole.client == NULL or (
+                whole.shard or self.owners.table.racks < 3 or request.pending):
+            return False
+        queue = &(<SourceConn>whole.client).queue
+        return queue.tail != queue.head and whole == queue.items[(queue.tail - 1) & queue.mask]
+
+    cdef int read_anew(self, Request* request, const char* p, size_t n) except -1:
+        """Once: who has answered has come to the writes that were sent to it before."""
+        cdef bytes copy = p[:n]                     # p is part of a buffer that may move now
+        cdef int rack
+        reply_set_free(request.replies)
+        request.replies = reply_set_new(self.owners.table.racks)
+        if request.replies == NULL:
+            return self.answers.fail(request, E_NO_MEMORY)
+        request.is_restamped = True
+        request.put_off = 0
+        request.pending = <uint16_t>self.owners.table.racks
+        request.refs += 1
+        for rack in range(self.owners.table.racks):
+            if self.steps.to_node(request, rack, command_row(request.command), copy, n, False) == DOWN:
+                self.outcome(request, rack, OUT_UNREACHABLE, NULL, 0, NULL, 0)
+        request_release(request)
+        return 0
 
     cdef int ask_missed(self, Request* request, const char* p, size_t n) except -1:
         """A read of a quorum that has none only because replicas put it off: they are asked once more, to answer."""
