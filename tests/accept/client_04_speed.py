@@ -21,6 +21,7 @@ from tests.e2e.harness import CLIENT_PORT
 TOPIC = "client"
 TITLE = "4: no slower than RedisCluster; batches beside its pipelines"
 KEYS = [f"key:{number}" for number in range(1000)]
+BATCH_TIMES = 3
 CONTENDERS = {
     "sync": {"DynoRedis": for_sync.DynoRedis, "RedisCluster": redis.RedisCluster, "Redis": redis.Redis},
     "asyncio": {
@@ -69,4 +70,9 @@ def main(argv: Sequence[str]) -> int:
                 times = found["RedisCluster"][0] / found["DynoRedis"][0]
                 each = "; ".join(f"{name} {clock:.1f} us (CPU {cpu:.1f})" for name, (clock, cpu) in found.items())
                 findings.check(times >= 1, f"{kind}, {work.__name__}: {times:.2f} x as fast as RedisCluster: {each}")
+                if work is in_a_batch and times < BATCH_TIMES:
+                    most = found["RedisCluster"][0] / found["Redis"][1]
+                    print(
+                        f"     not {BATCH_TIMES} x: redis-py's own CPU for methods, packing and parsing allows {most:.2f} x"
+                    )
     return findings.code

@@ -1,7 +1,7 @@
 """6, 12 and 24 nodes in three racks, with load in proportion: an operation costs all nodes together the same.
 
-What the nodes take when idle is measured before and after, and subtracted. Clients are one process for each rack, with
-four reads to a write; latency is that of the call. The largest cluster gets half of what the machine can do with it.
+All three clusters run, and get their load in turn; what they take when idle is subtracted. Clients are one process a
+rack, with four reads to a write; latency is that of the call. The largest cluster gets half of what it can take.
 To wake a processor that sleeps costs more than a request, and small clusters would pay that more often; so the time
 that is left is used up at the lowest priority.
 """
@@ -15,6 +15,7 @@ import random
 import statistics
 import time
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import psutil
@@ -28,6 +29,7 @@ TOPIC = "client"
 TITLE = "5: linear scale"
 RACKS = ("r1", "r2", "r3")
 SIZES = (24, 12, 6)
+WINDOW_S = 2.5
 SPREAD, MEAN_S, P99_S = 0.1, 0.001, 0.006
 KEYS, VALUE = 30_000, b"v" * 100
 
@@ -58,17 +60,41 @@ def cpu_s(processes: Sequence[psutil.Process]) -> float:
     return total_ns / 1e9
 
 
-def window(cluster: Cluster, per_second: float | None, seconds: float) -> tuple[float, float, list[float]]:
-    """CPU of nodes and datastores, the time, and the latencies; None: without clients."""
-    processes = [process for node in cluster.nodes for process in node.processes()]
+def window(cluster: Cluster, per_second: float, seconds: float) -> list[float]:
     with multiprocessing.get_context("fork").Pool(len(RACKS)) as clients:
-        before, began_s, found = cpu_s(processes), time.monotonic(), []
-        if per_second is None:
-            time.sleep(seconds)
+        told = [(cluster.nodes[0].host, rack, per_second / len(RACKS), seconds) for rack in RACKS]
+        return [one for own in clients.starmap(use, told) for one in own]
+
+
+@dataclass
+class Scale:
+    """What one cluster has taken: each window in which another has the load is an idle one."""
+
+    cluster: Cluster
+    idle_shares: list[float] = field(default_factory=list)
+    loads: list[tuple[float, float, int]] = field(default_factory=list)
+    """CPU, time and operations."""
+    latencies_s: list[float] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.processes = [process for node in self.cluster.nodes for process in node.processes()]
+
+    @property
+    def costs_us(self) -> list[float]:
+        idle = statistics.median(self.idle_shares)
+        return [(used_s - idle * took_s) / count * 1e6 for used_s, took_s, count in self.loads]
+
+
+def measure(scales: Sequence[Scale], loaded: Scale, per_second: float) -> None:
+    before, began_s = [cpu_s(scale.processes) for scale in scales], time.monotonic()
+    found = window(loaded.cluster, per_second, WINDOW_S)
+    took_s = time.monotonic() - began_s
+    for scale, used_s in [(scale, cpu_s(scale.processes) - was) for scale, was in zip(scales, before, strict=True)]:
+        if scale is loaded:
+            scale.loads.append((used_s, took_s, len(found)))
+            scale.latencies_s += found
         else:
-            told = [(cluster.nodes[0].host, rack, per_second / len(RACKS), seconds) for rack in RACKS]
-            found = [one for own in clients.starmap(use, told) for one in own]
-        return cpu_s(processes) - before, time.monotonic() - began_s, sorted(found)
+            scale.idle_shares.append(used_s / took_s)
 
 
 def spin(core: int) -> None:
@@ -90,30 +116,23 @@ def no_sleep() -> Iterator[None]:
 
 
 def main(argv: Sequence[str]) -> int:
-    findings, seconds = Findings(), 2 if options(argv, TITLE).short else 5
-    costs, each_per_second = {}, 0.0
-    for size in SIZES:
-        with running_cluster({"dc1": dict.fromkeys(RACKS, "o" * (size // 3))}) as cluster, no_sleep():
-            _, took_s, all_of_it = window(cluster, 0, seconds)
-            each_per_second = each_per_second or len(all_of_it) / seconds / 2 / size
-            idle, found, times_s = [], [], []
-            for _ in range(3):
-                used_s, took_s, _ = window(cluster, None, seconds / 2)
-                idle.append(used_s / took_s)
-                used_s, took_s, latencies = window(cluster, each_per_second * size, seconds)
-                found.append((used_s - idle[-1] * took_s) / len(latencies) * 1e6)
-                times_s += latencies
-        costs[size], mean_s, p99_s = (
-            statistics.median(found),
-            statistics.mean(times_s),
-            sorted(times_s)[len(times_s) * 99 // 100],
-        )
-        line = f"{size} nodes, {len(times_s) / 3 / seconds:.0f} a second of {len(all_of_it) / seconds:.0f} possible: "
-        line += f"{costs[size]:.1f} us of CPU each, idle {statistics.median(idle) / size:.2%} of a core a node; "
-        findings.check(
-            mean_s < MEAN_S and p99_s < P99_S, f"{line}mean {mean_s * 1000:.2f} ms, p99 {p99_s * 1000:.2f} ms"
-        )
-    middle = statistics.mean(costs.values())
-    spread = max(abs(cost / middle - 1) for cost in costs.values())
-    findings.check(spread <= SPREAD, f"CPU for an operation is within {spread:.1%} of its mean")
+    findings, rounds = Findings(), 3 if options(argv, TITLE).short else 11
+    with contextlib.ExitStack() as stack:
+        layouts = {size: {"dc1": dict.fromkeys(RACKS, "o" * (size // 3))} for size in SIZES}
+        scales = {size: Scale(stack.enter_context(running_cluster(layout))) for size, layout in layouts.items()}
+        stack.enter_context(no_sleep())
+        most = len(window(scales[max(SIZES)].cluster, 0, 2 * WINDOW_S)) / (2 * WINDOW_S)
+        print(f"{max(SIZES)} nodes take {most:.0f} operations a second at most")
+        for _ in range(rounds):
+            for size, scale in scales.items():
+                measure(list(scales.values()), scale, most / 2 * size / max(SIZES))
+    costs = {size: statistics.median(scale.costs_us) for size, scale in scales.items()}
+    for size, scale in scales.items():
+        times_s, idle = sorted(scale.latencies_s), statistics.median(scale.idle_shares) / size
+        mean_s, p99_s = statistics.mean(times_s), times_s[len(times_s) * 99 // 100]
+        line = f"{size} nodes, {len(times_s) / rounds / WINDOW_S:.0f} a second: {costs[size]:.1f} us of CPU each, "
+        line += f"idle {idle:.2%} of a core a node; mean {mean_s * 1000:.2f} ms, p99 {p99_s * 1000:.2f} ms"
+        findings.check(mean_s < MEAN_S and p99_s < P99_S, line)
+    spread = max(costs.values()) / min(costs.values()) - 1
+    findings.check(spread <= SPREAD, f"the most CPU for an operation is {spread:.1%} above the least")
     return findings.code
