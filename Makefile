@@ -75,7 +75,7 @@ run: build ## start a node on 127.0.0.1:8102 with a datastore of its own; ARGS="
 .PHONY: test
 test: build $(VENV)/.test-installed $(VENV)/.servers ## all tests; installs redis-server and memcached when root
 	@$(PY) -m compileall -q -x '/test_|programs_as_written' tests
-	$(PYTEST) -q -n 3 --dist worksteal tests/test_*.py $(wildcard tests/unit tests/property tests/load tests/stress)
+	$(PYTEST) -q -n 2 --dist worksteal tests/test_*.py $(wildcard tests/unit tests/property tests/load tests/stress)
 ifneq ($(wildcard tests/e2e/test_*.py),)
 	$(PYTEST) -q -n 4 --dist worksteal tests/e2e  # they wait more than they work; neighbours share a cluster
 endif

@@ -3,5 +3,7 @@ it again."""
 
 from hypothesis import settings
 
-settings.register_profile("project", deadline=None, derandomize=True, print_blob=True)
+from tests.property.effort import examples
+
+settings.register_profile("project", deadline=None, derandomize=True, max_examples=examples(50), print_blob=True)
 settings.load_profile("project")

@@ -72,7 +72,5 @@ def main(argv: Sequence[str]) -> int:
                 findings.check(times >= 1, f"{kind}, {work.__name__}: {times:.2f} x as fast as RedisCluster: {each}")
                 if work is in_a_batch and times < BATCH_TIMES:
                     most = found["RedisCluster"][0] / found["Redis"][1]
-                    print(
-                        f"     not {BATCH_TIMES} x: redis-py's own CPU for methods, packing and parsing allows {most:.2f} x"
-                    )
+                    print(f"     not {BATCH_TIMES} x: redis-py's own pipeline, by its CPU alone, is {most:.2f} x")
     return findings.code

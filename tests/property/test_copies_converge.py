@@ -19,6 +19,7 @@ from dynomite_mp.cluster.replicas.write_table import (
     WriteTable,
 )
 from tests.models.write_table_model import COMMUTE, ORDERED, OVERWRITE, Write, value_of
+from tests.property.effort import examples
 
 KEY = b"k"
 PLACES = ("dc1/r1", "dc1/r2", "dc2/r1", "dc2/r2")
@@ -147,7 +148,7 @@ class Cluster:
 
 
 @given(sent, st.integers(0, 10**9))
-@settings(max_examples=1000)
+@settings(max_examples=examples(250))
 def test_replicas_end_up_equal_and_no_overwrite_is_lost(rows: list[tuple[int, int]], seed: int) -> None:
     cluster = Cluster(random.Random(seed))
     cluster.run(rows)

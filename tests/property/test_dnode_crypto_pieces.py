@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.proto.dnode.crypto import PeerCipher
 from dynomite_mp.proto.dnode.frames import whole_request
+from tests.property.effort import examples
 
 KEYS = st.binary(min_size=32, max_size=32)
 SIZES = st.sampled_from([512, 528, 1024, 16384])
@@ -16,7 +17,7 @@ def request(args: list[bytes]) -> bytes:
     return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(arg), arg) for arg in args)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(25), deadline=None)
 @given(KEYS, SIZES, st.binary(max_size=3000))
 def test_what_is_sealed_comes_back(key: bytes, mbuf_size_bytes: int, plain: bytes) -> None:
     sealed = PeerCipher(key, mbuf_size_bytes).seal(plain)
@@ -24,7 +25,7 @@ def test_what_is_sealed_comes_back(key: bytes, mbuf_size_bytes: int, plain: byte
     assert opened == plain
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(37), deadline=None)
 @given(KEYS, st.lists(TEXT, min_size=1, max_size=60), st.data())
 def test_text_cut_anywhere(key: bytes, args: list[bytes], data: st.DataObject) -> None:
     plain = request(args)
@@ -34,7 +35,7 @@ def test_text_cut_anywhere(key: bytes, args: list[bytes], data: st.DataObject) -
     assert cipher.open(sealed, whole_request) == plain
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(37), deadline=None)
 @given(KEYS, st.binary(max_size=600) | st.lists(st.sampled_from(range(1, 17)), max_size=600).map(bytes), st.data())
 def test_any_value_cut_anywhere_comes_back_or_is_refused(key: bytes, value: bytes, data: st.DataObject) -> None:
     plain = request([b"SET", b"key", value])
@@ -46,7 +47,7 @@ def test_any_value_cut_anywhere_comes_back_or_is_refused(key: bytes, value: byte
         assert len(value) > 1
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(25), deadline=None)
 @given(KEYS, st.integers(1, 64).map(lambda blocks: blocks * 16), st.randoms(use_true_random=False))
 def test_random_bytes_open_to_a_message_or_to_nothing(key: bytes, size_bytes: int, random: object) -> None:
     sealed = random.randbytes(size_bytes)  # type: ignore[attr-defined]

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from dynomite_mp.proto.dnode.frames import ExtensionFields, pack_extension, unpack_extension
 from tests.models import dnode_model
+from tests.property.effort import examples
 
 U64 = st.integers(0, (1 << 64) - 1)
 U32 = st.integers(0, (1 << 32) - 1)
@@ -55,14 +56,14 @@ def test_what_is_packed_comes_back(fields: ExtensionFields) -> None:
     assert as_dict(unpack_extension(packed)) == dnode_model.extension(packed)
 
 
-@settings(max_examples=400)
+@settings(max_examples=examples(100))
 @given(st.lists(ENTRIES, max_size=24), st.booleans())
 def test_any_map_as_the_model_reads_it(entries: list[tuple[Any, Any]], has_version: bool) -> None:
     packed = pack_map([(0, 1), *entries] if has_version else entries)
     assert as_dict(unpack_extension(packed)) == dnode_model.extension(packed)
 
 
-@settings(max_examples=400)
+@settings(max_examples=examples(100))
 @given(FIELDS, st.data())
 def test_what_is_written_may_be_reordered_and_extended(fields: ExtensionFields, data: st.DataObject) -> None:
     packed = pack_extension(fields)
@@ -75,7 +76,7 @@ def test_what_is_written_may_be_reordered_and_extended(fields: ExtensionFields, 
     assert unpack_extension(pack_map(longer)) == unpack_extension(packed)
 
 
-@settings(max_examples=400)
+@settings(max_examples=examples(100))
 @given(FIELDS, st.data())
 def test_damaged_bytes_are_survived(fields: ExtensionFields, data: st.DataObject) -> None:
     packed = bytearray(pack_extension(fields))

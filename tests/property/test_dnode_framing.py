@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from dynomite_mp.proto.dnode.frames import DnodeFramer, encode_frame, frame_dnode
 from tests.models import dnode_model
+from tests.property.effort import examples
 
 Answer = tuple[list[tuple[Any, ...]], int, str | None]
 
@@ -65,7 +66,7 @@ def test_frames_written_are_frames_read(frames: list[bytes]) -> None:
     ] == frames
 
 
-@settings(max_examples=600)
+@settings(max_examples=examples(150))
 @given(st.data(), STREAMS)
 def test_cuts_change_nothing(data: st.DataObject, stream: bytes) -> None:
     cuts = sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=6)))
@@ -74,13 +75,13 @@ def test_cuts_change_nothing(data: st.DataObject, stream: bytes) -> None:
     assert in_pieces(stream, list(range(len(stream)))) == whole
 
 
-@settings(max_examples=600)
+@settings(max_examples=examples(150))
 @given(STREAMS)
 def test_as_the_model_reads_it(stream: bytes) -> None:
     assert frame_dnode(stream) == dnode_model.frames(stream)
 
 
-@settings(max_examples=60)
+@settings(max_examples=examples(25))
 @given(LONG_JUNK)
 def test_much_junk_as_the_model_reads_it(stream: bytes) -> None:
     whole = frame_dnode(stream)

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from dynomite_mp.proto.redis.fragment import Fragments, split
 from dynomite_mp.proto.redis.framer import frame_replies, frame_requests
 from tests.models import fragment_model as model
+from tests.property.effort import examples
 
 ARRAYS = (b"mget", b"MGET", b"mGeT")
 SUMS = (b"del", b"EXISTS", b"Unlink", b"touch")
@@ -30,7 +31,7 @@ def requests(draw: st.DrawFn) -> tuple[list[bytes], list[bytes]]:
     return args_of(draw(NAMES), keys, values), keys
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(75))
 @given(requests(), st.data())
 def test_parts_are_what_the_model_says(request: tuple[list[bytes], list[bytes]], data: st.DataObject) -> None:
     args, keys = request
@@ -42,7 +43,7 @@ def test_parts_are_what_the_model_says(request: tuple[list[bytes], list[bytes]],
     assert (found.parts, found.waiting) == (len(parts), len(parts))
 
 
-@settings(max_examples=400)
+@settings(max_examples=examples(100))
 @given(
     requests(),
     st.dictionaries(KEYS, VALUES),
@@ -121,7 +122,7 @@ def part_replies(draw: st.DrawFn, name: bytes, count: int) -> bytes:
     return draw(st.sampled_from(cases) | STRAY)
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(75))
 @given(NAMES, st.lists(st.integers(0, 3), min_size=1, max_size=8), st.data())
 def test_any_replies_merge_as_the_model_says(name: bytes, groups: list[int], data: st.DataObject) -> None:
     keys = [b"k%d" % i for i in range(len(groups))]

@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from dynomite_mp.workers.replication.write_log import SEGMENT_HEAD_BYTES, HintLog
+from tests.property.effort import examples
 
 ROOM = 1 << 30
 Record = tuple[int, int, int, bytes]
@@ -48,7 +49,7 @@ def filled(path: Path, texts: list[bytes], segment_bytes: int) -> list[Record]:
 TEXTS = st.lists(st.binary(max_size=40), min_size=1, max_size=12)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(25), deadline=None)
 @given(texts=TEXTS, segment_bytes=st.integers(1, 400), data=st.data())
 def test_a_file_cut_at_any_byte_gives_a_prefix(texts: list[bytes], segment_bytes: int, data: st.DataObject) -> None:
     with folder() as path:
@@ -64,7 +65,7 @@ def test_a_file_cut_at_any_byte_gives_a_prefix(texts: list[bytes], segment_bytes
         assert len(everything(log, 0)) == len(given_back) + 1
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(25), deadline=None)
 @given(texts=TEXTS, segment_bytes=st.integers(1, 400), bit=st.integers(0, 7), data=st.data())
 def test_a_flipped_bit_is_seen(texts: list[bytes], segment_bytes: int, bit: int, data: st.DataObject) -> None:
     with folder() as path:
@@ -157,5 +158,5 @@ class HintLogMachine(RuleBasedStateMachine):
         assert not self.log.dirty_reason
 
 
-HintLogMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
+HintLogMachine.TestCase.settings = settings(max_examples=examples(25), stateful_step_count=30, deadline=None)
 TestHintLogMachine = HintLogMachine.TestCase

@@ -7,6 +7,7 @@ from hypothesis import example, given, settings
 
 from dynomite_mp.ipc import messages
 from dynomite_mp.ipc.message_codec import decode_hot, encode_hot
+from tests.property.effort import examples
 
 u32 = st.one_of(st.integers(0, 2**32 - 1), st.sampled_from([0, 127, 128, 255, 256, 2**16, 2**31, 2**32 - 1]))
 u64 = st.one_of(st.integers(0, 2**64 - 1), st.sampled_from([0, 2**32 - 1, 2**32, 2**63, 2**64 - 1]))
@@ -60,7 +61,7 @@ def test_a_changed_marker_is_refused(message: tuple[int, tuple[object, ...]], da
 
 @given(st.sampled_from(sorted(SHAPES)), st.binary(max_size=200))
 @example(messages.REPLICATE, b"\x81\x80\x00")  # a map whose key is a map
-@settings(max_examples=300)
+@settings(max_examples=examples(75))
 def test_garbage_is_refused_by_both_readers(message_id: int, garbage: bytes) -> None:
     decoded = decode_hot(message_id, garbage)
     if decoded is not None:

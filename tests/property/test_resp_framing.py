@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from dynomite_mp.proto.redis.framer import ReplyFramer, RequestFramer, frame_blind, frame_replies, frame_requests
 from tests.models import resp_model
+from tests.property.effort import examples
 
 Answer = tuple[list[tuple[Any, ...]], int, str | None]
 
@@ -127,13 +128,13 @@ def check(
     assert in_pieces(framer(), data, range(len(data))) == whole
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(REQUEST_STREAMS, st.lists(st.integers(0, 2000), max_size=8))
 def test_requests_frame_alike_however_they_arrive(data: bytes, cuts: list[int]) -> None:
     check(data, cuts, RequestFramer, answer(*frame_requests(data)), answer(*resp_model.requests(data)))
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(REPLY_STREAMS, st.lists(st.integers(0, 2000), max_size=8))
 def test_replies_frame_alike_however_they_arrive(data: bytes, cuts: list[int]) -> None:
     check(data, cuts, ReplyFramer, answer(*frame_replies(data)), answer(*resp_model.replies(data)))

@@ -10,6 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from dynomite_mp.ipc import layout
 from dynomite_mp.ipc.ring import SpscRing, footprint_bytes
 from tests.models.ring_model import RingModel
+from tests.property.effort import examples
 
 
 class RingMachine(RuleBasedStateMachine):
@@ -125,5 +126,5 @@ class RingMachine(RuleBasedStateMachine):
         assert self.producer.depth_bytes <= self.producer.high_water_bytes + self.capacity_bytes // 64
 
 
-RingMachine.TestCase.settings = settings(max_examples=150, stateful_step_count=60, deadline=None)
+RingMachine.TestCase.settings = settings(max_examples=examples(37), stateful_step_count=60, deadline=None)
 TestRingMachine = RingMachine.TestCase

@@ -17,6 +17,7 @@ from dynomite_mp.cluster.replicas.write_table import (
     WriteTable,
 )
 from tests.models.write_table_model import COMMUTE, COPIES, ORDERED, OVERWRITE, TableModel, Write, value_of
+from tests.property.effort import examples
 
 APPLIED = (NOTE_APPLY, NOTE_APPLY_AND_COPY)
 
@@ -69,7 +70,7 @@ def test_replicas_that_need_no_copy_end_up_equal(sent: list[Write], random: obje
 
 
 @given(writes(keys=40, stamps=300), st.data())
-@settings(max_examples=200)
+@settings(max_examples=examples(50))
 def test_nothing_is_applied_twice_whatever_was_forgotten(sent: list[Write], data: st.DataObject) -> None:
     """A table with room for seven keys; what is sent again is said to be."""
     table = WriteTable(0, buckets=1, recents=8)

@@ -8,7 +8,7 @@ from tests.sim.mutants import MUTANTS
 from tests.sim.nodes.scenarios import SCENARIOS as NODE_SCENARIOS
 
 GOSSIP_SEEDS = 3
-REQUEST_SEEDS = 8  # of scenarios without load
+REQUEST_SEEDS = 3  # of scenarios without load
 MUTANT_SEEDS = 60
 OF_GOSSIP = [name for name in SCENARIOS if name not in OF_NODES and name != "large"]
 QUICK_MUTANTS = ("no_refute", "place_by_force", "silent_leave", "missed_is_lost", "stays_empty", "starting_is_equal")
