@@ -11,6 +11,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from dynomite_mp.client.hashing import murmur
+from dynomite_mp.cluster.token import hash_key
 from tests.accept.cluster_parts import figures, running_cluster
 from tests.accept.one_node import Findings
 
@@ -43,6 +45,8 @@ def revealed(folder: Path, module: str, name: str) -> list[str]:
 
 def main(_argv: Sequence[str]) -> int:
     findings = Findings()
+    unlike = sum(murmur(key) != hash_key("murmur", key) for key in (b"key:%d" % number for number in range(1_000_000)))
+    findings.check(not unlike, f"Python's murmur and the node's differ for {unlike} of a million keys")
     plain = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {"CC": "false"}
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)

@@ -89,7 +89,7 @@ def test_dyno_1_an_error_reply_is_no_fault_of_the_host(played, connect):
 
 @pytest.mark.parametrize("fault", [CLOSE, SILENCE], ids=["closed", "silent"])
 def test_dyno_16_what_may_have_been_executed_is_repeated_only_if_that_is_harmless(played, connect, fault):
-    client, own = connect(socket_timeout=0.3 if fault is SILENCE else 30), played.owners("k")[0]
+    client, own = connect(socket_timeout=1 if fault is SILENCE else 30), played.owners("k")[0]
     own.instead = lambda words: fault if words[0] in (b"INCRBY", b"SET") else None
     with pytest.raises(UnknownOutcomeError) as caught:
         client.incr("k")
@@ -203,6 +203,14 @@ def test_a_drain_lets_what_is_in_flight_end(played, connect):
     assert client.incr("k") == 2 and not own.everything
     client.undrain(own.address)
     assert client.incr("k") == 3 and own.heard
+
+
+def test_with_all_hosts_drained_nothing_is_sent(played, connect):
+    client = connect()
+    assert all(client.drain(node.address) for node in played.nodes)
+    with pytest.raises(NoAvailableHostsError, match="undrain"):
+        client.get("k")
+    assert not played.asked()
 
 
 def test_a_node_in_standby_is_left_until_it_is_back(played, connect):
