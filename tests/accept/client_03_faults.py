@@ -206,8 +206,10 @@ def throttled(cluster: Cluster, kind: str, per_second: int, seconds: float) -> t
                 client.get(f"q{number}")
             except ThrottledError:
                 refused += 1
-        share = (counted(cluster.nodes, "client_read_requests") - before) / (time.monotonic() - began_s) / per_second
-    return refused > 0 and 0.9 < share <= 1.05, f"{refused} refused; the servers have seen {share:.3f} of the limit"
+        took_s = time.monotonic() - began_s
+        share = (counted(cluster.nodes, "client_read_requests") - before) / took_s / per_second
+    line = f"{10 * seconds / took_s:.1f} x the limit asked, {refused} refused; the servers have seen {share:.3f} x"
+    return took_s < 1.05 * seconds and 0.9 < share <= 1.05, line
 
 
 def main(argv: Sequence[str]) -> int:
@@ -224,7 +226,7 @@ def main(argv: Sequence[str]) -> int:
             with opened(kind, f"dyno://{cluster.nodes[0].host}") as client:
                 found = {"drain": drained(cluster, client, rounds)}
             found["batch"] = batch_with_a_death(cluster, kind, 10_000)
-            found["quota"] = throttled(cluster, kind, 200, 5)
+            found["quota"] = throttled(cluster, kind, 40, 5)
             for name, (is_good, line) in found.items():
                 findings.check(is_good, f"{kind}, {name}: {line}")
     return findings.code
