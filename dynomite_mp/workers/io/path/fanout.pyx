@@ -602,7 +602,7 @@ cdef class Fanout:
         if (marks & EXTENSION_STALE and not (request.is_foreign or request.marks & EXTENSION_RESENT)
                 and request.mode < PLAN_LEAD        # with a new id a repeated one would be executed twice
                 and request.is_restamped < RESTAMPS_MOST
-                and (slot.rack == request.primary
+                and ((slot.rack == request.primary and request.state == REQUEST_WAITING)  # not behind its reply
                      or self.admission.was_slow(request, (<PeerOutConn>conn).reply_stamp))):
             self.stamps.clock.pass_over((<PeerOutConn>conn).reply_stamp)
             self.send_again(request, p, n)

@@ -1,5 +1,6 @@
 """Writes have an id and a stamp that travel with them; a replica decides by them what its datastore gets."""
 
+import asyncio
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -10,6 +11,8 @@ import pytest
 import pytest_asyncio
 
 from dynomite_mp.cluster.replicas.write_table import ENTRY_DISORDERED, FAMILY_MIXED
+from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.enums import Consistency
 from dynomite_mp.ipc.message_codec import COPY_BEHIND, COPY_DISORDERED, COPY_FORGOTTEN, COPY_REFUSED, COPY_SKIPPED
 from dynomite_mp.proto.dnode.frames import DnodeFrame, ExtensionFields, pack_extension, unpack_extension
 from dynomite_mp.proto.dnode.header import (
@@ -22,7 +25,7 @@ from dynomite_mp.proto.dnode.header import (
 )
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.io.path.missed_writes import HINT_MISSED
-from tests.unit.workers.io.replica_stage import BOOT_ID, NODE_ID, ReplicaStage, words
+from tests.unit.workers.io.replica_stage import BOOT_ID, NODE_ID, PlayedPeer, ReplicaStage, words
 from tests.unit.workers.io.stamped_writes import COMMUTE, ORDERED, OTHER, OVERWRITE, applied, extension, now, told
 
 
@@ -349,6 +352,26 @@ async def test_a_write_that_this_racks_owner_finds_too_old_is_sent_once_more(tmp
         assert stage.cell("restamped_writes") == 1
         neighbour.reply(again, b"+DONE\r\n")
         assert await client.reply() == b"DONE"
+
+
+async def test_not_when_a_quorum_has_answered_for_it(tmp_path: Path) -> None:
+    """It would replace what its client has written since."""
+    async with ReplicaStage.open(tmp_path, write_level=Consistency.DC_QUORUM) as stage:
+        stage.peers.append(third := PlayedPeer(asyncio.Event()))
+        await third.start()
+        nodes = [*stage.topology(with_neighbour=True).nodes(), Node("dc", "r3", "127.0.0.1", third.port, (0,))]
+        stage.mesh.swap(Topology.build(nodes, version=2))
+        await stage.until(stage.mesh.all_up)
+        client = await stage.client()
+        client.send("SET", "k", "v")
+        frames = await copies(stage)
+        for peer, frame in zip(stage.peers[1:], frames[1:], strict=True):
+            peer.reply(frame, b"+OK\r\n")
+        assert await client.reply() == b"OK"
+        stale = ExtensionFields(flags=EXTENSION_STALE, fields=EXTENSION_STAMP, stamp=said(frames[0]).stamp + 1)
+        stage.peers[0].reply(frames[0], b"+OK\r\n", pack_extension(stale))
+        await stage.until(lambda: stage.cell("peer_responses") == 3)
+        assert stage.cell("restamped_writes") == 0
 
 
 async def test_an_overwrite_of_a_clock_that_had_not_heard_the_time_is_sent_once_more(stage: ReplicaStage) -> None:
