@@ -134,6 +134,35 @@ class Shop:
                 say("offered", await pipeline.set("offer", "half price").publish("offers", "see offer").execute())
             say("heard", [await listener.get_message(timeout=30), await self.client.get("offer")])
 
+    async def count_visits(self):
+        async with self.client.pipeline() as pipeline:
+            for visit in range(200):
+                day, customer = visit % 7, visit * 11 % CUSTOMERS
+                pipeline.pfadd(f"visitors:{{week}}:{day}", customer)
+                pipeline.setbit(f"seen:{customer}", day, 1)
+                pipeline.zincrby("most_viewed", 1, visit * visit % 13)
+            say("visits", sum(await pipeline.execute()))
+        days = [f"visitors:{{week}}:{day}" for day in range(7)]
+        say("merged", await self.client.pfmerge("visitors:{week}", *days))
+        say("visitors", await self.client.pfcount("visitors:{week}"))
+        say("days", [await self.client.bitcount(f"seen:{customer}") for customer in range(5)])
+        say("most viewed", await self.client.zrevrange("most_viewed", 0, 2, withscores=True))
+
+    async def change_prices(self):
+        async with self.client.pipeline(transaction=True) as pipeline:
+            pipeline.hincrby(product_key(7), "price", -10)
+            pipeline.lpush("history:{7}", "ten off")
+            pipeline.ltrim("history:{7}", 0, 9)
+            say("reduced", await pipeline.execute())
+        fields = {}
+        async for field, value in self.client.hscan_iter(product_key(7)):
+            fields[field] = value
+        say("seventh", fields)
+        lock = self.client.lock("lock:prices", timeout=30)
+        say("locked", [await lock.acquire(), await lock.extend(30), await lock.owned()])
+        await lock.release()
+        say("free", not await lock.locked())
+
     async def make_mistakes(self):
         try:
             await self.client.incr("by_price")
@@ -164,6 +193,8 @@ async def main():
         await shop.ration()
         await shop.ship()
         await shop.announce()
+        await shop.count_visits()
+        await shop.change_prices()
         await shop.make_mistakes()
         await shop.report()
 
