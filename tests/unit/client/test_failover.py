@@ -1,5 +1,6 @@
 """Hosts that fail, rest and come back. `dyno_N` in a name is that defect of Netflix' Java client."""
 
+import contextlib
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -101,10 +102,8 @@ def test_dyno_16_what_may_have_been_executed_is_repeated_only_if_that_is_harmles
 @pytest.mark.parametrize(("policy", "command", "asked"), [("always", "incr", 2), ("never", "delete", 1)])
 def test_other_policies_for_writes(played, connect, policy, command, asked):
     played.owners("k")[0].instead = lambda words: CLOSE if words[0] in (b"INCRBY", b"DEL") else None
-    try:
+    with pytest.raises(UnknownOutcomeError) if policy == "never" else contextlib.nullcontext():
         getattr(connect(retry_writes=policy), command)("k")
-    except UnknownOutcomeError:
-        assert policy == "never"
     assert len(played.asked()) == asked
 
 

@@ -1,7 +1,8 @@
 """Commands about all keys of a database, or about two databases.
 
 A lone node's datastore answers them itself. In a cluster the replication process asks a rack (replication.all_nodes);
-what writes is made of ordinary writes, so that a replica that is away misses none.
+what writes is made of ordinary writes, so that a replica that is away misses none. With `cluster_mode: slots` what
+reads database 0 is of this node's datastore.
 """
 
 import asyncio

@@ -23,7 +23,7 @@ What it is not: it moves no value itself: the leads of the keys publish them, in
 key_copies fetch what has no lead that does.
 
 Invariants: killed at any point and started again it ends the same; it skips when every source is empty, or away for
-longer than a moment.
+longer than a moment, and no other datacenter has a whole rack with keys.
 """
 
 import asyncio
