@@ -66,8 +66,15 @@ build: build/.built ## virtual environment, dependencies and compiled modules
 
 # ---- use -------------------------------------------------------------------------------------------------------------
 
+# The package of the engine that a file among ARGS names.
+ENGINE = $(shell sed -n 's/^ *datastore_engine: *\([a-z]*\).*/\1/p' /dev/null $(wildcard $(filter %.yml %.yaml,$(ARGS))))
+
+$(VENV)/.engine-%: $(VENV)/.installed
+	DYNOMITE_MP_NO_EXTENSIONS=1 PYTHONWARNINGS=ignore $(PIP) install --quiet --no-build-isolation --editable '.[$*]'
+	@touch $@
+
 .PHONY: run
-run: build ## start a node on 127.0.0.1:8102 with a datastore of its own; ARGS="--conf FILE" for another
+run: build $(addprefix $(VENV)/.engine-,$(filter-out valkey,$(ENGINE))) ## start a node on 127.0.0.1:8102 with a datastore of its own; ARGS="--conf FILE" for another
 	@exec $(BIN)/dynomite-mp start $(ARGS)
 
 # ---- tests -----------------------------------------------------------------------------------------------------------

@@ -60,14 +60,28 @@ dyn_o_mite:
   # where something else keeps its data in the others.
   #databases: 16
 
-  # User name for AUTH on the datastore. Default: none.
+  # User name for AUTH on the datastore, or for MySQL. Default: none.
   #datastore_user: default
 
-  # Password for AUTH on the datastore. Default: none.
+  # Password for AUTH on the datastore, or for MySQL. Default: none.
   #datastore_password: secret
 
-  # What the managed datastore keeps on disk: aof_everysec (an append-only file, synced each second) or none.
+  # What the managed datastore keeps on disk: aof_everysec (an append-only file) or none.
   #datastore_persistence: aof_everysec
+
+  # Where the managed datastore has its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb, berkeleydb
+  # or mysql. For mysql `servers:` names that server.
+  #datastore_engine: valkey
+
+  # How much of the managed datastore's last writes a loss of power may take; 0: none, each waits for the disk.
+  # Milliseconds.
+  #datastore_sync_ms: 1000
+
+  # What a datastore on disk keeps in memory of its keys. Bytes.
+  #datastore_cache_bytes: 268435456
+
+  # The database of MySQL that holds this node's keys, and no other's.
+  #datastore_database: dynomite
 
   # What a managed memcached keeps of items before it evicts. Bytes.
   #memcached_memory_bytes: 67108864

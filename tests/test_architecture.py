@@ -4,7 +4,7 @@
     L6  local_cluster
     L5  supervisor
     L4  workers         io, replication, gossip, admin: none imports another; all use links and base
-    L3  figures  client
+    L3  figures  client  disk
     L2  cluster  store  node
     L1  proto  ipc  config
     L0  errors, enums, log
@@ -32,7 +32,7 @@ LAYERS = {
     "errors": 0, "enums": 0, "log": 0, "joined_parts": 0,
     "proto": 1, "ipc": 1, "config": 1,
     "cluster": 2, "store": 2, "node": 2,
-    "figures": 3, "client": 3,
+    "figures": 3, "client": 3, "disk": 3,
     "workers": 4,
     "supervisor": 5,
     "local_cluster": 6,
@@ -41,7 +41,7 @@ LAYERS = {
 # Beyond the layers: the client library works where there is no shared memory.
 FORBIDDEN = {("client", "ipc")}
 # Started by name, not imported.
-ENTRY_POINTS = {"cli", "__main__", "settings"}
+ENTRY_POINTS = {"cli", "__main__", "settings", "disk.__main__"}
 # Each is a process of its own.
 ROOMS = {"workers.io", "workers.replication", "workers.gossip", "workers.admin"}
 

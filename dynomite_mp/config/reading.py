@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dynomite_mp.config.engine_misfits import misfits
 from dynomite_mp.config.other_nodes import other_nodes
 from dynomite_mp.config.settings import CONSISTENCIES, DEFAULT_POOL, SECURE_OPTIONS, SETTINGS, Config, Setting
 from dynomite_mp.config.settings_text import describe
@@ -390,6 +391,8 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
         reading.notes.append(f"{here}; C Dynomite's default is 0.0.0.0:22222")
     if config.data_store is DataStore.MEMCACHE:
         check_memcache(config, given, reading)
+    for key, why in misfits(config).items() if "datastore_engine" in given else ():
+        reading.directive(given.get(key, given["datastore_engine"]), key, "does not go with datastore_engine", why)
     is_by_slot = (config.hash, config.hash_tag) == ("redis_slot", b"{}") or reading.broken & {"hash", "hash_tag"}
     if config.cluster_mode is ClusterMode.SLOTS and not is_by_slot:
         hint = 'clients hash by slot, so it needs hash: redis_slot and hash_tag: "{}", in a new cluster'

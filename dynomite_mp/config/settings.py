@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from dynomite_mp.config import values as read
-from dynomite_mp.config.values import Address, DatastorePersistence, LogFormat, Seed, SeedProvider, Server
+from dynomite_mp.config.values import Address, DatastoreEngine, DatastorePersistence, LogFormat, Seed, SeedProvider, Server
 from dynomite_mp.enums import ClusterMode, Consistency, DataStore, SecureServerOption, Transactions, WarmUpMode
 
 DEFAULT_POOL = "dyn_o_mite"
@@ -181,14 +181,27 @@ class Config:
         "So many databases of the datastore, from 0 on, are served, replicated and compared; the same on all nodes."
         " 1 where something else keeps its data in the others.")
     datastore_user: str | None = setting(
-        "datastore", read.read_text, None, "User name for AUTH on the datastore.",
+        "datastore", read.read_text, None, "User name for AUTH on the datastore, or for MySQL.",
         default_doc="none", example="default")
     datastore_password: str | None = setting(
-        "datastore", read.read_text, None, "Password for AUTH on the datastore.",
+        "datastore", read.read_text, None, "Password for AUTH on the datastore, or for MySQL.",
         default_doc="none", example="secret", secret=True)
     datastore_persistence: DatastorePersistence = setting(
         "datastore", read.choice(DatastorePersistence), "aof_everysec",
-        "What the managed datastore keeps on disk: aof_everysec (an append-only file, synced each second) or none.")
+        "What the managed datastore keeps on disk: aof_everysec (an append-only file) or none.")
+    datastore_engine: DatastoreEngine = setting(
+        "datastore", read.choice(DatastoreEngine), "valkey",
+        "Where the managed datastore has its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb,"
+        " berkeleydb or mysql. For mysql `servers:` names that server.")
+    datastore_sync_ms: int = setting(
+        "datastore", milliseconds(0), "1000",
+        "How much of the managed datastore's last writes a loss of power may take; 0: none, each waits for the disk.",
+        unit="ms")
+    datastore_cache_bytes: int = setting(
+        "datastore", read.size_bytes(low=16 * MIB), str(256 * MIB),
+        "What a datastore on disk keeps in memory of its keys.", unit="bytes")
+    datastore_database: str = setting(
+        "datastore", read.read_text, "dynomite", "The database of MySQL that holds this node's keys, and no other's.")
     memcached_memory_bytes: int = setting(
         "datastore", read.size_bytes(low=8 * MIB), str(64 * MIB),
         "What a managed memcached keeps of items before it evicts.", unit="bytes")
@@ -448,7 +461,11 @@ class Config:
     @property
     def datastore(self) -> Server | None:
         """The configured datastore; None: the node runs one itself."""
-        return self.servers[0] if self.servers else None
+        return self.servers[0] if self.servers and not self.is_on_disk else None
+
+    @property
+    def is_on_disk(self) -> bool:
+        return self.datastore_engine is not DatastoreEngine.VALKEY
 
     @property
     def node_name(self) -> str:

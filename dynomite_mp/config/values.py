@@ -108,6 +108,17 @@ class DatastorePersistence(Enum):
     NONE = "none"
 
 
+class DatastoreEngine(Enum):
+    """Where the managed datastore has its keys (`datastore_engine:`): Valkey in memory, all others on disk."""
+
+    VALKEY = "valkey"
+    LEVELDB = "leveldb"
+    ROCKSDB = "rocksdb"
+    LMDB = "lmdb"
+    BERKELEYDB = "berkeleydb"
+    MYSQL = "mysql"
+
+
 def read_text(text: str) -> str:
     """Free text; only emptiness is refused."""
     if not text:

@@ -59,7 +59,7 @@ class Replication(Protocol):
     # ---- the one that is copied
 
     def offset(self) -> Question[int]:
-        """How far its stream of writes is."""
+        """How far its stream of writes is; -1: it has none, and gives no copy."""
 
     def hurry(self) -> Question[bytes]:
         """Copies begin at once, without waiting for more of them; for `unhurry`."""
@@ -154,7 +154,7 @@ class Dialect(Protocol):
     # ---- the whole data set
 
     def identity(self) -> Question[bytes]:
-        """Another one after every start: what it holds may be less than before."""
+        """Another one whenever it may hold less than before; for most that is after every start."""
 
     def shortcoming(self) -> Question[str]:
         """What this datastore lacks for a node of ours, in words; mostly nothing."""

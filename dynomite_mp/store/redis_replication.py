@@ -43,7 +43,7 @@ class RedisReplication:
     # ---- the one that is copied
 
     def offset(self) -> Question[int]:
-        return int((yield from ask_info("replication"))[b"master_repl_offset"])
+        return int((yield from ask_info("replication")).get(b"master_repl_offset", -1))
 
     def hurry(self) -> Question[bytes]:
         (found,) = yield from ask_all([("CONFIG", "GET", DELAY)])

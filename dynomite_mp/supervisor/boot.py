@@ -194,9 +194,12 @@ def _choose_store(boot: Boot) -> ManagedStore:
             memory_bytes=boot.config.memcached_memory_bytes,
             threads=boot.config.io_workers * boot.config.datastore_connections,
         )
+    if boot.config.is_on_disk:
+        return managed.prepare_disk(boot.config, data_dir=boot.paths.data_dir, runtime_dir=boot.paths.runtime_dir)
     return managed.prepare(
         data_dir=boot.paths.data_dir,
         runtime_dir=boot.paths.runtime_dir,
         persistence=boot.config.datastore_persistence.value,
         title=process_title("datastore", boot.config),
+        syncs_each=boot.config.datastore_sync_ms == 0,
     )

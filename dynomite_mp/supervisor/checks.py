@@ -27,5 +27,7 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> None:
     if config.datastore is None:
         if config.data_store is DataStore.MEMCACHE:
             managed.find_memcached(environ)
+        elif config.is_on_disk:
+            managed.find_workbench(NodePaths.of(config).data_dir, config.datastore_engine.value, environ)
         else:
             managed.find(NodePaths.of(config).data_dir, config.datastore_persistence.value, environ)

@@ -58,6 +58,7 @@ from tests.accept.cluster_parts import is_normal, running_cluster, target, targe
 from tests.accept.full_load_01_faults import all_differing, counted_wrong, empty
 from tests.accept.one_node import Findings
 from tests.e2e.harness import Node, wait_for
+from tests.load.disk_store import Engines
 from tests.load.full_load import FullLoad, Tally
 from tests.load.steady import SteadyError, SteadyLoad, SteadyPlan
 
@@ -338,6 +339,7 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--patience", type=float, default=CONVERGED_WITHIN_S, help="seconds until replicas are equal")
     parser.add_argument("--kinds", default=",".join(FAULTS), help="which faults, by comma")
     parser.add_argument("--stores", default="", metavar="DIR:DIR,DIR", help="datastores of each rack, and its upgrades")
+    parser.add_argument("--engines", default="", metavar="NAME,NAME", help="datastore_engine of each rack")
     parser.add_argument("--go-on", action="store_true", help="after a fault whose replicas do not become equal")
     parser.add_argument("--persistence", default="mixed", choices=("none", "aof_everysec", "mixed"))
     parser.add_argument("--keep-logs", metavar="DIR", help="where the logs of all nodes go; of a failed run: /tmp")
@@ -360,7 +362,7 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
 def running_stage(options: argparse.Namespace) -> Iterator[Stage]:
     """Clocks that differ and datastores that keep something or nothing, by the seed."""
     rng = random.Random(options.seed)
-    cuts, disks = Cuts(), HintDisks()
+    cuts, disks, engines = Cuts(), HintDisks(), Engines()
     stores = [folders.split(os.pathsep) for folders in options.stores.split(",") if folders]
     newer: dict[str, list[str]] = {}
 
@@ -371,6 +373,8 @@ def running_stage(options: argparse.Namespace) -> Iterator[Stage]:
                 node.environ["PATH"] = f"{first}:{os.environ['PATH']}"
             kept = ("none", "aof_everysec")[place % 2] if options.persistence == "mixed" else options.persistence
             node.conf |= {"data_store": "memcache"} if options.memcached else {"datastore_persistence": kept}
+            if options.engines:
+                engines.give(node, options.engines.split(","))
             if OFFSET_KEY in SETTINGS:
                 node.conf[OFFSET_KEY] = rng.randint(-OFFSET_MS_MOST, OFFSET_MS_MOST)
             if "fill-disks" in options.kinds:
@@ -384,6 +388,7 @@ def running_stage(options: argparse.Namespace) -> Iterator[Stage]:
                 disks.unmount()  # before their directories are removed
     finally:
         cuts.remove()
+        engines.close()
         disks.unmount()
 
 

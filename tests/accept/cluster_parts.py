@@ -137,10 +137,12 @@ class Cluster:
         assert not problems, problems[:5]
 
     def replica_problems(self, only_prefix: bytes = b"", database: int = 0) -> list[str]:
-        """Every key that is not equal on all of its owners, or is on a node that does not own it."""
+        """Every key that is not equal on all of its owners, or is on a node that does not own it; but for those that
+        have expired while the datastores were read, one after the other."""
         held = {node.host: contents(node, only_prefix, database) for node in self.nodes}
-        problems = []
-        for key in sorted({key for content in held.values() for key in content}):
+        problems, read_ms = [], time.time() * 1000
+        due = {key for one in held.values() for key, (_, at_ms) in one.items() if at_ms == -2 or 0 < at_ms < read_ms}
+        for key in sorted({key for content in held.values() for key in content} - due):
             owners = {node.host for node in self.owners(key, database=database)}
             holders = {host for host, content in held.items() if key in content}
             if holders != owners:

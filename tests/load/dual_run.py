@@ -59,10 +59,13 @@ class RawDriver:
 
     pipelines = True
 
-    def __init__(self, address: Address, protocol: int, rng: random.Random) -> None:
+    def __init__(self, address: Address | socket.socket, protocol: int, rng: random.Random) -> None:
         self.rng = rng
-        self.socket = socket.create_connection(address, TIMEOUT_S)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if isinstance(address, socket.socket):
+            self.socket = address
+        else:
+            self.socket = socket.create_connection(address, TIMEOUT_S)
+            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.stream = cast(IO[bytes], self.socket.makefile("rb", buffering=1 << 16))
         if protocol == 3:
             self.socket.sendall(b"HELLO 3\r\n")

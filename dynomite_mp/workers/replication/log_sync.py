@@ -1,6 +1,6 @@
-"""What the managed datastore has written to its append-only file reaches the disk once a second.
+"""What the managed datastore has written to its append-only file reaches the disk within `datastore_sync_ms`.
 
-    datastore --write(), before each reply--> the system's memory --sync(), each second--> disk
+    datastore --write(), before each reply--> the system's memory --sync(), twice as often--> disk
 
 The datastore could do that itself. But while one of its syncs is under way it writes nothing, for up to two seconds,
 and answers nevertheless: killed at that moment it lacks what it had acknowledged.
@@ -21,23 +21,25 @@ from dynomite_mp.workers.base import WorkerContext
 
 log = logging.getLogger("dynomite_mp.replication")
 
-PAUSE_S: Final = 1.0
+PAUSE_S: Final = 0.5
 MARK: Final = "synced_since_boot"
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 def log_sync_of(context: WorkerContext) -> "LogSync | None":
-    """None: the datastore is somebody else's, or keeps no log."""
-    is_ours = context.datastore is not None and context.datastore.managed
+    """None: the datastore is somebody else's, keeps no log, or sees to that itself."""
+    is_ours = context.datastore is not None and context.datastore.managed and not context.config.is_on_disk
     has_log = is_ours and context.config.datastore_persistence is not DatastorePersistence.NONE
     files = context.dialect.log_files
-    return LogSync(context.data_dir, files) if has_log and files else None
+    pause_s = context.config.datastore_sync_ms / 2000 or PAUSE_S
+    return LogSync(context.data_dir, files, pause_s) if has_log and files else None
 
 
 class LogSync:
     """One a node. `files`: patterns, in the datastore's directory."""
 
-    def __init__(self, data_dir: Path, files: Sequence[str]) -> None:
+    def __init__(self, data_dir: Path, files: Sequence[str], pause_s: float = PAUSE_S) -> None:
+        self._pause_s = pause_s
         self._directory = data_dir / "datastore"
         self._files = files
         self._trouble = ""
@@ -59,7 +61,7 @@ class LogSync:
 
     async def run(self) -> None:
         while True:
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(self._pause_s)
             trouble = await asyncio.to_thread(self.sync)
             if trouble and trouble != self._trouble:
                 log.error("what the datastore writes may not be on the disk: %s", trouble)

@@ -165,7 +165,8 @@ class ReplicationWorker(Worker):
         self._store_copy: StoreCopy | None = None
         self._lending: StoreLending | None = None
         if replication := self.context.dialect.replication:
-            self._store_copy = StoreCopy(self.calls, store, self._store, replication, self._tell_given)
+            follower = None if config.is_on_disk else store
+            self._store_copy = StoreCopy(self.calls, follower, self._store, replication, self._tell_given)
             self._lending = StoreLending(
                 self.calls, store, self._store, replication, lambda: not self.returning.is_returning
             )
@@ -184,7 +185,7 @@ class ReplicationWorker(Worker):
             missed=returning.missed,
             untold_ms=self._untold_ms,
             takes_over=self.context.boot > 1,
-            is_volatile=not self.context.dialect.log_files,
+            knows_across_starts=config.is_on_disk or not self.context.dialect.log_files,
         )
         if store is not None and store.managed and self.context.boot == 1:  # else only this process is new
             if self.context.node_boot == 1:

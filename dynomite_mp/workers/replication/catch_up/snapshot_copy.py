@@ -81,7 +81,7 @@ class SnapshotCopy:
         pipe_id = secrets.randbits(62)
         offset = await self._calls.call(owner, "store_offset")
         if offset == LACKING:
-            raise CallError(f"{owner} lacks writes itself")
+            raise CallError(f"{owner} lacks writes itself, or its datastore gives no copy")
         snapshot = self._replication.snapshot(is_wanted)
         await self._read(owner, pipe_id, snapshot.greeting)  # the datastore wants this to have been read
         coming = asyncio.create_task(self._read(owner, pipe_id, snapshot.wish))

@@ -48,7 +48,8 @@ NOT_DONE: Final = -1
 
 
 class StoreCopy:
-    """One a replication process. `tell(is_done, contained_ms, until_ms)` reaches the io workers."""
+    """One a replication process. `tell(is_done, contained_ms, until_ms)` reaches the io workers. `address`: of the
+    own datastore, if that can follow another."""
 
     def __init__(
         self,
@@ -114,6 +115,8 @@ class StoreCopy:
     async def _replicate(self, source: str) -> float:
         """When the source had executed all that is certainly in the copy; the datastore follows nobody again."""
         loop = asyncio.get_running_loop()
+        if await self._calls.call(source, "store_offset") == LACKING:  # a follower would ask it again for ever
+            raise CallError("it lacks writes itself, or its datastore gives no copy")
         password = secrets.token_hex(16)
         before = await self._store.ask(self._replication.settings())
         server = await asyncio.start_server(functools.partial(self._serve, source, password), HOST, 0)

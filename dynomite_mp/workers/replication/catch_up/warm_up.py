@@ -13,8 +13,8 @@ A step of the way back (workers.replication.catch_up.catch_up): meanwhile this n
 Few keys are there at first, and what is deleted later is deleted here too. Where there are many, they are copied as a
 whole instead (store_copy).
 
-A datastore that was started anew is filled whatever it has kept: what its last second or its last snapshot lacks is not
-to be told from outside.
+A datastore with another identity is filled whatever it has kept: what its last second or its last snapshot lacks is
+not to be told from outside.
 
 Where all nodes that have the same keys are to be filled, one takes first what the others have more (filling_turns).
 Where no rack of its datacenter is whole, it takes the keys of another datacenter as well.
@@ -69,8 +69,8 @@ T = TypeVar("T")
 
 class WarmUp:
     """One a replication process. `state_file` exists while a warm-up is not finished. `takes_over`: the node runs on,
-    but the process before this one has ended; which datastore it knew is on file. `is_volatile`: datastores of this
-    kind keep nothing, so that counts after a start of the node too."""
+    but the process before this one has ended; which datastore it knew is on file. `knows_across_starts`: that counts
+    after a start of the node too, as the datastore keeps nothing, or keeps its identity with its keys."""
 
     def __init__(
         self,
@@ -87,7 +87,7 @@ class WarmUp:
         missed: Callable[[], Awaitable[int]],
         untold_ms: Callable[[], int] = lambda: 0,
         takes_over: bool = False,
-        is_volatile: bool = False,
+        knows_across_starts: bool = False,
     ) -> None:
         self._calls = calls
         self._copies = copies
@@ -103,7 +103,7 @@ class WarmUp:
         self._identity_file = state_file.with_name("datastore_run_id")
         self._whole = self._identity_file.read_bytes() if takes_over and self._identity_file.exists() else b""
         self._identity = self._whole
-        if is_volatile and self._identity_file.exists():
+        if knows_across_starts and self._identity_file.exists():
             self._identity = self._identity_file.read_bytes()
         self._is_first = not takes_over
         self._is_any_away = False  # of the sources, when they were asked last

@@ -1,0 +1,50 @@
+"""The store as a process: `python -m dynomite_mp.disk FILE`, with the options that the supervisor has put there."""
+
+import gc
+import logging
+import os
+import signal
+import sys
+import threading
+from pathlib import Path
+
+from setproctitle import setproctitle
+
+from dynomite_mp import log
+from dynomite_mp.disk.data_set import BOOT_ID, DataSet
+from dynomite_mp.disk.server import Server
+from dynomite_mp.errors import DynomiteError
+from dynomite_mp.store.engines import DiskOptions
+
+SWITCH_S = 0.0005  # so long the writer may keep requests waiting, each time that they need Python's lock
+
+
+def serve(options: DiskOptions) -> None:
+    data = DataSet(options, BOOT_ID.read_text())
+    server = Server(data)
+    signal.signal(signal.SIGTERM, lambda *_: setattr(server, "is_ending", True))
+    threading.Thread(target=data.journal.keep_syncing, daemon=True).start()
+    logging.info("%s has %d keys", options.engine, sum(tally[0] for tally in data.records.tallied()))
+    gc.freeze()
+    gc.set_threshold(1_000_000)  # a checkpoint makes many objects, and no circle
+    server.run()
+
+
+def main() -> None:
+    options = DiskOptions.of(Path(sys.argv[1]).read_text())
+    setproctitle(f"{options.title} ({options.engine})")
+    sys.setswitchinterval(SWITCH_S)
+    log.setup("datastore")
+    code = 1
+    try:
+        serve(options)
+        code = 0
+    except (DynomiteError, OSError) as problem:
+        logging.critical("%s", problem)
+    except Exception:  # each engine has errors of its own
+        logging.critical("the store ends", exc_info=True)
+    os._exit(code)  # no thread is waited for
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,182 @@
+"""A data set, opened: its engine, what the journal has beyond that, and whether anything may have been lost.
+
+    engine's state   journal                             the data set
+    none             none, or a later segment            is new
+    of segment N     from N on                           is whole, unless the machine failed while parts were not synced
+    of segment N     none, another one's, or after N     is what the engine has, counted anew
+
+Invariant: the identity stays exactly when every acknowledged write is there. The node fills a store with another one.
+"""
+
+import importlib
+import logging
+import secrets
+import time
+from pathlib import Path
+from typing import Final
+
+from dynomite_mp.disk import journal, layout
+from dynomite_mp.disk.engines import Engine
+from dynomite_mp.disk.journal import Journal
+from dynomite_mp.disk.layout import Record, State
+from dynomite_mp.disk.loans import Loans, Replay, Versions
+from dynomite_mp.disk.records import Records
+from dynomite_mp.disk.workbench import Workbench
+from dynomite_mp.proto.redis.replies import text_of
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.store.engines import ENGINES, DiskOptions
+
+log = logging.getLogger("dynomite_mp.disk")
+
+BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+COUNTED_AT_ONCE: Final = 256
+
+
+class DataSet:
+    """Its parts, and what needs several of them."""
+
+    def __init__(self, options: DiskOptions, boot: str) -> None:
+        self.options = options
+        self.engine: Engine = importlib.import_module(ENGINES[options.engine].module).Opened(options)
+        self.state = self._stored_state()
+        self.records = Records(self.engine, self.state.seed)
+        self.records.arrange(self.state.spaces, self.state.tallies)
+        replay = Replay(self.records)
+        self.journal = self._replay(replay)
+        if self.state.boot not in ("", boot):
+            self._is_another("the machine has failed, and the last writes may be lost")
+        functions = [request("FUNCTION", "RESTORE", self.state.functions)] if self.state.functions else []
+        self.bench, self.versions = _workbench(options, functions, replay)
+        self.loans = Loans(self.records, self.bench, self.versions, replay.loans)
+        self.loans.has_new_functions = True  # commands of the journal may have loaded some
+        self.state.boot = boot if options.sync_ms else ""
+        self.records.now_ms = int(time.time() * 1000)
+        self.settle()
+        self.journal.write(self.records.take_notes())
+        self.journal.sync()
+
+    def _stored_state(self) -> State:
+        (stored,) = self.engine.get([layout.STATE_ROW])
+        if stored is not None:
+            return State.of(stored)
+        state = State(secrets.token_bytes(16), secrets.token_hex(20), segment=0)  # no journal has this one
+        self.engine.write([(layout.STATE_ROW, state.packed())])
+        return state
+
+    def _is_another(self, why: str) -> None:
+        self.state.identity = secrets.token_hex(20)
+        log.warning("%s; the data set gets another identity", why)
+
+    def _replay(self, replay: Replay) -> Journal:
+        directory, stored = self.options.directory, self.state
+        number, end = stored.segment, self._replay_segment(stored.segment, replay)
+        if not end:
+            return self._begin_journal()
+        while self.state.segment > number:  # it was sealed
+            number, end = number + 1, self._replay_segment(number + 1, replay)
+        for other in journal.segments_in(directory):
+            if not stored.segment <= other <= number:
+                journal.segment_path(directory, other).unlink()
+        return Journal(directory, number, end, self.options.sync_ms)
+
+    def _replay_segment(self, number: int, replay: Replay) -> int:
+        """Where its last whole frame ends."""
+        path, records, end = journal.segment_path(self.options.directory, number), self.records, 0
+        for frame, end_of_frame in journal.frames_of(path) if path.exists() else ():
+            notes = list(layout.notes_in(frame))
+            if not end and any(tag == layout.NOTE_STATE and State.of(one).seed != self.state.seed for tag, one in notes):
+                return 0
+            records.get([one[: layout.ROW_BYTES] for tag, one in notes if tag == layout.NOTE_RECORD], as_stored=True)
+            for tag, content in notes:
+                if tag == layout.NOTE_RECORD:
+                    replay.was_returned(content[: layout.ROW_BYTES])
+                    records.set(content[: layout.ROW_BYTES], content[layout.ROW_BYTES :])
+                elif tag == layout.NOTE_COMMANDS:
+                    replay.add(content)
+                else:
+                    self.state = State.of(content)
+                    records.arrange(self.state.spaces, self.state.tallies)
+                    replay.forget()
+            records.take_notes()
+            end = end_of_frame
+        if path.exists() and end < path.stat().st_size - self._torn_bytes(path, end):
+            self._is_another(f"{path} is damaged behind byte {end}")
+        return end
+
+    def _torn_bytes(self, path: Path, end: int) -> int:
+        """Of a last frame that was being written when the process was killed: none of it was acknowledged."""
+        with path.open("rb") as file:
+            left = file.seek(0, 2) - end
+            file.seek(end)
+            head = file.read(journal.FRAME_HEAD.size)
+        is_torn = len(head) < journal.FRAME_HEAD.size or journal.FRAME_HEAD.unpack(head)[0] > left - len(head)
+        return left if is_torn else 0
+
+    def _begin_journal(self) -> Journal:
+        """For an engine without its own. That is told last: ended before, the next start comes here again."""
+        directory, state = self.options.directory, self.state
+        if state.segment:
+            self._is_another(f"the journal of the engine's records is not in {directory}")
+            state.tallies = [self._tally(space) for space in state.spaces]
+            self.records.arrange(state.spaces, state.tallies)
+        for number in journal.segments_in(directory):
+            journal.segment_path(directory, number).unlink()
+        state.segment, state.boot = state.segment + 1, ""
+        begun = Journal(directory, state.segment, 0, self.options.sync_ms)
+        self.records.note(layout.NOTE_STATE, state.packed())
+        begun.write(self.records.take_notes())
+        begun.sync()
+        self.engine.write([(layout.STATE_ROW, state.packed())])
+        return begun
+
+    def _tally(self, space: int) -> list[int]:
+        tally, position = [0] * 4, layout.space_row(space)
+        while rows := [one for one in self.engine.after(position, COUNTED_AT_ONCE) if layout.space_of(one[0]) == space]:
+            for record in (Record.of(data) for _, data in rows):
+                expiry_s = min(record.expires_ms // 1000, 1 << 33)
+                own = (1, bool(record.expires_ms), expiry_s, record.kind == layout.TIMED_HASH)
+                tally = [before + more for before, more in zip(tally, own, strict=True)]
+            position = rows[-1][0] + b"\0"
+        return tally
+
+    # ---- while it serves
+
+    def settle(self) -> bytes:
+        """No command of the journal is needed behind this point. Returns the state that says so."""
+        self.loans.settle()
+        if self.loans.has_new_functions:
+            listed, dump = self.bench.lines[2].must([request("FUNCTION", "LIST"), request("FUNCTION", "DUMP")])
+            self.state.functions = b"" if listed == b"*0\r\n" else text_of(dump)
+            self.loans.has_new_functions = False
+        self.state.tallies = self.records.tallied()
+        self.records.note(layout.NOTE_STATE, state := self.state.packed())
+        return state
+
+    def rearrange(self, places: list[int | None]) -> None:
+        """Each database gets the keys of the one that is named for it, or none."""
+        self.settle()
+        self.loans.take_back(self.records.lent)
+        state, fresh = self.state, iter(range(max(self.state.spaces) + 1, 1 << 31))
+        state.spaces = [next(fresh) if place is None else state.spaces[place] for place in places]
+        self.records.arrange(state.spaces, [[0] * 4 if place is None else state.tallies[place] for place in places])
+        self.settle()
+
+    def close(self) -> None:
+        """In order: nothing is lost when the machine goes down after this."""
+        self.journal.sync()
+        self.state.boot = ""
+        self.settle()
+        self.journal.write(self.records.take_notes())
+        self.journal.sync()
+        self.bench.close()
+
+
+def _workbench(options: DiskOptions, first: list[bytes], replay: Replay) -> tuple[Workbench, Versions]:
+    """Which values it takes it says only when it runs; where it has to begin with some, it is started twice."""
+    bench = Workbench(options, first)
+    dump = bench.lines[2].must([request("FUNCTION", "DUMP")])[0]
+    versions = Versions(int.from_bytes(text_of(dump)[-10:-8], "little"))
+    if requests := replay.requests(versions):
+        bench.close()
+        bench = Workbench(options, [*first, *requests])
+    return bench, versions

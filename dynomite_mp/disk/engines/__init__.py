@@ -1,0 +1,26 @@
+"""What the store wants of an engine: rows of bytes, in order. A module here has one, `Opened`; store/engines.py names it.
+
+One thread reads while another one writes. What is being written need not be seen, nor survive together: the journal has
+it until `write` has returned.
+"""
+
+from collections.abc import Sequence
+from typing import Protocol
+
+Changes = Sequence[tuple[bytes, bytes | None]]
+"""Rows and their values; None removes one. No row comes twice."""
+
+
+class Engine(Protocol):
+    def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]: ...
+
+    def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
+        """Rows and their values from a position on, itself included; fewer only at the end."""
+
+    def write(self, changes: Changes) -> None:
+        """They are on the disk afterwards, and none of a later call is there without them."""
+
+    def compact(self) -> None:
+        """Gives back the room of removed rows; it may take long, and goes on beside all other calls."""
+
+    def close(self) -> None: ...

@@ -1,0 +1,80 @@
+"""Berkeley DB: a B-tree with transactions. One thread at a time is in it, for a few rows, so it needs no locks of its own.
+
+Its file does not shrink: free pages are used again.
+"""
+
+import threading
+from collections.abc import Sequence
+from typing import Final
+
+from berkeleydb import db
+
+from dynomite_mp.disk.engines import Changes
+from dynomite_mp.store.engines import DiskOptions
+
+ROWS_AT_ONCE: Final = 64
+PARTS: Final = db.DB_INIT_MPOOL | db.DB_INIT_LOG | db.DB_INIT_TXN | db.DB_PRIVATE | db.DB_THREAD
+
+
+class Opened:
+    def __init__(self, options: DiskOptions) -> None:
+        options.engine_directory.mkdir(mode=0o700, exist_ok=True)
+        self._door, self._turn = threading.Lock(), threading.Lock()
+        self._home = db.DBEnv()
+        self._home.set_cachesize(*divmod(options.cache_bytes // 16, 1 << 30), 1)
+        self._home.log_set_config(db.DB_LOG_AUTO_REMOVE, True)
+        self._home.set_lg_bsize(1 << 20)
+        self._home.open(str(options.engine_directory), db.DB_CREATE | db.DB_RECOVER | PARTS, 0o600)
+        self._db = db.DB(self._home)
+        self._db.set_pagesize(8192)
+        self._db.open("records.db", dbtype=db.DB_BTREE, flags=db.DB_CREATE | db.DB_AUTO_COMMIT | db.DB_THREAD)
+
+    def __enter__(self) -> None:
+        with self._door:  # who leaves and comes again stands behind who has waited
+            self._turn.acquire()
+
+    def __exit__(self, *_: object) -> None:
+        self._turn.release()
+
+    def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
+        with self:
+            return list(map(self._db.get, rows))
+
+    def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
+        found: list[tuple[bytes, bytes]] = []
+        with self:
+            cursor = self._db.cursor()
+            try:
+                row = cursor.set_range(position)
+                while row is not None and len(found) < count:
+                    found.append(row)
+                    row = cursor.next()
+            finally:
+                cursor.close()
+        return found
+
+    def write(self, changes: Changes) -> None:
+        for first in range(0, len(changes), ROWS_AT_ONCE):
+            with self:
+                self._write(changes[first : first + ROWS_AT_ONCE])
+        self._home.txn_checkpoint(0, 0, db.DB_FORCE)
+
+    def _write(self, changes: Changes) -> None:
+        writing = self._home.txn_begin(None, db.DB_TXN_NOSYNC)
+        try:
+            for row, value in changes:
+                if value is not None:
+                    self._db.put(row, value, writing)
+                elif self._db.exists(row, writing):
+                    self._db.delete(row, writing)
+        except BaseException:
+            writing.abort()
+            raise
+        writing.commit()
+
+    def compact(self) -> None:
+        pass
+
+    def close(self) -> None:
+        self._db.close()
+        self._home.close()

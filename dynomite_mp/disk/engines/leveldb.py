@@ -1,0 +1,45 @@
+"""LevelDB, through plyvel."""
+
+import itertools
+from collections.abc import Sequence
+
+import plyvel
+
+from dynomite_mp.disk.engines import Changes
+from dynomite_mp.disk.engines.batches import batches
+from dynomite_mp.store.engines import DiskOptions
+
+
+class Opened:
+    def __init__(self, options: DiskOptions) -> None:
+        self._db = plyvel.DB(
+            str(options.engine_directory),
+            create_if_missing=True,
+            paranoid_checks=True,
+            bloom_filter_bits=10,
+            write_buffer_size=max(options.cache_bytes // 16, 1 << 20),
+            max_file_size=16 << 20,
+        )
+
+    def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
+        get = self._db.get
+        return [get(row, fill_cache=False) for row in rows]
+
+    def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
+        with self._db.iterator(start=position, fill_cache=False) as rows:
+            return list(itertools.islice(rows, count))
+
+    def write(self, changes: Changes) -> None:
+        for part in batches(changes):
+            with self._db.write_batch(sync=True) as batch:  # each: a log that is full is closed without a sync
+                for row, value in part:
+                    if value is None:
+                        batch.delete(row)
+                    else:
+                        batch.put(row, value)
+
+    def compact(self) -> None:
+        self._db.compact_range(start=b"\0", stop=b"\xff\xff")
+
+    def close(self) -> None:
+        self._db.close()

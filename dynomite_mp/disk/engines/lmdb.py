@@ -1,0 +1,47 @@
+"""LMDB, in the mode in which no loss of power damages it. Its file does not shrink: free pages are used again."""
+
+import itertools
+import shutil
+from collections.abc import Sequence
+from typing import Any, Final
+
+import lmdb
+
+from dynomite_mp.disk.engines import Changes
+from dynomite_mp.disk.engines.batches import batches
+from dynomite_mp.store.engines import DiskOptions
+
+MAP_MOST: Final = 1 << 45
+PAGE_COST: Final = 4096  # a changed page stays in memory until its transaction ends
+
+
+class Opened:
+    def __init__(self, options: DiskOptions) -> None:
+        map_bytes = min(2 * shutil.disk_usage(options.directory).total, MAP_MOST)  # addresses, not memory
+        self._db: Any = lmdb.open(str(options.engine_directory), map_size=map_bytes, readahead=False, mode=0o700)
+        self._db.reader_check()
+        self._pages_most = max(options.cache_bytes // 8 // PAGE_COST, 1)
+
+    def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
+        with self._db.begin() as reading:
+            return list(map(reading.get, rows))
+
+    def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
+        with self._db.begin() as reading:
+            cursor = reading.cursor()
+            return list(itertools.islice(cursor, count)) if cursor.set_range(position) else []
+
+    def write(self, changes: Changes) -> None:
+        for first in range(0, len(changes), self._pages_most):
+            with self._db.begin(write=True) as writing:
+                for part in batches(changes[first : first + self._pages_most]):
+                    writing.cursor().putmulti([change for change in part if change[1] is not None])
+                    for row, value in part:
+                        if value is None:
+                            writing.delete(row)
+
+    def compact(self) -> None:
+        pass
+
+    def close(self) -> None:
+        self._db.close()

@@ -1,0 +1,74 @@
+"""RocksDB, through rocksdict. It has no log of its own here: a write ends with a table file.
+
+rocksdict keeps Python's lock while it writes, so a write must never wait for a compaction in there.
+"""
+
+import time
+from collections.abc import Sequence
+from typing import Any, Final
+
+import rocksdict
+
+from dynomite_mp.disk.engines import Changes
+from dynomite_mp.disk.engines.batches import batches
+from dynomite_mp.store.engines import DiskOptions
+
+STALLED: Final = "Write stall"
+STALL_S: Final = 0.02
+
+
+class Opened:
+    def __init__(self, options: DiskOptions) -> None:
+        tables = rocksdict.BlockBasedOptions()
+        tables.set_bloom_filter(10, False)
+        how = rocksdict.Options(raw_mode=True)
+        how.create_if_missing(True)
+        how.set_block_based_table_factory(tables)
+        how.set_write_buffer_size(max(options.cache_bytes // 8, 1 << 20))
+        how.set_compression_type(rocksdict.DBCompressionType.lz4())
+        how.set_keep_log_file_num(2)
+        how.set_max_log_file_size(1 << 20)
+        self._db: Any = rocksdict.Rdict(str(options.engine_directory), how)
+        self._writing = rocksdict.WriteOptions()
+        self._writing.disable_wal = self._writing.no_slowdown = True
+
+    def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
+        found: list[bytes | None] = self._db.get(list(rows))
+        return found
+
+    def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
+        rows = self._db.iter()
+        rows.seek(position)
+        found: list[tuple[bytes, bytes]] = []
+        while len(found) < count and rows.valid():
+            found.append((rows.key(), rows.value()))
+            rows.next()
+        rows.status()  # an error looks like the end
+        return found
+
+    def write(self, changes: Changes) -> None:
+        for part in batches(changes):
+            while not self._has_written(part):
+                time.sleep(STALL_S)
+        self._db.flush(True)
+
+    def _has_written(self, changes: Changes) -> bool:
+        batch = rocksdict.WriteBatch(raw_mode=True)
+        for row, value in changes:
+            if value is None:
+                batch.delete(row)
+            else:
+                batch.put(row, value)
+        try:
+            self._db.write(batch, self._writing)
+        except Exception as problem:  # rocksdict has no class of its own for it
+            if STALLED not in str(problem):
+                raise
+            return False
+        return True
+
+    def compact(self) -> None:
+        self._db.compact_range(None, None)
+
+    def close(self) -> None:
+        self._db.close()

@@ -1,0 +1,128 @@
+"""The journal: all that has changed and may not be in the engine, in files that only grow.
+
+    journal.N    frame, frame, ...            frame: size (8) | CRC-32 (4) | notes (layout.py)
+
+A frame holds a whole turn of the server and counts as a whole. A segment begins with the state, and is sealed by the state
+with the number of the next one; it goes when the engine has all of it.
+
+Invariants: a frame is with the system before the replies of its turn leave, so a killed process loses nothing; what
+stands behind a frame that is not whole, or behind a segment without its seal, is never used.
+"""
+
+import logging
+import os
+import struct
+import threading
+import time
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+log = logging.getLogger("dynomite_mp.disk")
+
+FRAME_HEAD: Final = struct.Struct("<QI")
+PREFIX: Final = "journal."
+
+
+def segments_in(directory: Path) -> list[int]:
+    return sorted(int(path.suffix[1:]) for path in directory.glob(f"{PREFIX}*") if path.suffix[1:].isdigit())
+
+
+def segment_path(directory: Path, number: int) -> Path:
+    return directory / f"{PREFIX}{number}"
+
+
+def frames_of(path: Path) -> Iterator[tuple[bytes, int]]:
+    """Each whole one, and where it ends."""
+    with path.open("rb") as file:
+        left = os.fstat(file.fileno()).st_size
+        while len(head := file.read(FRAME_HEAD.size)) == FRAME_HEAD.size:
+            size, checksum = FRAME_HEAD.unpack(head)
+            left -= FRAME_HEAD.size + size
+            if not size or left < 0 or zlib.crc32(notes := file.read(size)) != checksum:
+                return
+            yield notes, file.tell()
+
+
+def sync_directory(directory: Path) -> None:
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(fd)
+    finally:
+        os.close(fd)
+
+
+class Journal:
+    """Goes on with a segment, behind so many bytes. `sync` and `drop_before` are for any thread."""
+
+    def __init__(self, directory: Path, number: int, size_bytes: int, sync_ms: int) -> None:
+        self._directory = directory
+        self._sync_ms = sync_ms
+        self._lock = threading.Lock()
+        self._sealed: list[int] = []  # files that are still to be synced
+        self._is_named = False  # the directory has the newest segment on the disk
+        self._fd = self._open(number)
+        os.ftruncate(self._fd, size_bytes)
+        self.number = number
+        self.size_bytes = size_bytes
+        self.synced = (number, 0)
+        """All before this place of this segment is on the disk."""
+        self.failure: OSError | None = None
+
+    def _open(self, number: int) -> int:
+        return os.open(segment_path(self._directory, number), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+
+    def write(self, notes: bytes) -> None:
+        """OSError: the process has to end, as it has done what it cannot keep."""
+        head = FRAME_HEAD.pack(len(notes), zlib.crc32(notes))
+        written = os.writev(self._fd, (head, notes))
+        while written < len(head) + len(notes):
+            written += os.write(self._fd, (head + notes)[written:])
+        self.size_bytes += written
+        if not self._sync_ms:
+            self.sync()
+
+    def begin_next(self, notes: bytes) -> None:
+        # A thread that syncs meanwhile must never take the old size for one of the new segment.
+        self._sealed.append(self._fd)
+        self.size_bytes = 0
+        self._fd, self._is_named = self._open(self.number + 1), False
+        self.number += 1
+        self.write(notes)
+
+    def sync(self) -> None:
+        with self._lock:
+            place = (self.number, self.size_bytes)
+            if place <= self.synced:
+                return
+            for fd in self._sealed[:]:
+                os.fdatasync(fd)
+                if fd != self._fd:
+                    self._sealed.remove(fd)
+                    os.close(fd)
+            os.fdatasync(self._fd)
+            if not self._is_named or place[0] != self.synced[0]:
+                self._is_named = True
+                sync_directory(self._directory)
+            self.synced = place
+
+    def keep_syncing(self) -> None:
+        """For a thread. Twice in the time that may be lost, as a sync takes its own."""
+        took_s, said_s, half_s = 0.0, 0.0, self._sync_ms / 2000
+        while self._sync_ms and self.failure is None:
+            time.sleep(max(0.0, half_s - took_s))
+            began_s = time.monotonic()
+            try:
+                self.sync()
+            except OSError as problem:  # the system has given these pages up: no later sync brings them back
+                self.failure = problem
+            took_s = time.monotonic() - began_s
+            if took_s > half_s and began_s > said_s + 60:
+                said_s = began_s
+                log.warning("a sync took %.0f ms: a loss of power may take more than datastore_sync_ms", took_s * 1e3)
+
+    def drop_before(self, number: int) -> None:
+        for old in segments_in(self._directory):
+            if old < number:
+                segment_path(self._directory, old).unlink()

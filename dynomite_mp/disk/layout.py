@@ -1,0 +1,118 @@
+"""The bytes of a data set, format 1: what the engine holds, and the notes of the journal.
+
+    row                                      value
+    0 "state"                                State, as of the last checkpoint that was written to its end
+    space (4) | hash of a key (16)           kind (1) | expiry in ms, or 0 (8) | size of the key (4) | key | value
+    255 | expiry (8) | a row of a key        nothing: the list of expiries
+
+Numbers in rows have their highest byte first, all others their lowest. The value of a string is its bytes, any other is
+what DUMP gives. A database is a space; emptied, it gets a new one, and what is in the old one goes by and by.
+
+    note    tag (1) | size (4) | content
+"""
+
+import struct
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass, field
+from typing import Final, NamedTuple
+
+import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.errors import StoreError
+
+FORMAT: Final = 1
+DATABASES: Final = 16
+STATE_ROW: Final = b"\0state"
+EXPIRIES: Final = b"\xff"
+ROW_BYTES: Final = 20
+HEAD: Final = struct.Struct("<BqI")
+NOTE_HEAD: Final = struct.Struct("<BI")
+
+NOTE_RECORD: Final = 1  # a row, and its record unless it is gone
+NOTE_COMMANDS: Final = 2  # [database, [[database, key]..], what the workbench wrote to its log]
+NOTE_STATE: Final = 3  # and all commands before it have become records
+
+STRING, LIST, SET, ZSET, HASH, STREAM, TIMED_HASH = range(7)
+TYPE_NAMES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream", b"hash")
+KIND_OF_DUMP: Final = {
+    0: STRING,
+    **dict.fromkeys((1, 10, 14, 18), LIST),
+    **dict.fromkeys((2, 11, 20), SET),
+    **dict.fromkeys((3, 5, 12, 17), ZSET),
+    **dict.fromkeys((4, 9, 13, 16), HASH),
+    **dict.fromkeys((15, 19, 21, 26, 27), STREAM),
+}
+"""By its first byte; the others are hashes whose fields expire."""
+
+
+class Record(NamedTuple):
+    kind: int
+    expires_ms: int
+    key: bytes
+    value: bytes
+
+    @classmethod
+    def of(cls, data: bytes) -> "Record":
+        kind, expires_ms, size = HEAD.unpack_from(data)
+        return cls(kind, expires_ms, data[HEAD.size : HEAD.size + size], data[HEAD.size + size :])
+
+    def packed(self) -> bytes:
+        return b"".join((HEAD.pack(self.kind, self.expires_ms, len(self.key)), self.key, self.value))
+
+
+@dataclass(slots=True)
+class State:
+    """What belongs to a data set beside its keys."""
+
+    seed: bytes
+    """Of the hash; it tells one data set from another."""
+    identity: str
+    """Its `run_id`: another one when acknowledged writes may be gone."""
+    segment: int = 1
+    """Of the journal, the one that this stands in."""
+    boot: str = ""
+    """Of the machine, while the journal has parts that are not synced."""
+    spaces: list[int] = field(default_factory=lambda: list(range(1, DATABASES + 1)))
+    tallies: list[list[int]] = field(default_factory=lambda: [[0] * 4 for _ in range(DATABASES)])
+    """By database: keys, those that expire, the sum of their expiries in seconds, hashes whose fields expire."""
+    functions: bytes = b""
+    format: int = FORMAT
+
+    @classmethod
+    def of(cls, data: bytes) -> "State":
+        fields = msgpack.unpackb(data)
+        if fields["format"] != FORMAT:
+            raise StoreError(f"the data set has format {fields['format']}", "start the release that wrote it")
+        return cls(**fields)
+
+    def packed(self) -> bytes:
+        return bytes(msgpack.packb(asdict(self)))
+
+
+def space_row(space: int, position: int = 0) -> bytes:
+    """Before all rows of a space whose hash begins with at least these 64 bits."""
+    return struct.pack(">IQ8x", space, position)
+
+
+def space_of(row: bytes) -> int:
+    return int.from_bytes(row[:4])
+
+
+def position_of(row: bytes) -> int:
+    return int.from_bytes(row[4:12])
+
+
+def expiry_row(expires_ms: int, row: bytes) -> bytes:
+    return EXPIRIES + expires_ms.to_bytes(8) + row
+
+
+def expiry_of(listed: bytes) -> int:
+    return int.from_bytes(listed[1:9])
+
+
+def notes_in(frame: bytes) -> Iterator[tuple[int, bytes]]:
+    at = 0
+    while at < len(frame):
+        tag, size = NOTE_HEAD.unpack_from(frame, at)
+        at += NOTE_HEAD.size + size
+        yield tag, frame[at - size : at]

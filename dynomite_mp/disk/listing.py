@@ -1,0 +1,98 @@
+"""The keys of a database in the order of their hashes: SCAN, KEYS and RANDOMKEY.
+
+A cursor is the first 40 bits of a hash, so it holds over restarts, and fits into the cursor that a node gives its client.
+A page is what the engine has in a range of hashes, under what it lacks there.
+"""
+
+import random
+from collections.abc import Sequence
+from typing import Final
+
+from dynomite_mp.disk import layout
+from dynomite_mp.disk.data_set import DataSet
+from dynomite_mp.disk.layout import Record
+from dynomite_mp.proto.redis import patterns
+from dynomite_mp.proto.redis.replies import Error, Reply
+from dynomite_mp.proto.redis.requests import integer_of
+
+SHIFT: Final = 64 - 40
+END: Final = 1 << 64
+PAGE_MOST, PAGE_BYTES = 2000, 8 << 20
+SYNTAX: Final = Error("ERR syntax error")
+
+
+class Listing:
+    def __init__(self, data: DataSet) -> None:
+        self._data = data
+        self._mean_bytes = 0
+
+    def scan(self, database: int, words: Sequence[bytes]) -> Reply:
+        if not words[1].isdigit() or len(words[1]) > 20 or int(words[1]) >= END:
+            return Error("ERR invalid cursor")
+        options = {name.lower(): value for name, value in zip(words[2::2], words[3::2], strict=False)}
+        if len(words) % 2 or options.keys() - {b"match", b"count", b"type"}:
+            return SYNTAX
+        count = integer_of(options.get(b"count", b"10"))
+        if count is None or count < 1:
+            return Error("ERR value is not an integer or out of range") if count is None else SYNTAX
+        cursor, found = self._page(database, int(words[1]) % (END >> SHIFT), count)
+        if b"type" in options:
+            found = [record for record in found if layout.TYPE_NAMES[record.kind] == options[b"type"].lower()]
+        return [b"%d" % cursor, _matching(found, options.get(b"match", b"*"))]
+
+    def keys(self, database: int, words: Sequence[bytes]) -> Reply:
+        cursor, keys = -1, []
+        while cursor:
+            cursor, found = self._page(database, max(cursor, 0), PAGE_MOST)
+            keys += _matching(found, words[1])
+        return keys
+
+    def any_key(self, database: int, _words: Sequence[bytes]) -> Reply:
+        self._settle()
+        for cursor in (random.randrange(END >> SHIFT), 0):
+            while True:
+                cursor, found = self._page(database, cursor, 16)
+                if found:
+                    return random.choice(found).key
+                if not cursor:
+                    break
+        return None
+
+    def _settle(self) -> None:
+        if self._data.loans.has_changes:
+            self._data.settle()
+
+    def _page(self, database: int, cursor: int, count: int) -> tuple[int, list[Record]]:
+        """Records without their values. Lent keys are as they were when the first page was asked for, or newer."""
+        if not cursor:
+            self._settle()
+        records, space = self._data.records, self._data.state.spaces[database]
+        first = layout.space_row(space, cursor << SHIFT)
+        count = max(1, min(count, PAGE_MOST, PAGE_BYTES // (max(self._mean_bytes, records.mean_bytes) + 1)))
+        stored, end = self._stored(first, count)
+        unstored, end = records.unstored(first, end, count)
+        heads = [*records.current(stored), *unstored]
+        found = [Record.of(head[layout.ROW_BYTES :]) for head in heads if layout.position_of(head) < end]
+        is_lent = [head[: layout.ROW_BYTES] in records.lent for head in heads if layout.position_of(head) < end]
+        living = [
+            record
+            for record, may_live in zip(found, is_lent, strict=True)
+            if not 0 < record.expires_ms < records.now_ms or (may_live and cursor)
+        ]
+        return end % END >> SHIFT, living
+
+    def _stored(self, first: bytes, count: int) -> tuple[list[tuple[bytes, bytes]], int]:
+        """And the position before which these are all."""
+        while True:
+            rows = self._data.engine.after(first, count + 1)
+            self._mean_bytes = sum(len(value) for _, value in rows) // (len(rows) or 1)
+            own = [one for one in rows if one[0][:4] == first[:4]]
+            end = layout.position_of(own[-1][0]) >> SHIFT << SHIFT if len(own) > count else END
+            if end > layout.position_of(first):
+                return own, end
+            count *= 2  # they all have this cursor
+
+
+def _matching(records: Sequence[Record], pattern: bytes) -> list[bytes]:
+    keys = [record.key for record in records]
+    return keys if pattern == b"*" else list(filter(patterns.compiled(pattern).fullmatch, keys))

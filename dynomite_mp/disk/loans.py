@@ -1,0 +1,270 @@
+"""Keys that are lent to the workbench, and the commands that it executes on them.
+
+    a command's keys --RESTORE--> workbench --its log--> the journal: so a write costs its own size, not the value's
+                       records <--DUMP-- `settle`: before a checkpoint, and before room is made there
+
+A key is lent from its first such command until room is needed, a string until the next checkpoint. Meanwhile its record
+is what the journal's commands are applied to after a crash (`Replay`), and nothing else.
+
+A script sees only the keys that it declares: any other might be on the disk. The workbench's own rights see to that.
+"""
+
+import itertools
+import re
+import time
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.disk import layout
+from dynomite_mp.disk.layout import Record
+from dynomite_mp.disk.records import Records
+from dynomite_mp.disk.string_commands import string_in
+from dynomite_mp.disk.workbench import Workbench
+from dynomite_mp.proto.redis.plain_values import plain_value
+from dynomite_mp.proto.redis.replies import NULLS, is_error, text_of
+from dynomite_mp.proto.redis.requests import request
+
+LOAN_COST: Final = 400  # bytes of this process
+SETTLED_AT_ONCE: Final = 256
+SELECT: Final = tuple(request("SELECT", database) for database in range(layout.DATABASES))
+USED: Final = re.compile(rb"used_memory:(\d+)")
+SIZES: Final = re.compile(rb"db(\d+):keys=(\d+),expires=(\d+)(?:.*(?:subexpiry|volatile_items)=(\d+))?")
+COMMON_VERSION: Final = 11  # of DUMP: behind it Redis and Valkey have gone different ways
+
+Name = tuple[int, bytes]
+"""Database and key."""
+
+
+class Job(NamedTuple):
+    """One command for the workbench."""
+
+    requests: Sequence[bytes]
+    reply_at: int
+    names: Sequence[Name]
+    is_write: bool
+
+
+@dataclass(slots=True)
+class Loan:
+    database: int
+    key: bytes
+    is_counted: bool = False  # by its record, in the tallies
+    is_expiring: bool = False
+    is_string: bool = True  # or nothing
+
+
+class Versions:
+    """Of DUMP: which ones a workbench takes as they are."""
+
+    def __init__(self, own: int) -> None:
+        self._own = own
+
+    def fitted(self, dump: bytes) -> bytes:
+        version = int.from_bytes(dump[-10:-8], "little")
+        is_taken = version == self._own or version <= min(self._own, COMMON_VERSION)
+        return dump if is_taken else plain_value(dump) or dump
+
+    def placing(self, record: Record) -> bytes:
+        if record.kind != layout.STRING:
+            return request(b"RESTORE", record.key, record.expires_ms, self.fitted(record.value), b"ABSTTL")
+        return request(b"SET", record.key, record.value, *((b"PXAT", record.expires_ms) if record.expires_ms else ()))
+
+
+class Replay:
+    """What a new workbench has to execute to hold what the journal's last commands made."""
+
+    def __init__(self, records: Records) -> None:
+        self._records = records
+        self._steps: list[bytes | Record] = []
+        self.loans: dict[bytes, Loan] = {}
+
+    def forget(self) -> None:
+        self._steps, self.loans = [], {}
+
+    def was_returned(self, row: bytes) -> None:
+        if loan := self.loans.pop(row, None):
+            self._steps += [SELECT[loan.database], request(b"DEL", loan.key)]
+
+    def add(self, note: bytes) -> None:
+        database, names, commands = msgpack.unpackb(note)
+        for name in names:
+            if (row := self._records.row(*name)) not in self.loans:
+                self.loans[row] = Loan(*name)
+                if (data := self._records.get([row], as_stored=True)[0]) is not None:
+                    self._steps += [SELECT[name[0]], Record.of(data)]
+        self._steps += [SELECT[database], commands]
+
+    def requests(self, versions: Versions) -> list[bytes]:
+        return [step if isinstance(step, bytes) else versions.placing(step) for step in self._steps]
+
+
+class Loans:
+    """`found`: what the workbench has of a Replay. Jobs of one database and protocol gather until `finish`."""
+
+    def __init__(self, records: Records, bench: Workbench, versions: Versions, found: dict[bytes, Loan]) -> None:
+        self._records = records
+        self._bench = bench
+        self._versions = versions
+        self._lent: dict[bytes, Loan] = records.lent  # the one that was used last is last
+        self._lent |= found
+        self._changed = set(found)
+        self._new: list[bytes] = []
+        self._jobs: list[Job] = []
+        self._counted = [[0, 0] for _ in range(layout.DATABASES)]
+        self._is_measured = False
+        self._used_bytes = 0
+        self.has_new_functions = bool(found)
+
+    @property
+    def has_changes(self) -> bool:
+        return bool(self._changed) or self.has_new_functions
+
+    # ---- commands
+
+    def add(self, job: Job) -> None:
+        for name in job.names:
+            row = self._records.row(*name)
+            if (loan := self._lent.pop(row, None)) is None:
+                loan = Loan(*name)
+                self._new.append(row)
+            self._lent[row] = loan
+        self._jobs.append(job)
+
+    def finish(self, database: int, protocol: int) -> list[bytes]:
+        """The replies to the jobs."""
+        jobs, self._jobs, self._is_measured = self._jobs, [], False
+        refusals = self._lend() if self._new else {}
+        refused = [next(filter(None, map(refusals.get, job.names)), None) if refusals else None for job in jobs]
+        going = [job for job, refusal in zip(jobs, refused, strict=True) if refusal is None]
+        said = self._bench.lines[protocol].ask([SELECT[database], *(one for job in going for one in job.requests)])
+        if commands := self._bench.written():
+            self._note(database, going, commands)
+        replies, at = [], 1
+        for job, refusal in zip(jobs, refused, strict=True):
+            replies.append(refusal or said[at + job.reply_at])
+            at += 0 if refusal else len(job.requests)
+        return replies
+
+    def _lend(self) -> dict[Name, bytes]:
+        """What the workbench says of the values that it does not take; these stay as they are."""
+        rows, self._new = self._new, []
+        found = [(row, Record.of(data)) for row, data in zip(rows, self._records.get(rows), strict=True) if data]
+        asked = [one for row, record in found for one in (self._select(row), self._versions.placing(record))]
+        said = self._bench.lines[2].ask(asked)[1::2] if asked else []
+        now_ms, refusals, late = int(time.time() * 1000), {}, []
+        for (row, record), reply in zip(found, said, strict=True):
+            if is_error(reply):
+                refusals[self._lent.pop(row).database, record.key] = b"-ERR the stored value is not taken: " + reply[1:]
+            elif 0 < record.expires_ms <= now_ms:  # it may never have been there, and then no log says that it went
+                late += [self._select(row), request(b"DEL", record.key)]
+                self._records.set(row, b"")
+            else:
+                self._count(self._lent[row], record)
+        if late:
+            self._bench.lines[2].must(late)
+        if asked:
+            self._bench.written()
+        return refusals
+
+    def _select(self, row: bytes) -> bytes:
+        return SELECT[self._lent[row].database]
+
+    def _count(self, loan: Loan, record: Record | None) -> None:
+        counted = self._counted[loan.database]
+        counted[0] += (record is not None) - loan.is_counted
+        counted[1] += bool(record and record.expires_ms) - loan.is_expiring
+        loan.is_counted, loan.is_expiring = record is not None, bool(record and record.expires_ms)
+        loan.is_string = record is None or record.kind == layout.STRING
+
+    def _note(self, database: int, jobs: Sequence[Job], commands: bytes) -> None:
+        """A read writes too, where it finds something expired. Who watches is told only of keys that the log names."""
+        records = self._records
+        has_removed = b"DEL\r\n" in commands or b"UNLINK\r\n" in commands
+        names = dict.fromkeys(name for job in jobs if job.is_write or has_removed for name in job.names)
+        if has_removed or records.written is not None:
+            names = {name: None for name in names if b"\n%b\r" % name[1] in commands}
+        for name in names:
+            self._changed.add(row := records.row(*name))
+            if records.written is not None:
+                records.written.append(row + name[1])
+        self.has_new_functions = self.has_new_functions or any(job.is_write and not job.names for job in jobs)
+        records.note(layout.NOTE_COMMANDS, msgpack.packb((database, list(names), commands)))
+
+    # ---- back to the records
+
+    def doubt(self, row: bytes) -> None:
+        """By its record it has expired."""
+        self._changed.add(row)
+
+    def settle(self) -> None:
+        """The records have all that the workbench has done. The state has to be noted behind this, in the same turn."""
+        records, rows = self._records, list(self._changed)
+        told, records.written = records.written, None  # nothing changes by this
+        for first in range(0, len(rows), SETTLED_AT_ONCE):
+            part = rows[first : first + SETTLED_AT_ONCE]
+            records.get(part, as_stored=True)
+            said = self._bench.lines[2].must([one for row in part for one in self._reading(row)])
+            for row, expiry, dump in zip(part, said[1::3], said[2::3], strict=True):
+                loan = self._lent[row]
+                record = None if dump in NULLS else _record(loan.key, int(expiry[1:]), text_of(dump))
+                records.set(row, record.packed() if record else b"")
+                self._count(loan, record)
+                if record is None and told is not None and self._bench.written():  # it has expired just now
+                    told.append(row + loan.key)
+        records.written = told
+        self._changed.clear()
+        self._bench.written()
+
+    def _reading(self, row: bytes) -> tuple[bytes, ...]:
+        key = self._lent[row].key
+        return self._select(row), request(b"PEXPIRETIME", key), request(b"DUMP", key)
+
+    def take_back(self, rows: Iterable[bytes]) -> None:
+        """Settled ones."""
+        asked = []
+        for row in list(rows):
+            asked += [self._select(row), request(b"DEL", self._lent[row].key)]
+            self._count(self._lent.pop(row), None)
+        if asked:
+            self._bench.lines[2].must(asked)
+            self._bench.written()
+            self._is_measured = False
+
+    def strings(self) -> list[bytes]:
+        return [row for row, loan in self._lent.items() if loan.is_string]
+
+    def oldest(self) -> list[bytes]:
+        """A part of them."""
+        return list(itertools.islice(self._lent, min(len(self._lent) // 4 + 1, 10_000)))
+
+    def are_settled(self, rows: Iterable[bytes]) -> bool:
+        return self._changed.isdisjoint(rows)
+
+    # ---- figures
+
+    def used_bytes(self) -> int:
+        if self._lent and not self._is_measured:
+            self._used_bytes = int(USED.findall(self._bench.info(b"memory"))[0])
+            self._is_measured = True
+        return self._used_bytes + LOAN_COST * len(self._lent) if self._lent else 0
+
+    def tallied(self) -> list[list[int]]:
+        """As those of the records, with lent keys as they are there."""
+        tallies = self._records.tallied()
+        for tally, (keys, expiring) in zip(tallies, self._counted, strict=True):
+            tally[2] = tally[2] // tally[1] if tally[1] else 0
+            tally[0], tally[1] = tally[0] - keys, tally[1] - expiring
+        for database, keys, expiring, timed in SIZES.findall(self._bench.info(b"keyspace") if self._lent else b""):
+            tally = tallies[int(database)]
+            tally[0], tally[1], tally[3] = tally[0] + int(keys), tally[1] + int(expiring), max(tally[3], int(timed or 0))
+        return tallies
+
+
+def _record(key: bytes, expires_ms: int, dump: bytes) -> Record:
+    kind = layout.KIND_OF_DUMP.get(dump[0], layout.TIMED_HASH)
+    value = string_in(dump) if kind == layout.STRING else dump
+    assert value is not None
+    return Record(kind, max(expires_ms, 0), key, value)

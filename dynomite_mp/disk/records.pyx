@@ -1,0 +1,325 @@
+"""The keys of a data set as they are at this moment: the engine's records, under the changes that it lacks so far.
+
+    change --> table (pinned), notes for the journal --take_changes--> a checkpoint --changes_stored--> free to go
+
+The bytes of records, notes and rows of the list of expiries are described in layout.py.
+
+What it is not: it writes neither journal nor engine, and knows no command.
+Invariants: a record is read before it is changed, so the tallies are exact; a key that is found expired is removed.
+"""
+
+cimport cython
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdlib cimport malloc, qsort
+from libc.string cimport memcpy, memmove
+
+from dynomite_mp.disk.record_table cimport (
+    IS_CHANGED, IS_LEAVING, IS_PINNED, IS_USED, ROW_BYTES, Entry, RecordTable, Row, hash_row, read_row, write_row,
+)
+from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_len, buf_ptr
+
+from dynomite_mp.disk.layout import NOTE_RECORD, expiry_row
+from dynomite_mp.errors import StoreError
+
+cdef enum:
+    CHANGE_COST = 200           # of an entry, and of its row as objects
+    WALK_MOST = 65536           # buckets
+    RECORD_MOST = 0x7FFFFF00
+
+cdef uint8_t RECORD_TAG = NOTE_RECORD
+
+
+cdef bytes row_text(const Row* row):
+    cdef char[ROW_BYTES] text
+    write_row(row, text)
+    return text[:ROW_BYTES]
+
+
+cdef Row row_named(bytes text) except *:
+    cdef Row row
+    if len(text) != ROW_BYTES:
+        raise StoreError(f"{text[:40]!r} is no row of a key")
+    read_row(text, &row)
+    return row
+
+
+cdef char* record_copy(bytes record) except NULL:
+    cdef size_t size = len(record)
+    cdef char* copy
+    if size < RECORD_HEAD or size > RECORD_MOST or key_in(record).n > size - RECORD_HEAD:
+        raise StoreError(f"a record of {size} bytes is damaged or too large: {record[:60]!r}")
+    copy = <char*>malloc(size)
+    if copy == NULL:
+        raise MemoryError
+    memcpy(copy, <char*>record, size)
+    return copy
+
+
+cdef int by_row(const void* left, const void* right) noexcept nogil:
+    cdef const Row* a = &(<Entry**>left)[0].row
+    cdef const Row* b = &(<Entry**>right)[0].row
+    if a.space != b.space:
+        return -1 if a.space < b.space else 1
+    return -1 if a.high < b.high else a.high > b.high
+
+
+@cython.final
+cdef class Records:
+    def __cinit__(self, engine, bytes seed):
+        assert len(seed) == sizeof(self.seed)
+        memcpy(self.seed, <char*>seed, sizeof(self.seed))
+        self.table = RecordTable()
+        self.engine = engine
+        self.wanted = []
+        self.lent = {}
+
+    def __dealloc__(self):
+        buf_free(&self.notes)
+        buf_free(&self.changed)
+        buf_free(&self.leaving)
+
+    # ---- reading
+
+    cdef void place(self, int database, const char* key, size_t n, Row* row) noexcept nogil:
+        row.space = self.spaces[database]
+        hash_row(self.seed, key, n, row)
+
+    cdef bint is_lent(self, const Row* row) except -1:
+        return len(self.lent) != 0 and row_text(row) in self.lent
+
+    cdef int want(self, const Row* row) except -1:
+        """The next `fetch` reads it, with the others."""
+        if self.table.find(row) == NULL:
+            self.wanted.append(row_text(row))
+        return 0
+
+    cdef int fetch(self) except -1:
+        cdef Row row
+        cdef Entry* entry
+        cdef bytes text, record
+        cdef size_t found = 0, found_bytes = 0
+        if not self.wanted:
+            return 0
+        wanted, self.wanted = self.wanted, []
+        self.reads += len(wanted)
+        for text, record in zip(wanted, self.engine.get(wanted), strict=True):
+            read_row(text, &row)
+            if self.table.find(&row) != NULL:
+                continue
+            entry = self.table.add(&row)
+            if record is not None:
+                self.table.fill(entry, record_copy(record), len(record))
+                entry.listed_ms = expiry_in(entry.record)
+                found, found_bytes = found + 1, found_bytes + entry.size
+        if found:
+            self.mean_bytes = found_bytes // found
+        return 0
+
+    cdef Entry* stored(self, const Row* row) except NULL:
+        """Good until the next `shrink`."""
+        cdef Entry* entry = self.table.find(row)
+        if entry == NULL:
+            self.want(row)
+            self.fetch()
+            entry = self.table.find(row)
+        entry.flags |= IS_USED
+        return entry
+
+    cdef Entry* living(self, const Row* row) except NULL:
+        cdef Entry* entry = self.stored(row)
+        if entry.record != NULL and 0 < expiry_in(entry.record) < self.now_ms:
+            self.remove(entry)
+        return entry
+
+    # ---- writing
+
+    cdef int put(self, Entry* entry, uint8_t kind, int64_t expires_ms, Piece key, Piece value) except -1:
+        """The pieces may be of its record."""
+        cdef size_t size = RECORD_HEAD + key.n + value.n
+        cdef uint32_t key_size = key.n
+        cdef char* record = entry.record if size == entry.size else <char*>malloc(size)
+        if record == NULL:
+            raise MemoryError
+        self.count(entry, -1)
+        record[0] = kind
+        memcpy(record + 1, &expires_ms, 8)
+        memcpy(record + 9, &key_size, 4)
+        memmove(record + RECORD_HEAD, key.p, key.n)
+        memmove(record + RECORD_HEAD + key.n, value.p, value.n)
+        return self.replace(entry, record, size)
+
+    cdef int remove(self, Entry* entry) except -1:
+        if entry.record != NULL:
+            self.count(entry, -1)
+            self.replace(entry, NULL, 0)
+        return 0
+
+    cdef int replace(self, Entry* entry, char* record, uint32_t size) except -1:
+        """The old one has left the tallies."""
+        cdef Piece key
+        if self.written is not None and (record != NULL or entry.record != NULL):
+            key = key_in(record if record != NULL else entry.record)
+            self.written.append(row_text(&entry.row) + key.p[:key.n])
+        if entry.flags & IS_CHANGED:
+            self.changed_bytes -= entry.size
+        else:
+            must_append(&self.changed, &entry, sizeof(entry))
+            entry.flags |= IS_CHANGED
+            self.changed_bytes += CHANGE_COST
+        self.changed_bytes += size
+        self.table.fill(entry, record, size)
+        self.count(entry, 1)
+        return self.noted(entry)
+
+    cdef int noted(self, Entry* entry) except -1:
+        cdef char[5 + ROW_BYTES] head
+        cdef uint32_t size = ROW_BYTES + entry.size
+        head[0] = RECORD_TAG
+        memcpy(head + 1, &size, 4)
+        write_row(&entry.row, head + 5)
+        must_append(&self.notes, head, sizeof(head))
+        return must_append(&self.notes, entry.record, entry.size)
+
+    cdef void count(self, const Entry* entry, int sign) noexcept nogil:
+        cdef int database
+        cdef Tally* tally
+        for database in range(DATABASES_MOST if entry.record != NULL else 0):
+            if self.spaces[database] == entry.row.space:
+                tally = &self.tallies[database]
+                tally.keys += sign
+                tally.timed_hashes += sign * (entry.record[0] == KIND_TIMED_HASH)
+                if expiry_in(entry.record):
+                    tally.expiring += sign
+                    tally.expiries_s += sign * min(expiry_in(entry.record) // 1000, <int64_t>1 << 33)
+                return
+
+    # ---- the same for Python
+
+    @property
+    def used_bytes(self):
+        return self.table.used_bytes
+
+    def arrange(self, spaces, tallies):
+        """Which space each database is, and what it holds."""
+        for database in range(DATABASES_MOST):
+            self.spaces[database] = spaces[database]
+            keys, expiring, expiries_s, timed_hashes = tallies[database]
+            self.tallies[database] = Tally(keys, expiring, expiries_s, timed_hashes)
+
+    def tallied(self):
+        cdef Tally one
+        return [[one.keys, one.expiring, one.expiries_s, one.timed_hashes] for one in self.tallies]
+
+    def row(self, unsigned int database, bytes key):
+        cdef Row row
+        assert database < DATABASES_MOST
+        self.place(database, key, len(key), &row)
+        return row_text(&row)
+
+    def get(self, rows, bint as_stored=False):
+        """`as_stored`: expired ones too."""
+        cdef Row row
+        cdef Entry* entry
+        cdef list found = []
+        for text in rows:
+            row = row_named(text)
+            self.want(&row)
+        self.fetch()
+        for text in rows:
+            row = row_named(text)
+            entry = self.stored(&row) if as_stored else self.living(&row)
+            found.append(None if entry.record == NULL else entry.record[:entry.size])
+        return found
+
+    def set(self, bytes text, bytes record):
+        """An empty one removes it."""
+        cdef Row row = row_named(text)
+        cdef Entry* entry = self.stored(&row)
+        cdef char* copy = record_copy(record) if record else NULL
+        self.count(entry, -1)
+        self.replace(entry, copy, len(record))
+
+    def current(self, rows):
+        """Of rows and records that the engine has given: kind, expiry and key of those that are there."""
+        cdef Row row
+        cdef Entry* entry
+        cdef bytes text, record
+        cdef list found = []
+        for text, record in rows:
+            row = row_named(text)
+            entry = self.table.find(&row)
+            if entry != NULL and entry.flags & IS_PINNED:
+                continue                            # `unstored` has it
+            if len(record) >= RECORD_HEAD:
+                found.append(text + record[:RECORD_HEAD + key_in(record).n])
+        return found
+
+    def unstored(self, bytes first, end, size_t most):
+        """The same of those that it may lack, from a row to before a value of the hash's first half; and how far that
+        has come, which is short of the end after `most` of them or a long way."""
+        cdef Row row = row_named(first)
+        cdef int shift = 64 - self.table.bits
+        cdef uint64_t last = end - 1
+        cdef size_t bucket = row.high >> shift, stop = bucket + WALK_MOST
+        cdef Entry* entry
+        cdef list found = []
+        while bucket <= last >> shift and (buf_len(&self.changed) or buf_len(&self.leaving)):
+            if bucket == stop or len(found) >= most:
+                return found, <uint64_t>bucket << shift
+            entry = self.table.buckets[bucket]
+            while entry != NULL:
+                if (entry.flags & IS_PINNED and entry.record != NULL and entry.row.space == row.space
+                        and row.high <= entry.row.high <= last):
+                    found.append(row_text(&entry.row) + entry.record[:RECORD_HEAD + key_in(entry.record).n])
+                entry = entry.next
+            bucket += 1
+        return found, end
+
+    def shrink(self, size_t most_bytes):
+        self.table.shrink(most_bytes)
+
+    # ---- journal and checkpoints
+
+    def note(self, uint8_t tag, bytes content):
+        cdef uint32_t size = len(content)
+        must_append(&self.notes, &tag, 1)
+        must_append(&self.notes, &size, 4)
+        must_append(&self.notes, <char*>content, size)
+
+    def take_notes(self):
+        notes = buf_ptr(&self.notes)[:buf_len(&self.notes)] if buf_len(&self.notes) else b""
+        buf_forget(&self.notes)
+        return notes
+
+    def take_changes(self):
+        """For the engine: rows of keys in its order, and rows of the list of expiries."""
+        cdef Entry** entries = <Entry**>buf_ptr(&self.changed)
+        cdef size_t at, count = buf_len(&self.changed) // sizeof(Entry*)
+        cdef Entry* entry
+        cdef int64_t expires_ms
+        cdef list rows = [], expiries = []
+        assert not buf_len(&self.leaving)
+        if count:
+            qsort(entries, count, sizeof(Entry*), by_row)
+        for at in range(count):
+            entry = entries[at]
+            entry.flags = entry.flags & IS_USED | IS_LEAVING
+            text = row_text(&entry.row)
+            rows.append((text, None if entry.record == NULL else entry.record[:entry.size]))
+            self.removed += entry.record == NULL
+            expires_ms = 0 if entry.record == NULL else expiry_in(entry.record)
+            if entry.listed_ms and entry.listed_ms != expires_ms:
+                expiries.append((expiry_row(entry.listed_ms, text), None))
+            if expires_ms:                          # also the same again: a checkpoint may have ended half-way
+                expiries.append((expiry_row(expires_ms, text), b""))
+            entry.listed_ms = expires_ms
+        self.changed, self.leaving = self.leaving, self.changed
+        self.changed_bytes = 0
+        return rows, expiries
+
+    def changes_stored(self):
+        cdef Entry** entries = <Entry**>buf_ptr(&self.leaving)
+        cdef size_t at
+        for at in range(buf_len(&self.leaving) // sizeof(Entry*)):
+            entries[at].flags &= ~IS_LEAVING
+        buf_clear(&self.leaving)

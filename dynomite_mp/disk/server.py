@@ -1,0 +1,149 @@
+"""The store's loop: connections, and the order of a turn.
+
+    receive --> serve each that has requests, a slice --> journal --> send --> upkeep
+
+Invariant: no reply leaves before the journal has all that was done before it, that of a read neither.
+"""
+
+import logging
+import os
+import select
+import socket
+import time
+from pathlib import Path
+from typing import Final
+
+from dynomite_mp.disk.data_set import DataSet
+from dynomite_mp.disk.other_commands import OtherCommands
+from dynomite_mp.disk.session import Session
+from dynomite_mp.disk.upkeep import Upkeep
+from dynomite_mp.proto.redis.requests import request
+
+log = logging.getLogger("dynomite_mp.disk")
+
+TICK_S, IDLE_S = 0.05, 0.25
+SLICE_MOST, SLICE_BYTES, SLICE_S = 1024, 4 << 20, 0.05
+UNSENT_MOST: Final = 512 << 20  # beyond that a connection waits until it has read
+PAUSE_S, PAUSE_MOST_S = 0.02, 0.1
+KILLS: Final = (request("SCRIPT", "KILL"), request("FUNCTION", "KILL"))
+
+
+class Server:
+    def __init__(self, data: DataSet) -> None:
+        self._data = data
+        self._records = data.records
+        self._upkeep = Upkeep(data)
+        self._others = OtherCommands(data, self._upkeep)
+        self._sessions: dict[int, Session] = {}
+        self._ready: dict[Session, None] = {}  # they have requests, or may have
+        self._blocked: set[Session] = set()  # their replies do not fit into the socket
+        self._serving: Session | None = None
+        self._slice = 16  # requests; fewer where they wait for the disk
+        self._poll = select.epoll()
+        Path(data.options.socket_path).unlink(missing_ok=True)
+        self._listener = socket.create_server(data.options.socket_path, family=socket.AF_UNIX, backlog=1024)
+        self._listener.setblocking(False)
+        self._poll.register(self._listener, select.EPOLLIN)
+        data.bench.meanwhile = self._hear_kills
+        self.is_ending = False
+
+    def run(self) -> None:
+        """Until `is_ending`."""
+        records, upkeep, tick_s = self._records, self._upkeep, 0.0
+        while not self.is_ending:
+            self._receive(0 if self._ready or upkeep.is_busy else TICK_S if records.changed_bytes else IDLE_S)
+            began_s = time.monotonic()
+            records.now_ms = int(time.time() * 1000)
+            served = self._serve()
+            if began_s > tick_s or (upkeep.is_busy and not served):
+                upkeep.tick()
+                tick_s = time.monotonic() + TICK_S
+            if notes := records.take_notes():
+                self._data.journal.write(notes)
+            if records.written is not None:
+                served += self._others.tell_changes()
+            for session in dict.fromkeys(served):
+                self._send(session)
+            self._pace(time.monotonic() - began_s)
+        self._listener.close()
+        self._data.close()
+        upkeep.close()
+
+    def _receive(self, timeout_s: float) -> None:
+        for fd, events in self._poll.poll(timeout_s):
+            session = self._sessions.get(fd)
+            if session is None:
+                self._accept()
+                continue
+            if not session.has_more and events != select.EPOLLOUT:
+                session.receive()
+            self._ready[session] = None
+
+    def _accept(self) -> None:
+        try:
+            connection, _ = self._listener.accept()
+        except OSError as problem:  # no file is left, mostly
+            log.warning("a connection is not accepted: %s", problem)
+            time.sleep(PAUSE_S)
+            return
+        connection.setblocking(False)
+        fd = connection.detach()
+        self._sessions[fd] = Session(fd, self._records, self._others)
+        self._poll.register(fd, select.EPOLLIN)
+
+    def _serve(self) -> list[Session]:
+        served, self._ready = list(self._ready), {}
+        most = max(1, min(self._slice, SLICE_BYTES // (self._records.mean_bytes + 1)))
+        for self._serving in served:
+            session = self._serving
+            if session.unsent_bytes < UNSENT_MOST:
+                session.serve(most)
+                if session.has_more:
+                    self._ready[session] = None
+        self._serving = None
+        return served
+
+    def _send(self, session: Session) -> None:
+        if session.unsent_bytes:
+            session.send()
+        if session.is_ending:
+            self._close(session)
+        elif session.unsent_bytes:
+            self._blocked.add(session)
+            is_heard = session.unsent_bytes < UNSENT_MOST
+            self._poll.modify(session.fd, select.EPOLLOUT | (select.EPOLLIN if is_heard else 0))
+        elif session in self._blocked:
+            self._blocked.remove(session)
+            self._poll.modify(session.fd, select.EPOLLIN)
+
+    def _close(self, session: Session) -> None:
+        self._others.forget(session)
+        self._ready.pop(session, None)
+        self._blocked.discard(session)
+        self._poll.unregister(session.fd)
+        os.close(self._sessions.pop(session.fd).fd)
+
+    def _pace(self, took_s: float) -> None:
+        """Something is answered several times a second, however slow the engine is."""
+        self._upkeep.after_turn()
+        lag = self._upkeep.lag
+        if took_s > SLICE_S or lag > 2:
+            self._slice = max(1, self._slice // 2)
+        elif self._ready:
+            self._slice = min(SLICE_MOST, self._slice + self._slice // 4 + 1)
+        if lag > 1:
+            time.sleep(min(PAUSE_MOST_S, PAUSE_S * (lag - 1) * lag))
+
+    def _hear_kills(self) -> None:
+        """While the workbench runs a long script, the other connections may ask to end it."""
+        if self._serving is None:
+            return
+        if any(fd == self._listener.fileno() for fd, _ in self._poll.poll(0)):
+            self._accept()
+        for session in self._sessions.values():
+            if session is not self._serving and not (session.has_more or session.unsent_bytes or session.is_queueing):
+                session.receive()
+                self._ready[session] = None
+                for kill in filter(session.take_if, KILLS):
+                    session.say(self._data.bench.aside(kill))
+                    session.send()

@@ -1,0 +1,253 @@
+"""What the store does between requests: checkpoints, expired keys, room in memory and on the disk.
+
+    server's thread    settle, seal the segment, take the changes ................... they are free to leave memory
+    writer                         sync the journal, write them, write the state, drop the segment
+
+Invariants: the engine gets nothing that the journal has not on the disk; nothing here waits for the engine. Where that
+falls behind, clients are served more slowly, and while it fails or the disk is full, writes are refused.
+"""
+
+import logging
+import shutil
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Final
+
+from dynomite_mp.disk import layout
+from dynomite_mp.disk.data_set import DataSet
+from dynomite_mp.disk.engines import Changes
+
+log = logging.getLogger("dynomite_mp.disk")
+
+CHECKPOINT_S: Final = 10.0
+SETTLE_SHARE: Final = 20  # of the time, at most one part goes into checkpoints that nothing but the clock asks for
+CHANGES_MOST: Final = 32 << 20  # taking them keeps clients waiting
+JOURNAL_MOST: Final = 128 << 20  # a start reads it
+SWEPT_AT_ONCE: Final = 256
+SWEEP_S: Final = 0.01  # of a tick
+SWEPT_MOST: Final = 100_000  # between two checkpoints
+DROPPED_AT_ONCE: Final = 1000
+COMPACT_FROM: Final = 10_000  # removed rows; and as many as there are keys
+DISK_LOOK_S: Final = 1.0
+DISK_KEPT: Final = 16 << 20
+NEVER: Final = 1 << 63
+
+
+class Upkeep:
+    """`tick` and `after_turn` are called between turns of the server, which writes their notes to the journal."""
+
+    def __init__(self, data: DataSet) -> None:
+        self._data = data
+        self._records = data.records
+        self._cache_bytes = self._room_bytes = data.options.cache_bytes
+        self._changes_most = min(self._cache_bytes // 8, CHANGES_MOST)
+        self._writer, self._compactor = ThreadPoolExecutor(1, "writer"), ThreadPoolExecutor(1, "compactor")
+        self._writing: Future[None] | None = None
+        self._unwritten: tuple[Changes, bytes, int] | None = None
+        self._dropping: Future[int] | None = None
+        self._compacting: Future[None] | None = None
+        self._due_s = time.monotonic()  # of a checkpoint
+        self._looked_s = 0.0
+        self._swept: dict[bytes, None] = {}
+        self._sweep_at, self._sweep_ms, self._first_listed = layout.EXPIRIES, 0, layout.EXPIRIES * 2
+        self._spaces: list[int] = []  # when no row was in any other
+        self._stored_spaces = self._written_spaces = self._dropped_from = self._spaces
+        self._removed = self._compacted = 0
+        self._failure = self._lack = ""
+        self._checkpoints = 0
+        self.is_hurried = False
+        """Somebody wants a checkpoint."""
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether the next tick has something to do at once."""
+        return self._may_sweep() and self._sweep_ms < self._records.now_ms
+
+    @property
+    def lag(self) -> float:
+        """Above 1: more has changed than a checkpoint should take, while the one before is being written."""
+        return self._records.changed_bytes / self._changes_most if self._records.refusal is None else 0.0
+
+    def after_turn(self) -> None:
+        if self._records.changed_bytes > self._changes_most or self._data.journal.size_bytes > JOURNAL_MOST:
+            self._checkpoint()
+        self._records.shrink(self._room_bytes)
+
+    def tick(self) -> None:
+        data, now_s = self._data, time.monotonic()
+        if data.journal.failure is not None:
+            raise data.journal.failure
+        if data.bench.has_ended:
+            raise ConnectionError("the workbench has ended")
+        self._make_room()
+        self._sweep(now_s + SWEEP_S)
+        self._look_at_writer()
+        has_changes = self._records.changed_bytes or self._swept or data.loans.has_changes
+        is_due = self.is_hurried or (has_changes and now_s > self._due_s) or len(self._swept) >= SWEPT_MOST
+        if is_due or self._written_spaces != data.state.spaces:
+            self._checkpoint()
+        if now_s > self._looked_s + DISK_LOOK_S:
+            self._looked_s = now_s
+            self._look_at_disk()
+            self._compact()
+        self._drop()
+
+    def figures(self) -> dict[str, object]:
+        """For INFO."""
+        data, records = self._data, self._records
+        return {
+            "engine": data.options.engine,
+            "cache_bytes": records.used_bytes,
+            "unstored_bytes": records.changed_bytes,
+            "engine_reads": records.reads,
+            "checkpoints": self._checkpoints,
+            "lent_keys": len(records.lent),
+            "journal": f"{data.journal.number},{data.journal.size_bytes}",
+            "journal_synced": "{},{}".format(*data.journal.synced),
+            "takes_writes": int(records.refusal is None),
+        }
+
+    def close(self) -> None:
+        """The engine is closed too, unless it is compacting: it survives that as it does a kill."""
+        self._writer.shutdown()
+        if self._compacting is None or self._compacting.done():
+            self._data.engine.close()
+
+    # ---- checkpoints
+
+    def _checkpoint(self) -> None:
+        self._look_at_writer()
+        if self._unwritten is not None or self._lack:
+            return
+        data, records, began_s = self._data, self._records, time.monotonic()
+        self.is_hurried = False
+        data.state.segment += 1
+        state = data.settle()
+        data.loans.take_back(data.loans.strings())
+        data.journal.write(records.take_notes())
+        records.note(layout.NOTE_STATE, state)
+        data.journal.begin_next(records.take_notes())
+        self._due_s = began_s + max(CHECKPOINT_S, SETTLE_SHARE * (time.monotonic() - began_s))
+        rows, expiries = records.take_changes()
+        listed = sorted((self._swept | dict(expiries)).items())
+        self._first_listed = next((row for row, value in listed if value is not None), layout.EXPIRIES * 2)
+        self._swept, self._written_spaces = {}, data.state.spaces
+        self._unwritten = ([*rows, *listed], state, data.state.segment)
+        self._writing = self._writer.submit(self._write, *self._unwritten)
+
+    def _write(self, changes: Changes, state: bytes, segment: int) -> None:
+        data = self._data
+        data.journal.sync()
+        if changes:
+            data.engine.write(changes)
+        data.engine.write([(layout.STATE_ROW, state)])
+        data.journal.drop_before(segment)
+
+    def _look_at_writer(self) -> None:
+        if self._writing is None or not self._writing.done():
+            return
+        problem, self._writing = self._writing.exception(), None
+        if isinstance(problem, ConnectionError):
+            raise problem
+        self._refuse(f"the engine does not take writes: {problem}" if problem else "", self._lack)
+        if problem is None:
+            self._records.changes_stored()
+            self._unwritten, self._stored_spaces = None, self._written_spaces
+            self._checkpoints += 1
+            if self._first_listed < layout.EXPIRIES * 2:
+                self._sweep_at = min(self._sweep_at, self._first_listed)
+                self._sweep_ms = min(self._sweep_ms, layout.expiry_of(self._first_listed))
+
+    def _refuse(self, failure: str, lack: str) -> None:
+        if (failure, lack) != (self._failure, self._lack):
+            log.error("%s", failure or lack or "writes are taken again")
+        self._failure, self._lack = failure, lack
+        why = " ".join((failure or lack).split())
+        self._records.refusal = f"-MISCONF {why}\r\n".encode(errors="replace") if why else None
+
+    def _look_at_disk(self) -> None:
+        """What is left when writes are refused has to hold a second of them, and their checkpoint."""
+        directory = self._data.options.directory
+        usage = shutil.disk_usage(directory)
+        kept = max(DISK_KEPT, min(usage.total // 20, 4 * JOURNAL_MOST))
+        lack = f"less than {kept >> 20} MiB are free in {directory}; make room" if usage.free < kept else ""
+        self._refuse(self._failure, lack)
+        if self._unwritten is not None and self._writing is None:  # it has failed
+            self._writing = self._writer.submit(self._write, *self._unwritten)
+
+    # ---- memory
+
+    def _make_room(self) -> None:
+        loans = self._data.loans
+        while (lent_bytes := loans.used_bytes()) > self._cache_bytes // 2 and len(self._records.lent) > 1:
+            if not loans.are_settled(oldest := loans.oldest()):
+                self._data.settle()
+            loans.take_back(oldest)
+        self._room_bytes = self._cache_bytes - min(lent_bytes, self._cache_bytes // 2)
+
+    # ---- the disk
+
+    def _may_sweep(self) -> bool:
+        return len(self._swept) < SWEPT_MOST and self.lag < 1 and self._records.refusal is None
+
+    def _sweep(self, until_s: float) -> None:
+        """To read an expired key removes it."""
+        records = self._records
+        while self.is_busy and time.monotonic() < until_s:
+            count = max(1, min(SWEPT_AT_ONCE, (4 << 20) // (records.mean_bytes + 1)))
+            listed = [row for row, _ in self._data.engine.after(self._sweep_at, count)]
+            due = [row for row in listed if layout.expiry_of(row) < records.now_ms]
+            rows = [row[-layout.ROW_BYTES :] for row in due]
+            records.get([row for row in rows if row not in records.lent])
+            for row in records.lent.keys() & rows:
+                self._data.loans.doubt(row)
+            self._swept |= dict.fromkeys(due)
+            if due:
+                self._sweep_at = due[-1] + b"\0"
+            if len(due) < count:
+                self._sweep_ms = layout.expiry_of(listed[len(due)]) if len(due) < len(listed) else NEVER
+
+    def _drop(self) -> None:
+        """Rows of spaces that no database is any more, a few at a time between checkpoints."""
+        if self._dropping is not None and self._dropping.done():
+            done, self._dropping = self._dropping, None
+            if isinstance(problem := done.exception(), ConnectionError):
+                raise problem
+            if problem is not None:
+                log.error("keys of an emptied database stay on the disk until the next start: %s", problem)
+            if problem is not None or not done.result():
+                self._spaces = self._dropped_from
+            self._removed += 0 if problem else done.result()
+        if self._dropping is None and self._unwritten is None and self._spaces != self._stored_spaces:
+            self._dropped_from = self._stored_spaces
+            self._dropping = self._writer.submit(self._drop_some, self._stored_spaces)
+
+    def _drop_some(self, spaces: list[int]) -> int:
+        engine, space, until_s, dropped = self._data.engine, 1, time.monotonic() + 0.5, 0
+        position = layout.space_row(space)
+        while time.monotonic() < until_s or not dropped:
+            count = max(1, min(DROPPED_AT_ONCE, (4 << 20) // (self._records.mean_bytes + 1)))
+            rows = [row for row, _ in engine.after(position, 1 if space in spaces else count)]
+            if not rows or (space := layout.space_of(rows[0])) > max(spaces):
+                break
+            if space in spaces:
+                position = layout.space_row(space := space + 1)
+            else:
+                rows = [row for row in rows if layout.space_of(row) == space]
+                engine.write([(row, None) for row in rows])
+                dropped, position = dropped + len(rows), rows[-1]
+        return dropped
+
+    def _compact(self) -> None:
+        if self._compacting is not None:
+            if not self._compacting.done():
+                return
+            if problem := self._compacting.exception():
+                log.error("the engine cannot compact: %s", problem)
+            self._compacting = None
+        removed = self._records.removed + self._removed
+        keys = sum(tally[0] for tally in self._records.tallied())
+        is_quiet = self._unwritten is None and self._dropping is None and not self._swept and not self.is_busy
+        if is_quiet and removed - self._compacted >= max(COMPACT_FROM, keys):
+            self._compacted = removed
+            self._compacting = self._compactor.submit(self._data.engine.compact)

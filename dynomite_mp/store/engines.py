@@ -1,0 +1,50 @@
+"""The engines that keep data on disk, and what the store in front of them (dynomite_mp.disk) is told at its start."""
+
+import json
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+
+
+class EngineRow(NamedTuple):
+    package: str
+    """As it is imported; the extra that installs it has the engine's name."""
+    module: str
+
+
+ENGINES: Final = {
+    "leveldb": EngineRow("plyvel", "dynomite_mp.disk.engines.leveldb"),
+    "rocksdb": EngineRow("rocksdict", "dynomite_mp.disk.engines.rocksdb"),
+    "lmdb": EngineRow("lmdb", "dynomite_mp.disk.engines.lmdb"),
+    "berkeleydb": EngineRow("berkeleydb", "dynomite_mp.disk.engines.berkeleydb"),
+    "mysql": EngineRow("pymysql", "dynomite_mp.disk.engines.mysql"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class DiskOptions:
+    engine: str
+    directory: Path
+    socket_path: str
+    workbench: str
+    """Path of a Valkey or Redis."""
+    title: str
+    cache_bytes: int
+    sync_ms: int
+    server: str = ""
+    """Of MySQL: a path, or host and port."""
+    user: str | None = None
+    password: str | None = field(default=None, repr=False)
+    database: str = ""
+
+    @property
+    def engine_directory(self) -> Path:
+        return self.directory / self.engine
+
+    @classmethod
+    def of(cls, text: str) -> "DiskOptions":
+        fields = json.loads(text)
+        return cls(**fields | {"directory": Path(fields["directory"])})
+
+    def text(self) -> str:
+        return json.dumps(asdict(self), default=str)

@@ -1,0 +1,101 @@
+"""Random commands of the whole table to a store on disk and to the server that is its workbench: equal replies.
+
+Meanwhile the store is killed, ended and made to write checkpoints, and has so little memory that keys leave it all the
+time. In the end both hold the same.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import random
+import socket
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from types import SimpleNamespace
+
+from tests.accept.cluster_parts import contents, same_value
+from tests.accept.one_node import Findings
+from tests.accept.whole_table import differences, errands
+from tests.e2e.harness import Resp
+from tests.load.bare_store import BareStore
+from tests.load.disk_store import DiskStore, chosen_engines, running_store, workbench
+from tests.load.dual_run import RawDriver
+from tests.load.wide_rows import WRITING_SCRIPTS
+
+TOPIC = "disk"
+TITLE = "1: random commands get the replies of a bare server, through kills and checkpoints"
+OF_NODES = {b"client", b"acl", b"auth", b"wait", b"unsubscribe", b"punsubscribe", b"sunsubscribe"}
+OF_NODES |= {b"blmove", b"brpoplpush"}
+"""A node answers these itself."""
+REFUSED = b"datastore_engine: valkey"
+DATABASES = (0, 1, 2)
+
+
+def dual_run(store: DiskStore, count: int, crashes: int, seed: int) -> list[str]:
+    rng, found, left = random.Random(seed), [], count
+    with BareStore(binary=workbench(), options=("--hz", "500")) as bare, contextlib.ExitStack() as stack:
+
+        def pair() -> list[RawDriver]:
+            stack.close()
+            (ours := socket.socket(socket.AF_UNIX)).connect(store.socket_path)
+            protocol, database = rng.choice((2, 3)), b"%d" % rng.randrange(2)
+            drivers = [RawDriver(at, protocol, rng) for at in (ours, (bare.host, bare.port))]
+            for driver in drivers:
+                stack.callback(driver.close)
+                driver.send([(b"SELECT", database), *((b"SCRIPT", b"LOAD", text) for text in WRITING_SCRIPTS)])
+            return drivers
+
+        ours, theirs = pair()
+        known = {name.value for name in theirs.send([(b"COMMAND", b"LIST")])[0].value}
+        drawn = errands(seed, {name for name in known if name.partition(b"|")[0] not in OF_NODES})
+        drawn = (steps for steps in drawn if not any(step.args[0].lower() in OF_NODES for step in steps))
+        while left > 0:
+            pipeline = list(itertools.islice(drawn, rng.choice((1, 1, 4, 20))))
+            said = iter(ours.send([step.args for steps in pipeline for step in steps]))
+            for steps in pipeline:
+                replies, left = list(itertools.islice(said, len(steps))), left - len(steps)
+                if not any(reply.kind == "-" and REFUSED in reply.value for reply in replies):
+                    found += differences(steps, replies, theirs.send([step.args for step in steps]))
+            if rng.random() < crashes * len(pipeline) / count:
+                assert rng.random() < 0.8 or store.end() == 0, store.log()
+                store.crash()
+                ours, theirs = pair()
+            elif rng.random() < 0.02:
+                ours.send([(rng.choice((b"BGSAVE", b"PING")),)])
+                ours, theirs = pair()
+        return found + differing(store.crash(), bare)
+
+
+def differing(store: DiskStore, bare: BareStore) -> list[str]:
+    found = []
+    for database in DATABASES:
+        sides = (store.connect, lambda: Resp(bare.host, bare.port))
+        ours, theirs = (contents(SimpleNamespace(store=side), database=database) for side in sides)
+        with store.connect() as client:
+            client.call("SELECT", database)
+            if (size := client.call("DBSIZE")) != len(ours):
+                found.append(f"DBSIZE of {database} is {size}, with {len(ours)} keys")
+        found += [
+            f"{key!r}: {ours.get(key)!r:.200}, not {theirs.get(key)!r:.200}"
+            for key in ours.keys() | theirs.keys()
+            if not (key in ours and key in theirs and same_value(ours[key], theirs[key]))
+        ]
+    return found
+
+
+def main(argv: Sequence[str]) -> int:
+    (engines, is_short), findings = chosen_engines(argv, TITLE), Findings()
+    count, crashes = (5000, 3) if is_short else (30_000, 15)
+    for seed, engine in enumerate(engines):
+        for cache_bytes in (16 << 20, 1 << 16):
+            with (
+                tempfile.TemporaryDirectory() as folder,
+                running_store(engine, Path(folder), cache_bytes=cache_bytes) as store,
+            ):
+                found = dual_run(store, count, crashes, seed + cache_bytes)
+                print(*found[:12], sep="\n", end="\n" * bool(found))
+                line = f"{engine}, {cache_bytes >> 10} KiB of memory: {len(found)} of {count} differ"
+                findings.check(not found and "Traceback" not in store.log(), line)
+    return findings.code
