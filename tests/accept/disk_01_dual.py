@@ -27,8 +27,8 @@ from tests.load.wide_rows import WRITING_SCRIPTS
 TOPIC = "disk"
 TITLE = "1: random commands get the replies of a bare server, through kills and checkpoints"
 OF_NODES = {b"client", b"acl", b"auth", b"wait", b"unsubscribe", b"punsubscribe", b"sunsubscribe"}
-OF_NODES |= {b"blmove", b"brpoplpush"}
-"""A node answers these itself."""
+OF_NODES |= {b"blmove", b"brpoplpush", b"zscan"}
+"""A node answers these itself; the order of ZSCAN depends on a value's history."""
 REFUSED = b"datastore_engine: valkey"
 DATABASES = (0, 1, 2)
 

@@ -78,8 +78,8 @@ cdef class UnsureKeys:
         return self.mend_keys(row, NULL, p, n, REASON_DOUBT)
 
     cdef int refused_late(self, const char* p, size_t n, int fate) except -1:
-        """A write was given up, and the datastore has refused it since. It counts as applied when it comes again, as it
-        may have already."""
+        """A write was given up, and the datastore has refused it since; or the connection has ended without a reply. It
+        counts as applied when it comes again, as it may have already."""
         cdef const CommandRow* row = row_of(self.protocol, p, n)
         if not (self.stamps.is_stamping and fate & FATE_OPEN) or row == NULL or row.access != ACCESS_WRITE:
             return 0
