@@ -42,7 +42,7 @@ class DataSet:
         self.records = Records(self.engine, self.state.seed)
         self.records.arrange(self.state.spaces, self.state.tallies)
         replay = Replay(self.records)
-        self.journal = self._replay(replay)
+        number, end = self._replay(replay)
         if self.state.boot not in ("", boot):
             self._is_another("the machine has failed, and the last writes may be lost")
         functions = [request("FUNCTION", "RESTORE", self.state.functions)] if self.state.functions else []
@@ -52,6 +52,7 @@ class DataSet:
         self.state.boot = boot if options.sync_ms else ""
         self.records.now_ms = int(time.time() * 1000)
         self.settle()
+        self.journal = Journal(options.directory, number, end, options.sync_ms)  # until here all damage stays in sight
         self.journal.write(self.records.take_notes())
         self.journal.sync()
 
@@ -67,52 +68,49 @@ class DataSet:
         self.state.identity = secrets.token_hex(20)
         log.warning("%s; the data set gets another identity", why)
 
-    def _replay(self, replay: Replay) -> Journal:
-        directory, stored = self.options.directory, self.state
-        number, end = stored.segment, self._replay_segment(stored.segment, replay)
-        if not end:
+    def _replay(self, replay: Replay) -> tuple[int, int]:
+        """The segment with which the journal goes on, and behind which byte."""
+        directory, number = self.options.directory, self.state.segment
+        if not (end := self._replay_segment(number, replay)):
             return self._begin_journal()
         while self.state.segment > number:  # it was sealed
             number, end = number + 1, self._replay_segment(number + 1, replay)
-        for other in journal.segments_in(directory):
-            if not stored.segment <= other <= number:
-                journal.segment_path(directory, other).unlink()
-        return Journal(directory, number, end, self.options.sync_ms)
+        for later in (other for other in journal.segments_in(directory) if other > number):
+            self._is_another(f"segment {number} of the journal lacks its end")
+            journal.segment_path(directory, later).unlink()
+        return number, end
 
     def _replay_segment(self, number: int, replay: Replay) -> int:
-        """Where its last whole frame ends."""
-        path, records, end = journal.segment_path(self.options.directory, number), self.records, 0
-        for frame, end_of_frame in journal.frames_of(path) if path.exists() else ():
-            notes = list(layout.notes_in(frame))
-            if not end and any(tag == layout.NOTE_STATE and State.of(one).seed != self.state.seed for tag, one in notes):
-                return 0
-            records.get([one[: layout.ROW_BYTES] for tag, one in notes if tag == layout.NOTE_RECORD], as_stored=True)
-            for tag, content in notes:
-                if tag == layout.NOTE_RECORD:
-                    replay.was_returned(content[: layout.ROW_BYTES])
-                    records.set(content[: layout.ROW_BYTES], content[layout.ROW_BYTES :])
-                elif tag == layout.NOTE_COMMANDS:
-                    replay.add(content)
-                else:
-                    self.state = State.of(content)
-                    records.arrange(self.state.spaces, self.state.tallies)
-                    replay.forget()
-            records.take_notes()
-            end = end_of_frame
-        if path.exists() and end < path.stat().st_size - self._torn_bytes(path, end):
-            self._is_another(f"{path} is damaged behind byte {end}")
+        """Where its last whole frame ends; 0 of another data set's."""
+        path, end = journal.segment_path(self.options.directory, number), 0
+        try:
+            for frame, end_of_frame in journal.frames_of(path) if path.exists() else ():
+                notes = list(layout.notes_in(frame))
+                states = (State.of(content) for tag, content in notes if tag == layout.NOTE_STATE)
+                if not end and any(state.seed != self.state.seed for state in states):
+                    break
+                self._apply(notes, replay)
+                end = end_of_frame
+        except journal.Damaged as damage:
+            self._is_another(str(damage))
         return end
 
-    def _torn_bytes(self, path: Path, end: int) -> int:
-        """Of a last frame that was being written when the process was killed: none of it was acknowledged."""
-        with path.open("rb") as file:
-            left = file.seek(0, 2) - end
-            file.seek(end)
-            head = file.read(journal.FRAME_HEAD.size)
-        is_torn = len(head) < journal.FRAME_HEAD.size or journal.FRAME_HEAD.unpack(head)[0] > left - len(head)
-        return left if is_torn else 0
+    def _apply(self, notes: list[tuple[int, bytes]], replay: Replay) -> None:
+        records = self.records
+        records.get([one[: layout.ROW_BYTES] for tag, one in notes if tag == layout.NOTE_RECORD], as_stored=True)
+        for tag, content in notes:
+            if tag == layout.NOTE_RECORD:
+                replay.was_returned(content[: layout.ROW_BYTES])
+                records.set(content[: layout.ROW_BYTES], content[layout.ROW_BYTES :])
+            elif tag == layout.NOTE_COMMANDS:
+                replay.add(content)
+            else:
+                self.state = State.of(content)
+                records.arrange(self.state.spaces, self.state.tallies)
+                replay.forget()
+        records.take_notes()
 
-    def _begin_journal(self) -> Journal:
+    def _begin_journal(self) -> tuple[int, int]:
         """For an engine without its own. That is told last: ended before, the next start comes here again."""
         directory, state = self.options.directory, self.state
         if state.segment:
@@ -127,7 +125,7 @@ class DataSet:
         begun.write(self.records.take_notes())
         begun.sync()
         self.engine.write([(layout.STATE_ROW, state.packed())])
-        return begun
+        return begun.number, begun.size_bytes
 
     def _tally(self, space: int) -> list[int]:
         tally, position = [0] * 4, layout.space_row(space)

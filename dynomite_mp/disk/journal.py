@@ -1,6 +1,6 @@
 """The journal: all that has changed and may not be in the engine, in files that only grow.
 
-    journal.N    frame, frame, ...            frame: size (8) | CRC-32 (4) | notes (layout.py)
+    journal.N    frame, frame, ...     frame: size (8) | CRC-32 of the notes (4) | of these 12 (4) | notes (layout.py)
 
 A frame holds a whole turn of the server and counts as a whole. A segment begins with the state, and is sealed by the state
 with the number of the next one; it goes when the engine has all of it.
@@ -19,10 +19,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.errors import StoreError
+
 log = logging.getLogger("dynomite_mp.disk")
 
-FRAME_HEAD: Final = struct.Struct("<QI")
+SIZE_AND_SUM: Final = struct.Struct("<QI")
+HEAD_BYTES: Final = 16
 PREFIX: Final = "journal."
+
+
+class Damaged(StoreError):
+    """A segment has bytes that nobody wrote there."""
 
 
 def segments_in(directory: Path) -> list[int]:
@@ -33,15 +40,22 @@ def segment_path(directory: Path, number: int) -> Path:
     return directory / f"{PREFIX}{number}"
 
 
+def head_of(size: int, checksum: int) -> bytes:
+    head = SIZE_AND_SUM.pack(size, checksum)
+    return head + zlib.crc32(head).to_bytes(4, "little")
+
+
 def frames_of(path: Path) -> Iterator[tuple[bytes, int]]:
-    """Each whole one, and where it ends."""
+    """Each whole one, and where it ends. The last one may be cut off: it was being written when its process was killed,
+    so none of it was acknowledged. Damaged: all that are before that have been given."""
     with path.open("rb") as file:
-        left = os.fstat(file.fileno()).st_size
-        while len(head := file.read(FRAME_HEAD.size)) == FRAME_HEAD.size:
-            size, checksum = FRAME_HEAD.unpack(head)
-            left -= FRAME_HEAD.size + size
-            if not size or left < 0 or zlib.crc32(notes := file.read(size)) != checksum:
+        while len(head := file.read(HEAD_BYTES)) == HEAD_BYTES:
+            at, (size, checksum) = file.tell() - HEAD_BYTES, SIZE_AND_SUM.unpack_from(head)
+            is_sound = head == head_of(size, checksum)
+            if is_sound and len(notes := file.read(size)) < size:
                 return
+            if not is_sound or zlib.crc32(notes) != checksum:
+                raise Damaged(f"{path} is damaged behind byte {at}")
             yield notes, file.tell()
 
 
@@ -61,12 +75,11 @@ class Journal:
         self._sync_ms = sync_ms
         self._lock = threading.Lock()
         self._sealed: list[int] = []  # files that are still to be synced
-        self._is_named = False  # the directory has the newest segment on the disk
         self._fd = self._open(number)
         os.ftruncate(self._fd, size_bytes)
         self.number = number
         self.size_bytes = size_bytes
-        self.synced = (number, 0)
+        self.synced = (0, 0)
         """All before this place of this segment is on the disk."""
         self.failure: OSError | None = None
 
@@ -75,7 +88,7 @@ class Journal:
 
     def write(self, notes: bytes) -> None:
         """OSError: the process has to end, as it has done what it cannot keep."""
-        head = FRAME_HEAD.pack(len(notes), zlib.crc32(notes))
+        head = head_of(len(notes), zlib.crc32(notes))
         written = os.writev(self._fd, (head, notes))
         while written < len(head) + len(notes):
             written += os.write(self._fd, (head + notes)[written:])
@@ -87,36 +100,43 @@ class Journal:
         # A thread that syncs meanwhile must never take the old size for one of the new segment.
         self._sealed.append(self._fd)
         self.size_bytes = 0
-        self._fd, self._is_named = self._open(self.number + 1), False
+        self._fd = self._open(self.number + 1)
         self.number += 1
         self.write(notes)
 
     def sync(self) -> None:
         with self._lock:
+            if self.failure is not None:
+                raise self.failure
             place = (self.number, self.size_bytes)
-            if place <= self.synced:
-                return
-            for fd in self._sealed[:]:
-                os.fdatasync(fd)
-                if fd != self._fd:
-                    self._sealed.remove(fd)
-                    os.close(fd)
-            os.fdatasync(self._fd)
-            if not self._is_named or place[0] != self.synced[0]:
-                self._is_named = True
-                sync_directory(self._directory)
-            self.synced = place
+            try:
+                if place > self.synced:
+                    self._sync_files(is_new=place[0] != self.synced[0])
+                    self.synced = place
+            except OSError as problem:  # the system has given these pages up: no later sync brings them back
+                self.failure = problem
+                raise
+
+    def _sync_files(self, *, is_new: bool) -> None:
+        for fd in self._sealed[:]:
+            os.fdatasync(fd)
+            if fd != self._fd:
+                self._sealed.remove(fd)
+                os.close(fd)
+        os.fdatasync(self._fd)
+        if is_new:
+            sync_directory(self._directory)
 
     def keep_syncing(self) -> None:
         """For a thread. Twice in the time that may be lost, as a sync takes its own."""
         took_s, said_s, half_s = 0.0, 0.0, self._sync_ms / 2000
-        while self._sync_ms and self.failure is None:
+        while self._sync_ms:
             time.sleep(max(0.0, half_s - took_s))
             began_s = time.monotonic()
             try:
                 self.sync()
-            except OSError as problem:  # the system has given these pages up: no later sync brings them back
-                self.failure = problem
+            except OSError:
+                return  # the server sees `failure`
             took_s = time.monotonic() - began_s
             if took_s > half_s and began_s > said_s + 60:
                 said_s = began_s

@@ -1,7 +1,7 @@
 """The bytes of a data set, format 1: what the engine holds, and the notes of the journal.
 
     row                                      value
-    0 "state"                                State, as of the last checkpoint that was written to its end
+    0 (4) | "state"                          State, as of the last checkpoint that was written to its end
     space (4) | hash of a key (16)           kind (1) | expiry in ms, or 0 (8) | size of the key (4) | key | value
     255 | expiry (8) | a row of a key        nothing: the list of expiries
 
@@ -22,7 +22,7 @@ from dynomite_mp.errors import StoreError
 
 FORMAT: Final = 1
 DATABASES: Final = 16
-STATE_ROW: Final = b"\0state"
+STATE_ROW: Final = bytes(4) + b"state"
 EXPIRIES: Final = b"\xff"
 ROW_BYTES: Final = 20
 HEAD: Final = struct.Struct("<BqI")

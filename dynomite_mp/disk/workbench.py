@@ -5,6 +5,7 @@ learn what a command did, in a form that does the same again. When it ends the s
 """
 
 import ctypes
+import functools
 import os
 import select
 import shutil
@@ -31,12 +32,8 @@ LOOK_S: Final = 0.002
 SETTINGS: Final = {
     "port": "0", "unixsocketperm": "700", "save": "", "appendonly": "yes", "appendfsync": "no", "hz": "1",
     "auto-aof-rewrite-percentage": "0", "rdbcompression": "no", "enable-debug-command": "yes", "loglevel": "warning",
-    "sanitize-dump-payload": "no", "acllog-max-len": "0", "set-proc-title": "yes",
+    "sanitize-dump-payload": "yes", "acllog-max-len": "0", "set-proc-title": "yes",
 }  # fmt: skip
-
-
-def _end_with_parent() -> None:
-    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
 
 
 class Line:
@@ -90,7 +87,8 @@ class Workbench:
         settings = SETTINGS | {"unixsocket": self._path, "dir": str(directory)}
         settings["proc-title-template"] = f"{options.title} workbench"
         words = [word for name, value in settings.items() for word in (f"--{name}", value)]
-        self._process = subprocess.Popen([options.workbench, *words], preexec_fn=_end_with_parent)
+        end_with_parent = functools.partial(ctypes.CDLL(None).prctl, PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+        self._process = subprocess.Popen([options.workbench, *words], preexec_fn=end_with_parent)
         first = self._first_line()
         first.must([request("DEBUG", "SET-ACTIVE-EXPIRE", 0)])
         os.truncate(logs / BEGINNING_NAME, 0)

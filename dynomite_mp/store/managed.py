@@ -132,7 +132,7 @@ def prepare_disk(
     options_path = runtime_dir / "datastore.json"
     options_path.touch(0o600)
     options_path.write_text(options.text())
-    argv = (sys.executable, "-m", "dynomite_mp.disk", str(options_path))
+    argv = (sys.executable, "-P", "-m", "dynomite_mp.disk", str(options_path))
     binary = StoreBinary(engine, DISK_VERSION, sys.executable)
     return ManagedStore(binary, argv, str(directory), options.socket_path, str(data_dir / "datastore.log"))
 

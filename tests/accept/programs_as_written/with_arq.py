@@ -15,7 +15,7 @@ async def job(_context, number):
 
 async def main():
     if IS_WORKER:
-        await Worker([job], redis_settings=settings, poll_delay=0.02).main()
+        await Worker([job], redis_settings=settings, poll_delay=0.02, job_timeout=10).main()  # stalled: after 20 s
     pool = await create_pool(settings)
     sent = {number: await pool.enqueue_job("job", number) for number in numbers()}
     for number, one in sent.items():

@@ -1,0 +1,52 @@
+"""Nodes with their data on disk, in one cluster with a Valkey: the short form of `make accept TOPIC=disk`."""
+
+import contextlib
+
+import pytest
+
+from tests.accept import disk_05_kills, disk_07_mixed
+from tests.accept.cluster_parts import many, running_cluster
+from tests.accept.lost_08_repair import compare, damage_of, run_all
+from tests.accept.one_node import Findings
+from tests.e2e.harness import wait_for
+from tests.load.disk_store import Engines
+
+
+@contextlib.contextmanager
+def racks(*names):
+    with (
+        contextlib.closing(Engines()) as engines,
+        running_cluster(disk_07_mixed.ONE_EACH, prepare=engines.giving(names)) as cluster,
+    ):
+        yield cluster, engines
+        assert not any("Traceback" in node.log() for node in cluster.nodes)
+
+
+@pytest.mark.timeout(180)
+def test_writes_that_a_killed_store_had_not_answered_come_again_and_it_needs_no_filling():
+    with racks("lmdb", "rocksdb") as (cluster, engines):
+        is_good, line = disk_05_kills.run(cluster, engines, 2, 1500, 0.3)
+        assert is_good, line
+
+
+@pytest.mark.timeout(180)
+def test_racks_with_different_engines_serve_alike_are_mended_and_fill_each_other():
+    findings = Findings()
+    with racks("lmdb", "valkey", "rocksdb") as (cluster, engines):
+        on_disk, in_memory, _ = cluster.nodes
+        disk_07_mixed.fill(cluster, 600)
+        with on_disk.store() as store:
+            run_all(store, (words for number in range(36) for words in damage_of(number)))
+        compare(findings, cluster, in_memory, 600, 36)
+        with on_disk.connect() as client, in_memory.connect() as waiter:
+            many(waiter, [(b"HELLO", b"3"), (b"CLIENT", b"TRACKING", b"ON"), (b"SELECT", b"1")])
+            waiter.send("BLPOP", "jobs", 0)
+            unit = [(b"SELECT", b"1"), (b"WATCH", b"n"), (b"MULTI",), (b"INCR", b"n"), (b"RPUSH", b"jobs", b"a", b"b")]
+            assert many(client, [*unit, (b"EXEC",)])[-1] == [1, 2]
+            wait_for(lambda: waiter.reply() == [b"jobs", b"a"])
+            assert client.call("EVAL", "return redis.call('incr', KEYS[1])", 1, "n") == 2
+        disk_07_mixed.change(in_memory, engines, "lmdb")
+        disk_07_mixed.change(on_disk, engines, "valkey")
+        for database in (0, 1):
+            cluster.wait_equal(database)
+        assert cluster.keys_held(b"key:") == 1800 and not findings.failed
