@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from dynomite_mp.config import values as read
-from dynomite_mp.config.values import Address, DatastoreEngine, DatastorePersistence, LogFormat, Seed, SeedProvider, Server
+from dynomite_mp.config.values import Address, DatastorePersistence, LogFormat, Seed, SeedProvider, Server
 from dynomite_mp.enums import ClusterMode, Consistency, DataStore, SecureServerOption, Transactions, WarmUpMode
 
 DEFAULT_POOL = "dyn_o_mite"
@@ -189,8 +189,8 @@ class Config:
     datastore_persistence: DatastorePersistence = setting(
         "datastore", read.choice(DatastorePersistence), "aof_everysec",
         "What the managed datastore keeps on disk: aof_everysec (an append-only file) or none.")
-    datastore_engine: DatastoreEngine = setting(
-        "datastore", read.choice(DatastoreEngine), "valkey",
+    datastore_engine: read.DatastoreEngine = setting(
+        "datastore", read.choice(read.DatastoreEngine), "valkey",
         "Where the managed datastore has its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb,"
         " berkeleydb or mysql. For mysql `servers:` names that server.")
     datastore_sync_ms: int = setting(
@@ -465,7 +465,7 @@ class Config:
 
     @property
     def is_on_disk(self) -> bool:
-        return self.datastore_engine is not DatastoreEngine.VALKEY
+        return self.datastore_engine is not read.DatastoreEngine.VALKEY
 
     @property
     def node_name(self) -> str:

@@ -3,6 +3,7 @@
 Invariants: it never blocks, and never looks at a key that was not named here.
 """
 
+import itertools
 import re
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
@@ -85,10 +86,15 @@ def _elsewhere(name: str, words: Sequence[bytes]) -> list[Name]:
     if name == "move":
         key, numbers = words[1], words[2:]
     elif name == "copy":
-        key, numbers = words[2], [after for word, after in zip(words[3:], words[4:], strict=False) if word.lower() == b"db"]
+        key, numbers = (
+            words[2],
+            [after for word, after in itertools.pairwise(words[3:]) if word.lower() == b"db"],
+        )
     else:
         return []
-    return [(number, key) for number in map(integer_of, numbers) if number is not None and 0 <= number < layout.DATABASES]
+    return [
+        (number, key) for number in map(integer_of, numbers) if number is not None and 0 <= number < layout.DATABASES
+    ]
 
 
 def _pattern(key: bytes) -> bytes:
@@ -100,7 +106,11 @@ def _only(reply: bytes) -> bytes:
 
 
 def _plain(reply: bytes) -> bytes:
-    return encode_reply(plain_value(text_of(reply)) or text_of(reply), 2) if reply[0] == ord("$") and reply not in NULLS else reply
+    return (
+        encode_reply(plain_value(text_of(reply)) or text_of(reply), 2)
+        if reply[0] == ord("$") and reply not in NULLS
+        else reply
+    )
 
 
 def _explained(reply: bytes) -> bytes:

@@ -2,8 +2,8 @@
 
     journal.N    frame, frame, ...     frame: size (8) | CRC-32 of the notes (4) | of these 12 (4) | notes (layout.py)
 
-A frame holds a whole turn of the server and counts as a whole. A segment begins with the state, and is sealed by the state
-with the number of the next one; it goes when the engine has all of it.
+A frame holds a whole turn of the server and counts as a whole. A segment begins with the state, and is sealed by the
+state with the number of the next one; it goes when the engine has all of it.
 
 Invariants: a frame is with the system before the replies of its turn leave, so a killed process loses nothing; what
 stands behind a frame that is not whole, or behind a segment without its seal, is never used.

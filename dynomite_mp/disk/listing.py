@@ -1,6 +1,6 @@
 """The keys of a database in the order of their hashes: SCAN, KEYS and RANDOMKEY.
 
-A cursor is the first 40 bits of a hash, so it holds over restarts, and fits into the cursor that a node gives its client.
+A cursor is the first 40 bits of a hash, so it holds over restarts, and fits into the one that a node gives out.
 A page is what the engine has in a range of hashes, under what it lacks there.
 """
 

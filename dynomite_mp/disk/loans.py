@@ -259,7 +259,11 @@ class Loans:
             tally[0], tally[1] = tally[0] - keys, tally[1] - expiring
         for database, keys, expiring, timed in SIZES.findall(self._bench.info(b"keyspace") if self._lent else b""):
             tally = tallies[int(database)]
-            tally[0], tally[1], tally[3] = tally[0] + int(keys), tally[1] + int(expiring), max(tally[3], int(timed or 0))
+            tally[0], tally[1], tally[3] = (
+                tally[0] + int(keys),
+                tally[1] + int(expiring),
+                max(tally[3], int(timed or 0)),
+            )
         return tallies
 
 

@@ -64,10 +64,11 @@ class OtherCommands:
         self._handlers: dict[str, Handler] = {
             "multi": self._multi, "exec": self._exec, "discard": self._discard, "watch": self._watch,
             "unwatch": self._unwatch, "select": self._select, "hello": self._hello, "quit": self._quit,
-            "client|tracking": self._track, "info": self._info, "config|set": self._configure,
+            "client|tracking": self._track, "info": self._info, "config|set": self._configure, "bgsave": self._save,
             "dbsize": self._told(lambda database, _: data.loans.tallied()[database][0]),
-            "scan": self._told(listing.scan), "keys": self._told(listing.keys), "randomkey": self._told(listing.any_key),
-            "flushdb": self._flush, "flushall": self._flush, "swapdb": self._swap, "bgsave": self._save,
+            "scan": self._told(listing.scan), "keys": self._told(listing.keys),
+            "randomkey": self._told(listing.any_key),
+            "flushdb": self._flush, "flushall": self._flush, "swapdb": self._swap,
         }  # fmt: skip
 
     # ---- for a session
@@ -107,7 +108,9 @@ class OtherCommands:
         if row.access == "write" and self._records.refusal is not None:
             return self._records.refusal
         is_keyed = row.key_spec != "none" and row.name not in WITH_KEYS_REFUSED and row.container != "dyno"
-        return None if is_keyed or row.name in self._handlers or PASSED.fullmatch(row.name) else self._unserved(row.name)
+        return (
+            None if is_keyed or row.name in self._handlers or PASSED.fullmatch(row.name) else self._unserved(row.name)
+        )
 
     def _unserved(self, what: str) -> bytes:
         text = f"ERR datastore_engine: {self._data.options.engine} does not serve {what}; datastore_engine: valkey does"
@@ -251,7 +254,9 @@ class OtherCommands:
         if [word.lower() for word in words[1:]] not in ([], [b"sync"], [b"async"]):
             return encode_reply(SYNTAX, 2)
         is_all, tallies = words[0].lower() == b"flushall", self._data.loans.tallied()
-        emptied = {place for place in range(layout.DATABASES) if tallies[place][0] and (is_all or place == session.database)}
+        emptied = {
+            place for place in range(layout.DATABASES) if tallies[place][0] and (is_all or place == session.database)
+        }
         if emptied:
             self._rearrange([None if place in emptied else place for place in range(layout.DATABASES)], emptied)
         return OK_LINE

@@ -3,8 +3,8 @@
     row     space (4 bytes) | hash of the key (16), both highest byte first: what the engine has for a key
 
 The hash is SipHash-1-3 with a secret of the data set, so nobody can choose keys that meet. Its highest bits choose the
-bucket: a walk over the buckets has the order of the engine. Room is made by a hand that goes round and takes what was not
-used since its last visit.
+bucket: a walk over the buckets has the order of the engine. Room is made by a hand that goes round and takes what was
+not used since its last visit.
 
 Invariant: an entry stays where it is until `shrink`, which passes over pinned ones.
 """

@@ -4,12 +4,11 @@ Only what is in order is done here. A request with a doubtful word, a value of a
 a key that is lent goes to the workbench, untouched: so every error is the datastore's own.
 """
 
-from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint16_t, uint64_t
+from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
 from dynomite_mp.disk.record_table cimport Entry, Row
 from dynomite_mp.disk.records cimport KIND_STRING, Piece, Records, expiry_in, key_in, must_append, value_in
-from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.command_lookup cimport command_lookup
 from dynomite_mp.proto.frames cimport ArgWalk, RequestScan, Span, arg_is
 from dynomite_mp.proto.redis.request_writer cimport put_array, put_bulk
@@ -271,8 +270,7 @@ cdef bint do_dump(Records records, Call* call, Entry* entry) except -1:
     value = value_in(entry)
     dump = value.p[:value.n]
     if entry.record[0] == KIND_STRING:
-        size = value.n
-        length = bytes([size]) if size < 64 else (0x4000 | size).to_bytes(2) if size < 0x4000 else b"\x80" + size.to_bytes(4)
+        length = bytes([value.n]) if value.n < 64 else b"\x80" + (<object>value.n).to_bytes(4)
         dump = b"\0%b%b%c\0" % (length, dump, DUMP_VERSION)
         dump += (<object>checksum(dump, len(dump))).to_bytes(8, "little")
     else:

@@ -1,4 +1,4 @@
-"""The files of conf/ as a new user starts them: `make run`, redis-cli, Ctrl-C, and the data are there at the next start.
+"""The files of conf/ as a new user starts them: `make run`, redis-cli, Ctrl-C, and the data are there again.
 
 Only addresses are changed, in a copy, and HOME is a new directory. MySQL is a MariaDB that is started here.
 """

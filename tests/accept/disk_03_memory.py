@@ -1,8 +1,8 @@
 """Four times as much data as a node may have memory, the system's cache of its files included: no error, no process
 is killed, and a tenth that is read again and again comes at least half as fast as from a node that holds no more.
 
-The limit is that of a cgroup below the one that this script is in, so it needs root. It holds all processes of the node,
-and MariaDB.
+The limit is that of a cgroup below the one that this script is in, so it needs root. It holds all processes of the
+node, and MariaDB.
 """
 
 from __future__ import annotations
@@ -73,7 +73,9 @@ def value_of(number: int) -> bytes:
 def fill(node: Node, keys: int) -> int:
     """Errors."""
     with node.connect(60) as client:
-        parts = ([(b"SET", key_of(n), value_of(n)) for n in range(at, min(keys, at + 200))] for at in range(0, keys, 200))
+        parts = (
+            [(b"SET", key_of(n), value_of(n)) for n in range(at, min(keys, at + 200))] for at in range(0, keys, 200)
+        )
         return sum(reply != b"OK" for part in parts for reply in many(client, part))
 
 

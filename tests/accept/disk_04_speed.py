@@ -75,6 +75,8 @@ def main(argv: Sequence[str]) -> int:
         goal = GOALS.get(engine, times)
         findings.check(times <= goal, f"{engine} {name}: {cost:.2f} us, {times:.2f} x (at most {goal:.1f})")
     if not is_short:
-        for (engine, name), (cost, times) in compare(engines, LINES, 3, 200_000, datastore_cache_bytes=LEAST_BYTES).items():
+        for (engine, name), (cost, times) in compare(
+            engines, LINES, 3, 200_000, datastore_cache_bytes=LEAST_BYTES
+        ).items():
             print(f"     {engine} {name} with {LEAST_BYTES >> 20} MiB: {cost:.2f} us, {times:.2f} x")
     return findings.code

@@ -62,7 +62,9 @@ def main(argv: Sequence[str]) -> int:
                 engines = stack.enter_context(contextlib.closing(Engines()))
                 clusters.append(stack.enter_context(running_cluster(LAYOUT, prepare=engines.giving([name]))))
                 fill(clusters[-1], keys)
-            times = [[back_s(one, turn, keys) for one, keys in zip(clusters, sizes, strict=True)] for turn in range(ROUNDS)]
+            times = [
+                [back_s(one, turn, keys) for one, keys in zip(clusters, sizes, strict=True)] for turn in range(ROUNDS)
+            ]
         few_s, many_s = map(statistics.median, zip(*times, strict=True))
         line = f"{name}: {few_s:.2f} s with {sizes[0]} keys, {many_s:.2f} s with {sizes[1]}: {many_s / few_s:.2f} x"
         findings.check(many_s <= TIMES * few_s, line)

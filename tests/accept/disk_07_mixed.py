@@ -56,7 +56,10 @@ def change(node: Node, engines: Engines, name: str) -> float:
 
 
 def move(findings: Findings, names: Sequence[str], keys: int) -> None:
-    with contextlib.closing(Engines()) as engines, running_cluster(LAYOUT, prepare=engines.giving(["valkey"])) as cluster:
+    with (
+        contextlib.closing(Engines()) as engines,
+        running_cluster(LAYOUT, prepare=engines.giving(["valkey"])) as cluster,
+    ):
         fill(cluster, keys)
         steps = [*zip(cluster.nodes, (names[0], *names), strict=False), (cluster.nodes[-1], "valkey")]
         plan = SteadyPlan(tuple(targets(cluster.nodes)), clients=12, rate_per_s=1000, fail_over=True)

@@ -108,7 +108,9 @@ def both_ways(store: DiskStore, other: Resp, count: int, seed: int) -> int:
             if is_from_store:
                 other.call("FLUSHALL")
                 wrong += carry(ours, other, keys)
-            wrong += sum(one != two for one, two in zip(held(other if is_from_store else ours, keys), wanted, strict=True))
+            wrong += sum(
+                one != two for one, two in zip(held(other if is_from_store else ours, keys), wanted, strict=True)
+            )
     return wrong
 
 
@@ -124,5 +126,7 @@ def main(argv: Sequence[str]) -> int:
                 for label, binary in servers.items():
                     with BareStore(binary=binary) as bare, Resp(bare.host, bare.port, 30) as other:
                         wrong = both_ways(store.crash(), other, count, seed)
-                    findings.check(not wrong, f"{engine} with {bench} and {label}: {wrong} of {count} values, both ways")
+                    findings.check(
+                        not wrong, f"{engine} with {bench} and {label}: {wrong} of {count} values, both ways"
+                    )
     return findings.code

@@ -1,8 +1,9 @@
 """A loss of power: a copy of the files without what was not synced opens, and lacks at most what the setting says.
 
 The store and MariaDB write to an ext4 in a file, which needs root. Under load they are stopped and that file is copied:
-it has what a disk would have, and nothing of the system's memory. The copy is mounted, and the store told of another boot.
-A client writes a string, counts and appends to a list in each transaction; what is left has to be those up to some point.
+it has what a disk would have, and nothing of the system's memory. The copy is mounted, and the store told of another
+boot. A client writes a string, counts and appends to a list in each transaction; what is left has to be those up to
+some point.
 """
 
 from __future__ import annotations
@@ -94,7 +95,9 @@ def main(argv: Sequence[str]) -> int:
     for engine in engines:
         for sync_ms, times in ((1000, 1 if is_short else 3), (200, 1), (0, 1 if is_short else 2)):
             with tempfile.TemporaryDirectory() as folder:
-                problems, ages = zip(*(lose_power(Path(folder), engine, sync_ms, rng) for _ in range(times)), strict=True)
+                problems, ages = zip(
+                    *(lose_power(Path(folder), engine, sync_ms, rng) for _ in range(times)), strict=True
+                )
             lost = f"the last {max(ages) * 1000:.0f} ms at most" if max(ages) > -1 else "nothing"
             is_within = max(ages) * 1000 <= sync_ms if sync_ms else max(ages) == -1
             line = f"{engine}, datastore_sync_ms {sync_ms}, {times} times: lost {lost} {' '.join(problems)}"

@@ -1,6 +1,6 @@
 """A million keys that nobody reads expire at once: they leave the engine, and the store answers all the while.
 
-It is asked a hundred times a second, from the first write on. A node takes one that is silent for half a second for dead.
+It is asked a hundred times a second, from the first write on. Silent for half a second, it counts as dead.
 LMDB, Berkeley DB and MySQL keep the size of their files, and use the room again; the others give it back.
 """
 
@@ -47,7 +47,10 @@ def run(store: DiskStore, keys: int) -> tuple[bool, str]:
     try:
         with store.connect() as client:
             for first in range(0, keys, 1000):
-                many(client, [(b"SET", b"key:%d" % n, rng.randbytes(100), b"EX", b"20") for n in range(first, first + 1000)])
+                many(
+                    client,
+                    [(b"SET", b"key:%d" % n, rng.randbytes(100), b"EX", b"20") for n in range(first, first + 1000)],
+                )
         due_s = time.monotonic() + 20
         store.checkpoint()
         before = size_of(store.directory)
@@ -60,13 +63,18 @@ def run(store: DiskStore, keys: int) -> tuple[bool, str]:
         over.set()
         asker.join()
     sizes = f"files {before >> 20} to {size_of(store.directory) >> 20} MiB"
-    return max(waits) < SILENCE_S, f"gone {took_s:.0f} s after the last was due, {sizes}, longest wait {max(waits):.3f} s"
+    return max(
+        waits
+    ) < SILENCE_S, f"gone {took_s:.0f} s after the last was due, {sizes}, longest wait {max(waits):.3f} s"
 
 
 def main(argv: Sequence[str]) -> int:
     (engines, is_short), findings = chosen_engines(argv, TITLE), Findings()
     for engine in engines:
-        with tempfile.TemporaryDirectory() as folder, running_store(engine, Path(folder), cache_bytes=256 << 20) as store:
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            running_store(engine, Path(folder), cache_bytes=256 << 20) as store,
+        ):
             is_good, line = run(store, 100_000 if is_short else 1_000_000)
             findings.check(is_good, f"{engine}: {line}")
     return findings.code

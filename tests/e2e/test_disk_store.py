@@ -120,7 +120,6 @@ def test_a_scan_finds_every_key_wherever_it_is_and_while_it_moves(store):
 
 def test_expired_and_flushed_keys_leave_the_engine_though_nobody_reads_them(store):
 
-
     with store.connect() as client:
         many(client, [(b"SET", b"%d" % number, b"v", b"PX", b"300") for number in range(600)])
         many(client, [(b"SADD", b"set", b"v"), (b"PEXPIRE", b"set", b"300"), (b"SET", b"stays", b"v", b"EX", b"1000")])

@@ -31,7 +31,9 @@ def lacks(engine: str) -> str:
     """What this machine lacks for it."""
     if engine != "valkey" and importlib.util.find_spec(ENGINES[engine].package) is None:
         return f'pip install "dynomite-mp[{engine}]"'
-    return "apt-get install mariadb-server" if engine == "mysql" and not shutil.which("mariadbd", path=SYSTEM_PATH) else ""
+    return (
+        "apt-get install mariadb-server" if engine == "mysql" and not shutil.which("mariadbd", path=SYSTEM_PATH) else ""
+    )
 
 
 @cache
@@ -179,7 +181,6 @@ def running_store(engine: str, directory: Path, **how: int) -> Iterator[DiskStor
 
 def chosen_engines(argv: Sequence[str], title: str) -> tuple[list[str], bool]:
     """For a script: those that it is to try, and whether its short form is wanted."""
-
 
     parser = argparse.ArgumentParser(description=title)
     parser.add_argument("--engines", default=",".join(ENGINES), metavar="NAME,NAME")

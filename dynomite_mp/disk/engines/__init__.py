@@ -1,4 +1,4 @@
-"""What the store wants of an engine: rows of bytes, in order. A module here has one, `Opened`; store/engines.py names it.
+"""What the store wants of an engine: rows of bytes, in order. Each module here has one, called `Opened`.
 
 One thread reads while another one writes. What is being written need not be seen, nor survive together: the journal has
 it until `write` has returned.

@@ -1,4 +1,4 @@
-"""Berkeley DB: a B-tree with transactions. One thread at a time is in it, for a few rows, so it needs no locks of its own.
+"""Berkeley DB: a B-tree with transactions. One thread at a time is in it, for a few rows, so it needs no locks.
 
 Its file does not shrink: free pages are used again.
 """

@@ -29,7 +29,9 @@ def records_over(engine):
 
 
 def test_the_hash_is_siphash_1_3():
-    assert hashed(SEED, b"")[:8][::-1] + hashed(SEED, b"")[8:][::-1] == bytes.fromhex("e77ebcb22788a5befd62db6add303001")
+    assert hashed(SEED, b"")[:8][::-1] + hashed(SEED, b"")[8:][::-1] == bytes.fromhex(
+        "e77ebcb22788a5befd62db6add303001"
+    )
     assert len({hashed(SEED, bytes(size)) for size in range(40)}) == 40
 
 

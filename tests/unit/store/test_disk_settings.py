@@ -50,7 +50,7 @@ def test_the_password_is_in_no_command_line_and_the_directory_stays_with_its_eng
     options = DiskOptions.of((tmp_path / "datastore.json").read_text())
     assert (options.server, options.password) == ("/a/socket", "secret") and "secret" not in f"{store}{options}"
     assert (tmp_path / "datastore.json").stat().st_mode & 0o077 == 0
-    with pytest.raises(StoreError, match="is lmdb, but .* written by mysql"):
+    with pytest.raises(StoreError, match=r"is lmdb, but .* written by mysql"):
         managed.find_workbench(tmp_path, "lmdb")
-    with pytest.raises(StoreError, match="is valkey, but .* written by mysql"):
+    with pytest.raises(StoreError, match=r"is valkey, but .* written by mysql"):
         managed.find(tmp_path, "aof_everysec")
