@@ -31,6 +31,7 @@ cdef struct RequestScan:
     uint8_t digits              # of `number`, so far
     uint8_t negative
     uint8_t manner              # what the client is to hear of the reply, where the protocol rewords them
+    uint8_t is_verbatim         # the datastore takes it as the client has written it, where nodes speak otherwise
     Span args[8]                # args[0] is the command name; argc may be smaller or larger
 
 
@@ -77,6 +78,7 @@ cdef inline void request_scan_reset(RequestScan* s) noexcept nogil:
     s.number = 0
     s.error_code = 0
     s.is_inline = 0
+    s.is_verbatim = 0
     s.phase = 0
     s.digits = 0
     s.negative = 0

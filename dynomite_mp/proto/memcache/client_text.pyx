@@ -15,11 +15,12 @@ from dynomite_mp.proto.buffer cimport (
 )
 from dynomite_mp.proto.command_lookup cimport CommandRow, command_lookup, command_row
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, RequestScan, Span, request_scan_reset
-from dynomite_mp.proto.memcache.forms cimport WORD_ROOM, id_of, next_word, number_in, write_count, write_word
+from dynomite_mp.proto.memcache.forms cimport id_of
 from dynomite_mp.proto.memcache.replies cimport (
     BINARY, BINARY_TOO_LARGE, DELETING, META, NO_OP, PACKET_HEADER, QUIET_MISS, QUIET_SUCCESS, SILENT, STORING, VALUES,
     packet_body,
 )
+from dynomite_mp.proto.memcache.words cimport WORD_ROOM, next_word, number_in, write_count, write_word
 from dynomite_mp.proto.redis.resp cimport set_max_bulk
 
 from dynomite_mp.errors import WIRE_ERRORS
@@ -85,12 +86,13 @@ cdef void limit_data(int64_t size_bytes) noexcept nogil:
 
 cdef bint read_keys(const char* p, size_t at, RequestScan* s) noexcept nogil:
     cdef Span key
-    s.argi = 1
-    while next_word(p, s.args[AT_LINE].len, &at, &key):
+    cdef size_t end = s.args[AT_LINE].len
+    cdef int64_t keys = 1
+    while next_word(p, end, &at, &key):
         if key.len > KEY_MOST:
             return False
-        s.argi += 1
-    s.manner = VALUES
+        keys += 1
+    s.argi, s.manner, s.is_verbatim = keys, VALUES, True
     return True
 
 
@@ -246,7 +248,7 @@ cdef void write_packet(const char* p, size_t n, Buf* out) noexcept with gil:
 
 
 cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out) noexcept nogil:
-    cdef size_t before = buf_len(out), at
+    cdef size_t before = buf_len(out), at, end
     cdef const Usual* usual
     cdef size_t words
     cdef char* to
@@ -266,8 +268,8 @@ cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out) noexcep
     if words > 1:
         to = write_word(to, p + s.args[AT_KEY].off, s.args[AT_KEY].len)
     if usual.form == FORM_KEYS:
-        at = s.args[AT_KEY].off + s.args[AT_KEY].len
-        while next_word(p, s.args[AT_LINE].len, &at, &key):
+        at, end = s.args[AT_KEY].off + s.args[AT_KEY].len, s.args[AT_LINE].len
+        while next_word(p, end, &at, &key):
             to = write_word(to, p + key.off, key.len)
     elif words > 2:
         to = write_line(to, p, s)

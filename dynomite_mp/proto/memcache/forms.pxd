@@ -3,19 +3,8 @@ from libc.stdint cimport int64_t, uint16_t
 
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.frames cimport RequestScan, Span
+from dynomite_mp.proto.frames cimport RequestScan
 
-
-cdef enum:
-    WORD_ROOM = 16                  # bytes around a word of an array, and for its head
-
-# The next word of p[at:end]; False: there is none.
-cdef bint next_word(const char* p, size_t end, size_t* at, Span* word) noexcept nogil
-# Of digits alone, at most 18; else -1.
-cdef int64_t number_in(const char* p, const Span* word) noexcept nogil
-# These write where there is room, and give the end: a line with a number; a word of an array.
-cdef char* write_count(char* to, char kind, size_t count) noexcept nogil
-cdef char* write_word(char* to, const char* p, size_t n) noexcept nogil
 
 cdef uint16_t id_of(bytes name) except 0
 # Of proto.protocol.

@@ -4,7 +4,7 @@ What it is not: it does not read what clients send (client_text).
 """
 
 from libc.stdint cimport int64_t, uint16_t
-from libc.string cimport memchr, memcpy
+from libc.string cimport memcpy
 
 from dynomite_mp.proto.buffer cimport (
     Buf, buf_append, buf_free, buf_init, buf_len, buf_produce, buf_ptr, buf_reserve, buf_tail,
@@ -14,6 +14,7 @@ from dynomite_mp.proto.command_lookup cimport (
     command_lookup, command_row, subcommand_lookup,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, RequestScan, Span, request_scan_reset
+from dynomite_mp.proto.memcache.words cimport WORD_ROOM, next_word, number_in, write_count, write_digits, write_word
 from dynomite_mp.proto.redis.resp cimport next_request, nth_arg, walk_args, walk_next
 from dynomite_mp.proto.redis.wire_errors cimport append_error
 from dynomite_mp.proto.verdicts cimport EXPIRY_ABSOLUTE, EXPIRY_AS_IS, EXPIRY_NO_MEMORY
@@ -25,63 +26,9 @@ cdef enum:
     RELATIVE_MOST = 2592000         # seconds; what is more is a point in time
     LINE_ROOM = 2200
     DIGITS_ROOM = 20
-    LONG_REST = 12                  # of a line: more is searched faster by the C library
     NAME_AT = 3                     # of the command, behind "mc:"
 
 cdef uint16_t E_OTHER_PROTOCOL = WIRE_ERRORS["memcache_not_spoken"].code
-
-
-cdef bint next_word(const char* p, size_t end, size_t* at, Span* word) noexcept nogil:
-    cdef size_t i = at[0]
-    cdef const char* blank
-    while i < end and p[i] == c" ":
-        i += 1
-    word.off = i
-    if end > i + LONG_REST:
-        blank = <const char*>memchr(p + i, c" ", end - i)
-        i = end if blank == NULL else <size_t>(blank - p)
-    while i < end and p[i] != c" ":
-        i += 1
-    word.len = i - word.off
-    at[0] = i
-    return word.len > 0
-
-
-cdef int64_t number_in(const char* p, const Span* word) noexcept nogil:
-    cdef int64_t number = 0
-    cdef size_t i
-    if word.len == 0 or word.len > 18:
-        return -1
-    for i in range(word.off, word.off + word.len):
-        if not c"0" <= p[i] <= c"9":
-            return -1
-        number = 10 * number + (p[i] - c"0")
-    return number
-
-
-cdef inline char* write_digits(char* to, size_t number) noexcept nogil:
-    cdef size_t count = 1, rest = number, i
-    while rest >= 10:
-        rest //= 10
-        count += 1
-    for i in range(count):
-        to[count - 1 - i] = <char>(48 + number % 10)
-        number //= 10
-    return to + count
-
-
-cdef char* write_count(char* to, char kind, size_t count) noexcept nogil:
-    to[0] = kind
-    to = write_digits(to + 1, count)
-    memcpy(to, b"\r\n", 2)
-    return to + 2
-
-
-cdef char* write_word(char* to, const char* p, size_t n) noexcept nogil:
-    to = write_count(to, c"$", n)
-    memcpy(to, p, n)
-    memcpy(to + n, b"\r\n", 2)
-    return to + n + 2
 
 
 cdef uint16_t id_of(bytes name) except 0:

@@ -12,8 +12,8 @@ from dynomite_mp.proto.buffer cimport (
 )
 from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport ArgWalk, RequestScan, Span
-from dynomite_mp.proto.memcache.forms cimport WORD_ROOM, write_count, write_word
 from dynomite_mp.proto.memcache.replies cimport value_at
+from dynomite_mp.proto.memcache.words cimport WORD_ROOM, write_count, write_word
 from dynomite_mp.proto.redis.resp cimport walk_args, walk_next
 from dynomite_mp.proto.split_request cimport SPLIT_BUILT, SPLIT_NO_MEMORY, SPLIT_UNFIT, SplitRequest
 

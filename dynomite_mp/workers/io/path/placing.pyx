@@ -69,6 +69,10 @@ cdef class Placing:
                 place.conflict = CONFLICT_LEAD      # of two that delete a key one is told so
         if row.key_kind == KEYS_RANGE and row.last_key == row.first_key:
             return 0
+        if (row.access != ACCESS_WRITE and row.key_kind == KEYS_RANGE and row.first_key == 1 and row.last_key == -1
+                and self.owners.table.is_node_rack and self.owners.shard_count == 1 and not is_each):
+            place.is_wide = place.has_several = scan.argc > 2   # all keys have the same owners: none is hashed
+            return 0
         if self.stamps.path.protocol.walk_keys(&walk, p, scan, row) < 0:
             return scan.error_code
         self.group_count = 0

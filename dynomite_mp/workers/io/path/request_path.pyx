@@ -50,7 +50,7 @@ from dynomite_mp.proto.command_lookup cimport (
     ACCESS_WRITE, CONFLICT_LEAD, EFFECT_EXPIRE_AT, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_PING, ROUTING_ANSWERED,
     ROUTING_REFUSED, CommandRow, command_lookup, command_row,
 )
-from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, arg_is
+from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, arg_is, request_scan_reset
 from dynomite_mp.proto.split_request cimport SplitRequest
 from dynomite_mp.proto.verdicts cimport EXPIRY_ABSOLUTE
 from dynomite_mp.workers.io.path.admission cimport Admission
@@ -84,7 +84,7 @@ from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
-from dynomite_mp.workers.io.path.store_forms cimport StoreForms
+from dynomite_mp.workers.io.path.store_forms cimport StoreForms, Typed
 from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
 from dynomite_mp.workers.io.path.write_spread cimport WriteSpread
@@ -546,12 +546,15 @@ cdef class RequestPath(DataPath):
         buf_clear(&self.inline_array)
         if self.protocol.line(p, scan, &self.inline_array) == 0:
             return self.answers.refuse(client, E_NO_MEMORY)
-        memset(&whole, 0, sizeof(RequestScan))
+        request_scan_reset(&whole)
         if self.protocol.next_request(buf_ptr(&self.inline_array), buf_len(&self.inline_array), &whole) != FRAME_OK:
             return self.protocol_error(client, whole.error_code)
-        cdef int taken = self.handle(client, buf_ptr(&self.inline_array), &whole)
-        buf_forget(&self.inline_array)
-        return taken
+        self.forms.typed = Typed(buf_ptr(&self.inline_array), &whole, p, scan.pos if scan.is_verbatim else 0)
+        try:
+            return self.handle(client, buf_ptr(&self.inline_array), &whole)
+        finally:
+            self.forms.typed.array = NULL
+            buf_forget(&self.inline_array)
 
     cdef int protocol_error(self, Conn conn, uint16_t code) except -1:
         """Nothing behind this point can be framed: the error, then the end of the connection."""

@@ -5,6 +5,7 @@ from libc.stdint cimport uint32_t
 
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.proto.frames cimport RequestScan
 from dynomite_mp.proto.key_names cimport may_name_database
 from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
@@ -13,6 +14,14 @@ from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request, Slot
+
+
+# The client's request that is being handled, so that the datastore's is not made of it from the beginning.
+cdef struct Typed:
+    const char* array               # as nodes know it; NULL: there is none
+    RequestScan* scan               # of that
+    const char* text                # as the client wrote it
+    size_t text_len                 # 0: the datastore does not take that
 
 
 @cython.final
@@ -32,6 +41,7 @@ cdef class StoreForms:
     cdef UnsureKeys unsure
     cdef Buf bare
     cdef Buf select
+    cdef Typed typed
     cdef object execution
     cdef public object ids          # proto.memcache.cas_ids
     cdef dict awaited               # keys at whose next write somebody wants to be told

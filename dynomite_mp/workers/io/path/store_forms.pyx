@@ -58,11 +58,16 @@ cdef class StoreForms:
         cdef Slot* slot
         cdef bytes text
         recast.request = p[:n]
-        request_scan_reset(&scan)
-        self.protocol.next_request(p, n, &scan)
-        buf_clear(&self.bare)
-        self.protocol.for_store(p, &scan, &self.bare)
-        p, n = buf_ptr(&self.bare), buf_len(&self.bare)
+        cdef bint is_typed = p == self.typed.array and n == self.typed.scan.pos
+        if is_typed and self.typed.text_len:
+            p, n = self.typed.text, self.typed.text_len
+        else:
+            if not is_typed:
+                request_scan_reset(&scan)
+                self.protocol.next_request(p, n, &scan)
+            buf_clear(&self.bare)
+            self.protocol.for_store(p, self.typed.scan if is_typed else &scan, &self.bare)
+            p, n = buf_ptr(&self.bare), buf_len(&self.bare)
         if row.has_ids:
             recast.plan, text = self.ids.answered, self.ids.asked(p[:n])
             p, n = text, len(text)
