@@ -24,7 +24,7 @@ log = logging.getLogger("dynomite_mp.disk")
 TICK_S, IDLE_S = 0.05, 0.25
 SLICE_MOST, SLICE_BYTES, SLICE_S = 1024, 4 << 20, 0.05
 UNSENT_MOST: Final = 512 << 20  # beyond that a connection waits until it has read
-PAUSE_S, PAUSE_MOST_S = 0.02, 0.1
+ACCEPT_AGAIN_S: Final = 0.02
 KILLS: Final = (request("SCRIPT", "KILL"), request("FUNCTION", "KILL"))
 
 
@@ -84,7 +84,7 @@ class Server:
             connection, _ = self._listener.accept()
         except OSError as problem:  # no file is left, mostly
             log.warning("a connection is not accepted: %s", problem)
-            time.sleep(PAUSE_S)
+            time.sleep(ACCEPT_AGAIN_S)
             return
         connection.setblocking(False)
         fd = connection.detach()
@@ -126,13 +126,14 @@ class Server:
     def _pace(self, took_s: float) -> None:
         """Something is answered several times a second, however slow the engine is."""
         self._upkeep.after_turn()
-        lag = self._upkeep.lag
-        if took_s > SLICE_S or lag > 2:
+        pace = self._upkeep.pace
+        pause_s = pace.pause_s(self._records.changed_bytes, time.monotonic())
+        if took_s > SLICE_S or pace.owed_s:
             self._slice = max(1, self._slice // 2)
         elif self._ready:
             self._slice = min(SLICE_MOST, self._slice + self._slice // 4 + 1)
-        if lag > 1:
-            time.sleep(min(PAUSE_MOST_S, PAUSE_S * (lag - 1) * lag))
+        if pause_s:
+            time.sleep(pause_s)
 
     def _hear_kills(self) -> None:
         """While the workbench runs a long script, the other connections may ask to end it."""

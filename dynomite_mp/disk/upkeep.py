@@ -16,6 +16,7 @@ from typing import Final
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.engines import Changes
+from dynomite_mp.disk.pace import Pace
 
 log = logging.getLogger("dynomite_mp.disk")
 
@@ -41,6 +42,7 @@ class Upkeep:
         self._records = data.records
         self._cache_bytes = self._room_bytes = data.options.cache_bytes
         self._changes_most = min(self._cache_bytes // 8, CHANGES_MOST)
+        self.pace = Pace(self._changes_most)
         self._writer, self._compactor = ThreadPoolExecutor(1, "writer"), ThreadPoolExecutor(1, "compactor")
         self._writing: Future[None] | None = None
         self._unwritten: tuple[Changes, bytes, int] | None = None
@@ -62,11 +64,6 @@ class Upkeep:
     def is_busy(self) -> bool:
         """Whether the next tick has something to do at once."""
         return self._may_sweep() and self._sweep_ms < self._records.now_ms
-
-    @property
-    def lag(self) -> float:
-        """Above 1: more has changed than a checkpoint should take, while the one before is being written."""
-        return self._records.changed_bytes / self._changes_most if self._records.refusal is None else 0.0
 
     def after_turn(self) -> None:
         if self._records.changed_bytes > self._changes_most or self._data.journal.size_bytes > JOURNAL_MOST:
@@ -128,6 +125,7 @@ class Upkeep:
         records.note(layout.NOTE_STATE, state)
         data.journal.begin_next(records.take_notes())
         self._due_s = began_s + max(CHECKPOINT_S, SETTLE_SHARE * (time.monotonic() - began_s))
+        self.pace.began(records.changed_bytes, began_s)
         rows, expiries = records.take_changes()
         listed = sorted((self._swept | dict(expiries)).items())
         self._first_listed = next((row for row, value in listed if value is not None), layout.EXPIRIES * 2)
@@ -152,6 +150,7 @@ class Upkeep:
         self._refuse(f"the engine does not take writes: {problem}" if problem else "", self._lack)
         if problem is None:
             self._records.changes_stored()
+            self.pace.ended(time.monotonic())
             self._unwritten, self._stored_spaces = None, self._written_spaces
             self._checkpoints += 1
             if self._first_listed < layout.EXPIRIES * 2:
@@ -188,7 +187,8 @@ class Upkeep:
     # ---- the disk
 
     def _may_sweep(self) -> bool:
-        return len(self._swept) < SWEPT_MOST and self.lag < 1 and self._records.refusal is None
+        has_room = len(self._swept) < SWEPT_MOST and self._records.changed_bytes < self._changes_most
+        return has_room and self._records.refusal is None
 
     def _sweep(self, until_s: float) -> None:
         """To read an expired key removes it."""

@@ -7,6 +7,7 @@ node, and MariaDB.
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import os
 import random
@@ -27,7 +28,8 @@ from tests.load.disk_store import Engines, chosen_engines, figure_of
 TOPIC = "disk"
 TITLE = "3: data four times the memory limit"
 MIB = 1 << 20
-LIMIT_BYTES, CACHE_BYTES, VALUE_BYTES = 640 * MIB, 288 * MIB, 4000
+LIMIT_BYTES, CACHE_BYTES, VALUE_BYTES = 400 * MIB, 176 * MIB, 4000
+WITH_MARIADB = 1.5  # times as much of each
 CGROUPS = Path("/sys/fs/cgroup")
 ROUNDS, READS = 5, 100_000
 
@@ -36,6 +38,7 @@ class Limit:
     """Of memory, by either version of cgroups."""
 
     def __init__(self, limit_bytes: int) -> None:
+        self.most_bytes = limit_bytes
         own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
         self._is_old = "memory" in own
         self._own = CGROUPS / "memory" / own["memory"][1:] if self._is_old else CGROUPS / own[""][1:]
@@ -76,7 +79,10 @@ def fill(node: Node, keys: int) -> int:
         parts = (
             [(b"SET", key_of(n), value_of(n)) for n in range(at, min(keys, at + 200))] for at in range(0, keys, 200)
         )
-        return sum(reply != b"OK" for part in parts for reply in many(client, part))
+        errors = collections.Counter(str(reply) for part in parts for reply in many(client, part) if reply != b"OK")
+    if errors:
+        print(errors.most_common(3), node.tail())
+    return errors.total()
 
 
 def wrong_of(node: Node, numbers: Sequence[int]) -> int:
@@ -90,9 +96,9 @@ def wrong_of(node: Node, numbers: Sequence[int]) -> int:
 
 
 def measure(engine: str, limit: Limit, nodes: Nodes, stack: contextlib.ExitStack, findings: Findings) -> None:
-    keys = 4 * LIMIT_BYTES // VALUE_BYTES
+    keys = 4 * limit.most_bytes // VALUE_BYTES
     hot = keys // 10
-    large, small = (nodes.make(datastore_cache_bytes=CACHE_BYTES) for _ in range(2))
+    large, small = (nodes.make(datastore_cache_bytes=CACHE_BYTES * limit.most_bytes // LIMIT_BYTES) for _ in range(2))
     for node in (large, small):
         stack.callback((engines := Engines("--innodb-buffer-pool-size=32M")).close)
         with limit.for_children() if node is large else contextlib.nullcontext():
@@ -115,8 +121,8 @@ def measure(engine: str, limit: Limit, nodes: Nodes, stack: contextlib.ExitStack
     peak = limit.figure("memory.max_usage_in_bytes", "memory.peak")
     own = limit.figure("memory.stat", "memory.stat", r"(?m)^(?:rss|anon) (\d+)")
     findings.check(
-        not errors and not kills and large.call("DBSIZE") == keys and peak <= LIMIT_BYTES and share >= 0.5,
-        f"{engine}: {keys * VALUE_BYTES // MIB} MiB in {LIMIT_BYTES // MIB}: {errors} errors, {kills} killed, at most "
+        not errors and not kills and large.call("DBSIZE") == keys and peak <= limit.most_bytes and share >= 0.5,
+        f"{engine}: {keys * VALUE_BYTES // MIB} MiB in {limit.most_bytes // MIB}: {errors} errors, {kills} killed, "
         f"{peak // MIB} MiB with cached files, {own // MIB} without; the hot tenth {rates[-1][0]:.0f}/s, {share:.2f} x",
     )
 
@@ -126,7 +132,7 @@ def main(argv: Sequence[str]) -> int:
     for engine in engines:
         with contextlib.ExitStack() as stack:
             try:
-                stack.callback((limit := Limit(LIMIT_BYTES)).remove)
+                stack.callback((limit := Limit(int(LIMIT_BYTES * (WITH_MARIADB if engine == "mysql" else 1)))).remove)
             except OSError as problem:
                 print(f"no cgroup can be made here: {problem}")
                 return SKIPPED

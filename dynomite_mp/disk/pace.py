@@ -1,0 +1,40 @@
+"""How long clients wait so that the engine keeps up with them.
+
+While a checkpoint is being written and the next one is full, changes are taken at the speed at which the engine wrote
+last, or is seen to write now, and the more slowly the fuller the next one is. So memory is bounded without a wall at
+which requests would time out; reads add no waiting.
+"""
+
+import math
+from typing import Final
+
+PAUSE_MOST_S: Final = 0.1  # a node takes a store that is silent for long for dead
+OWED_MOST_S: Final = 1.0
+
+
+class Pace:
+    """`full_bytes`: of a checkpoint."""
+
+    def __init__(self, full_bytes: int) -> None:
+        self._full_bytes = full_bytes
+        self._rate = math.inf  # bytes a second
+        self._began_s = 0.0
+        self._size_bytes = self._seen_bytes = 0
+        self.owed_s = 0.0
+
+    def began(self, size_bytes: int, now_s: float) -> None:
+        self._began_s, self._size_bytes, self._seen_bytes, self.owed_s = now_s, size_bytes, 0, 0.0
+
+    def ended(self, now_s: float) -> None:
+        if self._size_bytes >= self._full_bytes:  # a small one says more of the disk's latency
+            self._rate = self._size_bytes / (now_s - self._began_s)
+
+    def pause_s(self, changed_bytes: int, now_s: float) -> float:
+        """After a turn; with as many changes the next checkpoint would have begun, if it could."""
+        more_bytes, self._seen_bytes = changed_bytes - self._seen_bytes, changed_bytes
+        if changed_bytes > self._full_bytes and more_bytes > 0:
+            rate = min(self._rate, max(self._size_bytes, self._full_bytes) / (now_s - self._began_s))
+            self.owed_s = min(OWED_MOST_S, self.owed_s + more_bytes / rate * (changed_bytes / self._full_bytes) ** 2)
+        pause_s = min(self.owed_s, PAUSE_MOST_S)
+        self.owed_s -= pause_s
+        return pause_s
