@@ -152,8 +152,8 @@ class DataSet:
 
     def rearrange(self, places: list[int | None]) -> None:
         """Each database gets the keys of the one that is named for it, or none."""
+        self.loans.take_all_back()
         self.settle()
-        self.loans.take_back(self.records.lent)
         state, fresh = self.state, iter(range(max(self.state.spaces) + 1, 1 << 31))
         state.spaces = [next(fresh) if place is None else state.spaces[place] for place in places]
         self.records.arrange(state.spaces, [[0] * 4 if place is None else state.tallies[place] for place in places])

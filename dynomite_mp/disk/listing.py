@@ -1,7 +1,7 @@
 """The keys of a database in the order of their hashes: SCAN, KEYS and RANDOMKEY.
 
 A cursor is the first 40 bits of a hash, so it holds over restarts, and fits into the one that a node gives out.
-A page is what the engine has in a range of hashes, under what it lacks there.
+A page is what the engine has in a range of hashes, under what it lacks there; of lent keys the workbench is asked.
 """
 
 import random
@@ -37,7 +37,7 @@ class Listing:
             return Error("ERR value is not an integer or out of range") if count is None else SYNTAX
         cursor, found = self._page(database, int(words[1]) % (END >> SHIFT), count)
         if b"type" in options:
-            found = [record for record in found if layout.TYPE_NAMES[record.kind] == options[b"type"].lower()]
+            found = [one for one in found if one[1] == options[b"type"].lower()]
         return [b"%d" % cursor, _matching(found, options.get(b"match", b"*"))]
 
     def keys(self, database: int, words: Sequence[bytes]) -> Reply:
@@ -48,38 +48,34 @@ class Listing:
         return keys
 
     def any_key(self, database: int, _words: Sequence[bytes]) -> Reply:
-        self._settle()
+        self._data.loans.settle_new(are_all=True)
         for cursor in (random.randrange(END >> SHIFT), 0):
             while True:
                 cursor, found = self._page(database, cursor, 16)
                 if found:
-                    return random.choice(found).key
+                    return random.choice(found)[0]
                 if not cursor:
                     break
         return None
 
-    def _settle(self) -> None:
-        if self._data.loans.has_changes:
-            self._data.settle()
-
-    def _page(self, database: int, cursor: int, count: int) -> tuple[int, list[Record]]:
-        """Records without their values. Lent keys are as they were when the first page was asked for, or newer."""
+    def _page(self, database: int, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
+        """Keys and their types."""
         if not cursor:
-            self._settle()
+            self._data.loans.settle_new(are_all=True)
         records, space = self._data.records, self._data.state.spaces[database]
         first = layout.space_row(space, cursor << SHIFT)
         count = max(1, min(count, PAGE_MOST, PAGE_BYTES // (max(self._mean_bytes, records.mean_bytes) + 1)))
         stored, end = self._stored(first, count)
         unstored, end = records.unstored(first, end, count)
-        heads = [*records.current(stored), *unstored]
-        found = [Record.of(head[layout.ROW_BYTES :]) for head in heads if layout.position_of(head) < end]
-        is_lent = [head[: layout.ROW_BYTES] in records.lent for head in heads if layout.position_of(head) < end]
-        living = [
-            record
-            for record, may_live in zip(found, is_lent, strict=True)
-            if not 0 < record.expires_ms < records.now_ms or (may_live and cursor)
-        ]
-        return end % END >> SHIFT, living
+        found, lent = [], []
+        for head in (*records.current(stored), *unstored):
+            record, is_due = Record.of(head[layout.ROW_BYTES :]), layout.position_of(head) < end
+            if is_due and head[: layout.ROW_BYTES] in records.lent:
+                lent.append(record.key)
+            elif is_due and not 0 < record.expires_ms < records.now_ms:
+                found.append((record.key, layout.TYPE_NAMES[record.kind]))
+        found += [one for one in zip(lent, self._data.loans.kinds(database, lent), strict=True) if one[1] != b"none"]
+        return end % END >> SHIFT, found
 
     def _stored(self, first: bytes, count: int) -> tuple[list[tuple[bytes, bytes]], int]:
         """And the position before which these are all."""
@@ -93,6 +89,6 @@ class Listing:
             count *= 2  # they all have this cursor
 
 
-def _matching(records: Sequence[Record], pattern: bytes) -> list[bytes]:
-    keys = [record.key for record in records]
+def _matching(found: Sequence[tuple[bytes, bytes]], pattern: bytes) -> list[bytes]:
+    keys = [key for key, _ in found]
     return keys if pattern == b"*" else list(filter(patterns.compiled(pattern).fullmatch, keys))

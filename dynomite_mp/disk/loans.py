@@ -1,7 +1,7 @@
 """Keys that are lent to the workbench, and the commands that it executes on them.
 
     a command's keys --RESTORE--> workbench --its log--> the journal: so a write costs its own size, not the value's
-                       records <--DUMP-- `settle`: before a checkpoint, and before room is made there
+                       records <--DUMP-- settled: for a checkpoint, and when room is made there
 
 A key is lent from its first such command until room is needed, a string until the next checkpoint. Meanwhile its record
 is what the journal's commands are applied to after a crash (`Replay`), and nothing else.
@@ -12,7 +12,7 @@ A script sees only the keys that it declares: any other might be on the disk. Th
 import itertools
 import re
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -29,6 +29,7 @@ from dynomite_mp.proto.redis.requests import request
 
 LOAN_COST: Final = 400  # bytes of this process
 SETTLED_AT_ONCE: Final = 256
+SOME: Final = 500  # keys: for so many clients may wait
 SELECT: Final = tuple(request("SELECT", database) for database in range(layout.DATABASES))
 USED: Final = re.compile(rb"used_memory:(\d+)")
 SIZES: Final = re.compile(rb"db(\d+):keys=(\d+),expires=(\d+)(?:.*(?:subexpiry|volatile_items)=(\d+))?")
@@ -110,7 +111,9 @@ class Loans:
         self._versions = versions
         self._lent: dict[bytes, Loan] = records.lent  # the one that was used last is last
         self._lent |= found
-        self._changed = set(found)
+        self._changed = dict.fromkeys(found)
+        self._unrecorded: set[bytes] = set()  # of these, the ones without a record
+        self._left = 0  # by `settle_some`
         self._new: list[bytes] = []
         self._jobs: list[Job] = []
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
@@ -187,7 +190,9 @@ class Loans:
         if has_removed or records.written is not None:
             names = {name: None for name in names if b"\n%b\r" % name[1] in commands}
         for name in names:
-            self._changed.add(row := records.row(*name))
+            self._changed[row := records.row(*name)] = None
+            if not self._lent[row].is_counted:
+                self._unrecorded.add(row)
             if records.written is not None:
                 records.written.append(row + name[1])
         self.has_new_functions = self.has_new_functions or any(job.is_write and not job.names for job in jobs)
@@ -197,11 +202,28 @@ class Loans:
 
     def doubt(self, row: bytes) -> None:
         """By its record it has expired."""
-        self._changed.add(row)
+        self._changed[row] = None
 
     def settle(self) -> None:
-        """The records have all that the workbench has done. The state has to be noted behind this, in the same turn."""
-        records, rows = self._records, list(self._changed)
+        """The records have all that the workbench has done."""
+        self._settle(list(self._changed))
+        self._left = 0
+
+    def settle_some(self) -> bool:
+        """More than have changed since the last call; whether only a few are left."""
+        if len(self._changed) > SOME:
+            more = max(0, len(self._changed) - self._left) if self._left else 0
+            self._settle(list(itertools.islice(self._changed, SOME + more)))
+            self._left = len(self._changed)
+        return len(self._changed) <= SOME
+
+    def settle_new(self, *, are_all: bool) -> None:
+        """Every key that is there has a record, or all but a few."""
+        if are_all or len(self._unrecorded) > SOME:
+            self._settle(list(self._unrecorded))
+
+    def _settle(self, rows: Sequence[bytes]) -> None:
+        records = self._records
         told, records.written = records.written, None  # nothing changes by this
         for first in range(0, len(rows), SETTLED_AT_ONCE):
             part = rows[first : first + SETTLED_AT_ONCE]
@@ -212,36 +234,50 @@ class Loans:
                 record = None if dump in NULLS else _record(loan.key, int(expiry[1:]), text_of(dump))
                 records.set(row, record.packed() if record else b"")
                 self._count(loan, record)
+                del self._changed[row]
+                self._unrecorded.discard(row)
                 if record is None and told is not None and self._bench.written():  # it has expired just now
                     told.append(row + loan.key)
         records.written = told
-        self._changed.clear()
-        self._bench.written()
+        if rows:
+            self._bench.written()
 
     def _reading(self, row: bytes) -> tuple[bytes, ...]:
         key = self._lent[row].key
         return self._select(row), request(b"PEXPIRETIME", key), request(b"DUMP", key)
 
-    def take_back(self, rows: Iterable[bytes]) -> None:
-        """Settled ones."""
+    def take_back(self, rows: Sequence[bytes]) -> None:
+        self._settle([row for row in rows if row in self._changed])
         asked = []
-        for row in list(rows):
+        for row in rows:
             asked += [self._select(row), request(b"DEL", self._lent[row].key)]
             self._count(self._lent.pop(row), None)
+        self._clear(asked)
+
+    def take_all_back(self) -> None:
+        self.settle()
+        self._lent.clear()
+        self._counted = [[0, 0] for _ in range(layout.DATABASES)]
+        self._clear([request(b"FLUSHALL", b"ASYNC")])
+
+    def _clear(self, asked: Sequence[bytes]) -> None:
         if asked:
             self._bench.lines[2].must(asked)
             self._bench.written()
             self._is_measured = False
 
     def strings(self) -> list[bytes]:
-        return [row for row, loan in self._lent.items() if loan.is_string]
+        """Some of them."""
+        return list(itertools.islice((row for row, loan in self._lent.items() if loan.is_string), SOME))
 
     def oldest(self) -> list[bytes]:
-        """A part of them."""
-        return list(itertools.islice(self._lent, min(len(self._lent) // 4 + 1, 10_000)))
+        return list(itertools.islice(self._lent, min(len(self._lent) // 4 + 1, SOME)))
 
-    def are_settled(self, rows: Iterable[bytes]) -> bool:
-        return self._changed.isdisjoint(rows)
+    def kinds(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
+        """As TYPE says."""
+        for key in keys:
+            self.add(Job((request(b"TYPE", key),), 0, ((database, key),), False))
+        return [reply[1:-2] for reply in self.finish(database, 2)] if keys else []
 
     # ---- figures
 

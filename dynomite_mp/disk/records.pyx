@@ -10,19 +10,20 @@ Invariants: a record is read before it is changed, so the tallies are exact; a k
 
 cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport malloc, qsort
+from libc.stdlib cimport malloc
 from libc.string cimport memcpy, memmove
 
+from dynomite_mp.disk.checkpoint cimport Checkpoint
 from dynomite_mp.disk.record_table cimport (
     IS_CHANGED, IS_LEAVING, IS_PINNED, IS_USED, ROW_BYTES, Entry, RecordTable, Row, hash_row, read_row, write_row,
 )
 from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_len, buf_ptr
 
-from dynomite_mp.disk.layout import NOTE_RECORD, expiry_row
+from dynomite_mp.disk.layout import NOTE_RECORD
 from dynomite_mp.errors import StoreError
 
 cdef enum:
-    CHANGE_COST = 200           # of an entry, and of its row as objects
+    CHANGE_COST = 200           # of an entry, and of its place in a checkpoint
     WALK_MOST = 65536           # buckets
     RECORD_MOST = 0x7FFFFF00
 
@@ -53,14 +54,6 @@ cdef char* record_copy(bytes record) except NULL:
         raise MemoryError
     memcpy(copy, <char*>record, size)
     return copy
-
-
-cdef int by_row(const void* left, const void* right) noexcept nogil:
-    cdef const Row* a = &(<Entry**>left)[0].row
-    cdef const Row* b = &(<Entry**>right)[0].row
-    if a.space != b.space:
-        return -1 if a.space < b.space else 1
-    return -1 if a.high < b.high else a.high > b.high
 
 
 @cython.final
@@ -292,30 +285,28 @@ cdef class Records:
         return notes
 
     def take_changes(self):
-        """For the engine: rows of keys in its order, and rows of the list of expiries."""
         cdef Entry** entries = <Entry**>buf_ptr(&self.changed)
-        cdef size_t at, count = buf_len(&self.changed) // sizeof(Entry*)
+        cdef size_t at
         cdef Entry* entry
         cdef int64_t expires_ms
-        cdef list rows = [], expiries = []
+        cdef char[ROW_BYTES] row
+        cdef Checkpoint taken = Checkpoint()
         assert not buf_len(&self.leaving)
-        if count:
-            qsort(entries, count, sizeof(Entry*), by_row)
-        for at in range(count):
+        for at in range(buf_len(&self.changed) // sizeof(Entry*)):
             entry = entries[at]
             entry.flags = entry.flags & IS_USED | IS_LEAVING
-            text = row_text(&entry.row)
-            rows.append((text, None if entry.record == NULL else entry.record[:entry.size]))
+            write_row(&entry.row, row)
+            taken.add(row, ROW_BYTES, entry.record, entry.size)
             self.removed += entry.record == NULL
             expires_ms = 0 if entry.record == NULL else expiry_in(entry.record)
             if entry.listed_ms and entry.listed_ms != expires_ms:
-                expiries.append((expiry_row(entry.listed_ms, text), None))
+                taken.add_listed(row, entry.listed_ms, False)
             if expires_ms:                          # also the same again: a checkpoint may have ended half-way
-                expiries.append((expiry_row(expires_ms, text), b""))
+                taken.add_listed(row, expires_ms, True)
             entry.listed_ms = expires_ms
         self.changed, self.leaving = self.leaving, self.changed
         self.changed_bytes = 0
-        return rows, expiries
+        return taken
 
     def changes_stored(self):
         cdef Entry** entries = <Entry**>buf_ptr(&self.leaving)

@@ -14,8 +14,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Final
 
 from dynomite_mp.disk import layout
+from dynomite_mp.disk.checkpoint import Checkpoint
 from dynomite_mp.disk.data_set import DataSet
-from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.pace import Pace
 
 log = logging.getLogger("dynomite_mp.disk")
@@ -45,28 +45,30 @@ class Upkeep:
         self.pace = Pace(self._changes_most)
         self._writer, self._compactor = ThreadPoolExecutor(1, "writer"), ThreadPoolExecutor(1, "compactor")
         self._writing: Future[None] | None = None
-        self._unwritten: tuple[Changes, bytes, int] | None = None
+        self._unwritten: tuple[Checkpoint, bytes, int] | None = None
         self._dropping: Future[int] | None = None
         self._compacting: Future[None] | None = None
         self._due_s = time.monotonic()  # of a checkpoint
         self._looked_s = 0.0
-        self._swept: dict[bytes, None] = {}
-        self._sweep_at, self._sweep_ms, self._first_listed = layout.EXPIRIES, 0, layout.EXPIRIES * 2
+        self._swept: list[bytes] = []  # rows of the list of expiries
+        self._sweep_at, self._sweep_ms = layout.EXPIRIES, 0
         self._spaces: list[int] = []  # when no row was in any other
         self._stored_spaces = self._written_spaces = self._dropped_from = self._spaces
         self._removed = self._compacted = 0
         self._failure = self._lack = ""
         self._checkpoints = 0
+        self._is_settling = False  # for a checkpoint
         self.is_hurried = False
         """Somebody wants a checkpoint."""
 
     @property
     def is_busy(self) -> bool:
         """Whether the next tick has something to do at once."""
-        return self._may_sweep() and self._sweep_ms < self._records.now_ms
+        return self._is_settling or self._has_expired()
 
     def after_turn(self) -> None:
-        if self._records.changed_bytes > self._changes_most or self._data.journal.size_bytes > JOURNAL_MOST:
+        is_full = self._records.changed_bytes > self._changes_most or self._data.journal.size_bytes > JOURNAL_MOST
+        if is_full or self._is_settling:
             self._checkpoint()
         self._records.shrink(self._room_bytes)
 
@@ -77,6 +79,7 @@ class Upkeep:
         if data.bench.has_ended:
             raise ConnectionError("the workbench has ended")
         self._make_room()
+        data.loans.settle_new(are_all=False)
         self._sweep(now_s + SWEEP_S)
         self._look_at_writer()
         has_changes = self._records.changed_bytes or self._swept or data.loans.has_changes
@@ -114,10 +117,11 @@ class Upkeep:
 
     def _checkpoint(self) -> None:
         self._look_at_writer()
-        if self._unwritten is not None or self._lack:
+        self._is_settling = self._unwritten is None and not self._lack
+        if not (self._is_settling and self._data.loans.settle_some()):
             return
         data, records, began_s = self._data, self._records, time.monotonic()
-        self.is_hurried = False
+        self.is_hurried = self._is_settling = False
         data.state.segment += 1
         state = data.settle()
         data.loans.take_back(data.loans.strings())
@@ -126,18 +130,16 @@ class Upkeep:
         data.journal.begin_next(records.take_notes())
         self._due_s = began_s + max(CHECKPOINT_S, SETTLE_SHARE * (time.monotonic() - began_s))
         self.pace.began(records.changed_bytes, began_s)
-        rows, expiries = records.take_changes()
-        listed = sorted((self._swept | dict(expiries)).items())
-        self._first_listed = next((row for row, value in listed if value is not None), layout.EXPIRIES * 2)
-        self._swept, self._written_spaces = {}, data.state.spaces
-        self._unwritten = ([*rows, *listed], state, data.state.segment)
+        changes = records.take_changes()
+        changes.remove(self._swept)
+        self._swept, self._written_spaces = [], data.state.spaces
+        self._unwritten = (changes, state, data.state.segment)
         self._writing = self._writer.submit(self._write, *self._unwritten)
 
-    def _write(self, changes: Changes, state: bytes, segment: int) -> None:
+    def _write(self, changes: Checkpoint, state: bytes, segment: int) -> None:
         data = self._data
         data.journal.sync()
-        if changes:
-            data.engine.write(changes)
+        data.engine.write(changes)
         data.engine.write([(layout.STATE_ROW, state)])
         data.journal.drop_before(segment)
 
@@ -148,14 +150,14 @@ class Upkeep:
         if isinstance(problem, ConnectionError):
             raise problem
         self._refuse(f"the engine does not take writes: {problem}" if problem else "", self._lack)
-        if problem is None:
+        if problem is None and self._unwritten is not None:
+            if first_ms := self._unwritten[0].first_expiry_ms:
+                self._sweep_at = min(self._sweep_at, layout.expiry_row(first_ms, b""))
+                self._sweep_ms = min(self._sweep_ms, first_ms)
             self._records.changes_stored()
             self.pace.ended(time.monotonic())
             self._unwritten, self._stored_spaces = None, self._written_spaces
             self._checkpoints += 1
-            if self._first_listed < layout.EXPIRIES * 2:
-                self._sweep_at = min(self._sweep_at, self._first_listed)
-                self._sweep_ms = min(self._sweep_ms, layout.expiry_of(self._first_listed))
 
     def _refuse(self, failure: str, lack: str) -> None:
         if (failure, lack) != (self._failure, self._lack):
@@ -179,21 +181,19 @@ class Upkeep:
     def _make_room(self) -> None:
         loans = self._data.loans
         while (lent_bytes := loans.used_bytes()) > self._cache_bytes // 2 and len(self._records.lent) > 1:
-            if not loans.are_settled(oldest := loans.oldest()):
-                self._data.settle()
-            loans.take_back(oldest)
+            loans.take_back(loans.oldest())
         self._room_bytes = self._cache_bytes - min(lent_bytes, self._cache_bytes // 2)
 
     # ---- the disk
 
-    def _may_sweep(self) -> bool:
+    def _has_expired(self) -> bool:
         has_room = len(self._swept) < SWEPT_MOST and self._records.changed_bytes < self._changes_most
-        return has_room and self._records.refusal is None
+        return has_room and self._records.refusal is None and self._sweep_ms < self._records.now_ms
 
     def _sweep(self, until_s: float) -> None:
         """To read an expired key removes it."""
         records = self._records
-        while self.is_busy and time.monotonic() < until_s:
+        while self._has_expired() and time.monotonic() < until_s:
             count = max(1, min(SWEPT_AT_ONCE, (4 << 20) // (records.mean_bytes + 1)))
             listed = [row for row, _ in self._data.engine.after(self._sweep_at, count)]
             due = [row for row in listed if layout.expiry_of(row) < records.now_ms]
@@ -201,7 +201,7 @@ class Upkeep:
             records.get([row for row in rows if row not in records.lent])
             for row in records.lent.keys() & rows:
                 self._data.loans.doubt(row)
-            self._swept |= dict.fromkeys(due)
+            self._swept += due
             if due:
                 self._sweep_at = due[-1] + b"\0"
             if len(due) < count:

@@ -72,8 +72,11 @@ def main(argv: Sequence[str]) -> int:
     (engines, is_short), findings = chosen_engines(argv, TITLE), Findings()
     rounds = 3 if is_short else 5
     for (engine, name), (cost, times) in compare(engines, ("SET", "GET"), rounds, 600_000).items():
-        goal = GOALS.get(engine, times)
-        findings.check(times <= goal, f"{engine} {name}: {cost:.2f} us, {times:.2f} x (at most {goal:.1f})")
+        line = f"{engine} {name}: {cost:.2f} us, {times:.2f} x"
+        if engine in GOALS:
+            findings.check(times <= GOALS[engine], f"{line} (at most {GOALS[engine]:g})")
+        else:
+            print(f"     {line}")
     if not is_short:
         for (engine, name), (cost, times) in compare(
             engines, LINES, 3, 200_000, datastore_cache_bytes=LEAST_BYTES

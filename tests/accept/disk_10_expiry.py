@@ -41,16 +41,21 @@ def keep_asking(store: DiskStore, waits: list[float], over: threading.Event) -> 
             waits.append(time.monotonic() - began_s)
 
 
+def write_of(number: int, rng: random.Random) -> list[tuple[bytes, ...]]:
+    """One of five is a hash."""
+    key, value = b"key:%d" % number, rng.randbytes(100)
+    return (
+        [(b"SET", key, value, b"EX", b"20")] if number % 5 else [(b"HSET", key, b"f", value), (b"EXPIRE", key, b"20")]
+    )
+
+
 def run(store: DiskStore, keys: int) -> tuple[bool, str]:
     rng, waits, over = random.Random(1), [], threading.Event()
     (asker := threading.Thread(target=keep_asking, args=(store, waits, over))).start()
     try:
         with store.connect() as client:
             for first in range(0, keys, 1000):
-                many(
-                    client,
-                    [(b"SET", b"key:%d" % n, rng.randbytes(100), b"EX", b"20") for n in range(first, first + 1000)],
-                )
+                many(client, [words for number in range(first, first + 1000) for words in write_of(number, rng)])
         due_s = time.monotonic() + 20
         store.checkpoint()
         before = size_of(store.directory)

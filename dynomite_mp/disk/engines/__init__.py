@@ -4,10 +4,10 @@ One thread reads while another one writes. What is being written need not be see
 it until `write` has returned.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-Changes = Sequence[tuple[bytes, bytes | None]]
+Changes = Iterable[tuple[bytes, bytes | None]]
 """Rows and their values; None removes one. No row comes twice."""
 
 

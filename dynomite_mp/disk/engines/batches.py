@@ -9,10 +9,13 @@ ROWS_MOST: Final = 2000
 BYTES_ENOUGH: Final = 1 << 20
 
 
-def batches(changes: Changes) -> Iterator[Changes]:
-    first = size = 0
-    for end, (_, value) in enumerate(changes, 1):
-        size += len(value) if value else 0
-        if size >= BYTES_ENOUGH or end - first == ROWS_MOST or end == len(changes):
-            yield changes[first:end]
-            first, size = end, 0
+def batches(changes: Changes, rows_most: int = ROWS_MOST) -> Iterator[list[tuple[bytes, bytes | None]]]:
+    part, size = [], 0
+    for change in changes:
+        part.append(change)
+        size += len(change[1] or b"")
+        if size >= BYTES_ENOUGH or len(part) == rows_most:
+            yield part
+            part, size = [], 0
+    if part:
+        yield part

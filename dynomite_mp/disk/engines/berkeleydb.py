@@ -10,6 +10,7 @@ from typing import Final
 from berkeleydb import db
 
 from dynomite_mp.disk.engines import Changes
+from dynomite_mp.disk.engines.batches import batches
 from dynomite_mp.store.engines import DiskOptions
 
 ROWS_AT_ONCE: Final = 64
@@ -54,9 +55,9 @@ class Opened:
         return found
 
     def write(self, changes: Changes) -> None:
-        for first in range(0, len(changes), ROWS_AT_ONCE):
+        for part in batches(changes, ROWS_AT_ONCE):
             with self:
-                self._write(changes[first : first + ROWS_AT_ONCE])
+                self._write(part)
         self._home.txn_checkpoint(0, 0, db.DB_FORCE)
 
     def _write(self, changes: Changes) -> None:

@@ -32,9 +32,10 @@ class Opened:
             return list(itertools.islice(cursor, count)) if cursor.set_range(position) else []
 
     def write(self, changes: Changes) -> None:
-        for first in range(0, len(changes), self._pages_most):
+        left = iter(changes)
+        while (first := next(left, None)) is not None:
             with self._db.begin(write=True) as writing:
-                for part in batches(changes[first : first + self._pages_most]):
+                for part in batches(itertools.chain([first], itertools.islice(left, self._pages_most))):
                     writing.cursor().putmulti([change for change in part if change[1] is not None])
                     for row, value in part:
                         if value is None:

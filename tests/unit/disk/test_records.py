@@ -42,7 +42,9 @@ def test_rows_and_records_have_the_bytes_of_format_1():
     record = b"\1\2\1\0\0\0\0\0\0\1\0\0\0kv"
     assert row.hex() == "00000003c3a38a34c479b7e2d91686c64aa392ff"
     assert records.take_notes() == b"\1\x23\0\0\0" + row + record
-    assert records.take_changes() == ([(row, record)], [(b"\xff\0\0\0\0\0\0\1\2" + row, b"")])
+    listed, taken = b"\xff\0\0\0\0\0\0\1\2" + row, records.take_changes()
+    taken.remove([listed, b"\xff", b"\xff"])
+    assert (list(taken), taken.first_expiry_ms) == ([(row, record), (b"\xff", None), (listed, b"")], 258)
 
 
 def test_records_equal_a_dictionary_whatever_leaves_memory_and_whenever_checkpoints_end():
@@ -60,13 +62,13 @@ def test_records_equal_a_dictionary_whatever_leaves_memory_and_whenever_checkpoi
         elif step < 0.72 and unwritten is None:
             unwritten = records.take_changes()
         elif step < 0.74 and unwritten is not None:
-            engine.write(unwritten[0] + unwritten[1])
+            engine.write(unwritten)
             unwritten = records.changes_stored()
         elif step < 0.76:
             records.shrink(0)
         assert records.get([row]) == [model.get(row)]
     for changes in (unwritten, None):
-        engine.write([change for part in changes or records.take_changes() for change in part])
+        engine.write(changes or records.take_changes())
         records.changes_stored()
     expiries = {row: Record.of(record).expires_ms for row, record in model.items() if Record.of(record).expires_ms}
     assert engine == model | {layout.expiry_row(at_ms, row): b"" for row, at_ms in expiries.items()}
