@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.harness import AddressBlock, Node, Nodes
+from tests.e2e.preloaded import Preloaded
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -27,6 +28,12 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
                 if isinstance(node, Node):
                     report.sections.append(("log of the node", node.tail()))
     return report
+
+
+@pytest.fixture(scope="session", autouse=True)
+def preloaded() -> Iterator[None]:
+    with Preloaded.for_all_nodes():
+        yield
 
 
 @pytest.fixture(scope="session")

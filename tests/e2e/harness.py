@@ -34,6 +34,7 @@ from dynomite_mp.figures import status
 from dynomite_mp.ipc.segment import forget, slab_name
 from dynomite_mp.ipc.slab import Slab, SlabError
 from dynomite_mp.local_cluster.addresses import LOCKS as BLOCKS
+from tests.e2e.preloaded import Adopted, Preloaded
 
 T = TypeVar("T")
 
@@ -211,7 +212,7 @@ class Node:
         self.environ = {"PYTHONPATH": str(REPO), **(environ or {})}
         self.log_path = directory / "node.log"
         self.conf_path = directory / "node.yml"
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | Adopted | None = None
         directory.mkdir(parents=True, exist_ok=True)
 
     def __repr__(self) -> str:
@@ -222,7 +223,12 @@ class Node:
     def start(self, *arguments: str, wait: bool = True, timeout_s: float = 20.0) -> Self:
         """`dynomite-mp start --conf`; with `wait` until every process is running and clients are accepted."""
         self.write_conf()
-        self.spawn("start", "--conf", str(self.conf_path), *arguments)
+        arguments = ("start", "--conf", str(self.conf_path), *arguments)
+        if Preloaded.current and self.program == PRODUCT and self.environ == {"PYTHONPATH": str(REPO)}:
+            assert self.process is None or self.process.poll() is not None, f"{self} runs already"
+            self.process = Preloaded.current.run(arguments, {**os.environ, **self.environ}, self.log_path)
+        else:
+            self.spawn(*arguments)
         if wait:
             self.wait_ready(timeout_s)
         return self

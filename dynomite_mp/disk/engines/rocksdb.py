@@ -29,8 +29,8 @@ class Opened:
         how.set_keep_log_file_num(2)
         how.set_max_log_file_size(1 << 20)
         self._db: Any = rocksdict.Rdict(str(options.engine_directory), how)
-        self._writing: Any = rocksdict.WriteOptions()
-        self._writing.disable_wal = self._writing.no_slowdown = True
+        self._writing = rocksdict.WriteOptions()
+        self._writing.disable_wal = self._writing.no_slowdown = True  # type: ignore[method-assign,assignment]
 
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
         found: list[bytes | None] = self._db.get(list(rows))
