@@ -53,7 +53,6 @@ STEADY_S = LIMITS[Role.IO].steady_ms / 1000
 BEFORE_S = (0.5, 2.0)  # of load, at least and at most
 AFTER_S = 1.0
 SHOWN = 6
-COUNT = "return #redis.call('KEYS', ARGV[1])"
 KNOWN, STATE_SHOWN = 3, 700  # keys of which nodes are asked what they know, and characters of an answer
 WHOLE_MOST = 1000  # keys; to read more takes so long that others would have been mended meanwhile
 VALUE_OF = {b"count": (b"GET",), b"list": (b"LLEN",), b"zset": (b"ZSCORE", b"member")}
@@ -333,7 +332,7 @@ def empty(cluster: Cluster) -> None:
 
 def count(node: Node) -> int:
     with node.store() as store:
-        return int(store.call("EVAL", COUNT, 0, PREFIX + b"*"))
+        return len(store.call("KEYS", PREFIX + b"*"))
 
 
 # ---- all of them -----------------------------------------------------------------------------------------------------

@@ -299,6 +299,10 @@ class ReplicationWorker(Worker):
         if reason == COPY_UNHEARD:
             self.repairs.unheard.want(key)
             return
+        if key == messages.ANY_KEY and reason == COPY_FORGOTTEN:
+            if self.config.is_on_disk:
+                self.warm_up.forget_identity()
+            return
         if key == messages.ANY_KEY:
             self.hints.lane(self.calls.local_address).log.mark_dirty(DirtyReason.SCRIPT, now_ms())
             return

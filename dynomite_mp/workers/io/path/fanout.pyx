@@ -43,7 +43,7 @@ from dynomite_mp.proto.command_lookup cimport (
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan
 from dynomite_mp.proto.verdicts cimport (
-    FATE_AWAY, FATE_LARGE, FATE_MISFIT, FATE_OPEN, FATE_UNDONE, STAND_IN_NONE, STAND_IN_OK,
+    FATE_AWAY, FATE_LARGE, FATE_MISFIT, FATE_UNDONE, STAND_IN_NONE, STAND_IN_OK,
 )
 from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.codes cimport (
@@ -653,7 +653,7 @@ cdef class Fanout:
         as_asked(slot, &p, &n)
         if slot.is_write:
             self.order.answered((<DatastoreConn>target).group, slot.bucket, slot.is_write == 2)
-            self.missed.unsure.refused_late(p, n, FATE_OPEN)    # a datastore that keeps its identity is not filled
+            self.missed.unsure.unanswered(p, n)
         elif slot.spreads:
             self.spread.has_arrived(slot, p, n)
         if request == NULL:

@@ -25,11 +25,13 @@ cdef class UnsureKeys:
     cdef int noted                  # keys in the journal of those that are wanted
     cdef bint mending               # keys may be due
     cdef uint64_t refused_ns        # when the datastore last took no value
+    cdef uint64_t unanswered_ns
 
     cdef int note_late(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int copy_keys(self, Request* request, const char* p, size_t n, int reason) except -1
     cdef int executed_late(self, const char* p, size_t n) except -1
     cdef int refused_late(self, const char* p, size_t n, int fate) except -1
+    cdef int unanswered(self, const char* p, size_t n) except -1
     cdef int refused(self, Request* request, const char* p, size_t n, int fate) except -1
     cdef int value_refused(self, uint32_t token, bytes key, int fate) except -1
     cdef int mend_keys(self, const CommandRow* row, Request* request, const char* p, size_t n, int reason) except -1

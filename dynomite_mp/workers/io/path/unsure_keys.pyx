@@ -34,6 +34,8 @@ from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport UNFIT_KIND, Request, untold_racks
 
+from dynomite_mp.ipc.messages import ANY_KEY
+
 
 cdef enum:
     WANTED_MOST = 1000              # in the journal, besides those that are wanted still
@@ -78,12 +80,24 @@ cdef class UnsureKeys:
         return self.mend_keys(row, NULL, p, n, REASON_DOUBT)
 
     cdef int refused_late(self, const char* p, size_t n, int fate) except -1:
-        """A write was given up, and the datastore has refused it since; or the connection has ended without a reply. It
-        counts as applied when it comes again, as it may have already."""
+        """A write was given up, and the datastore has refused it since. It counts as applied when it comes again, as it
+        may have already."""
         cdef const CommandRow* row = row_of(self.protocol, p, n)
         if not (self.stamps.is_stamping and fate & FATE_OPEN) or row == NULL or row.access != ACCESS_WRITE:
             return 0
         return self.mend_keys(row, NULL, p, n, COPY_FORGOTTEN)
+
+    cdef int unanswered(self, const char* p, size_t n) except -1:
+        """The datastore's connection has ended before the reply to a write; one that keeps its identity is not filled
+        for that. Another rack has the key whole. Another datacenter may lack what was answered here, so that a copy of
+        a key that is being written could lose writes: there it is filled nevertheless."""
+        if self.owners.table.racks > 1:
+            return self.refused_late(p, n, FATE_OPEN)
+        if self.owners.table.has_remote and self.owners.remote is not None and self.unanswered_ns != self.path.now_ns:
+            self.unanswered_ns = self.path.now_ns
+            self.owners.remote.key_copy(0, ANY_KEY, COPY_FORGOTTEN)
+            self.path.want_turn()
+        return 0
 
     cdef int refused(self, Request* request, const char* p, size_t n, int fate) except -1:
         """The own datastore has answered an error to a write that the table has noted, under each of its keys."""

@@ -117,6 +117,11 @@ class WarmUp:
         if self._mode is not WarmUpMode.OFF and not self._state_file.exists():
             self._state_file.write_text(why + "\n")
 
+    def forget_identity(self) -> None:
+        """The datastore may lack writes that count as applied: it is filled, whichever it says it is."""
+        self._identity = self._whole = b"forgotten"
+        self._identity_file.write_bytes(self._identity)
+
     def is_whole(self, identity: bytes) -> bool:
         """Whether the datastore of this identity has what it is to have, as far as other racks could fill it.
         One that was started since may look empty, and its node still remembers what it had."""
