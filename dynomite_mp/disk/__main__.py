@@ -1,5 +1,6 @@
 """The store as a process: `python -m dynomite_mp.disk FILE`, with the options that the supervisor has put there."""
 
+import ctypes
 import gc
 import logging
 import os
@@ -17,6 +18,9 @@ from dynomite_mp.errors import DynomiteError
 from dynomite_mp.store.engines import DiskOptions
 
 SWITCH_S = 0.0005  # so long the writer may keep requests waiting, each time that they need Python's lock
+MALLOC = {-8: 2, -3: 1 << 20, -1: 8 << 20}
+"""Arenas, from which size a block is mapped by itself, and how much is kept at the end of the heap: left to itself
+glibc keeps the largest checkpoint, and the largest compaction of each thread, for good."""
 
 
 def serve(options: DiskOptions) -> None:
@@ -34,6 +38,8 @@ def main() -> None:
     options = DiskOptions.of(Path(sys.argv[1]).read_text())
     setproctitle(f"{options.title} ({options.engine})")
     sys.setswitchinterval(SWITCH_S)
+    for option, value in MALLOC.items():
+        getattr(ctypes.CDLL(None), "mallopt", lambda *_: 0)(option, value)  # musl has none, and needs none
     log.setup("datastore")
     code = 1
     try:

@@ -24,7 +24,8 @@ class Opened:
         how = rocksdict.Options(raw_mode=True)
         how.create_if_missing(True)
         how.set_block_based_table_factory(tables)
-        how.set_write_buffer_size(max(options.cache_bytes // 8, 1 << 20))
+        how.set_write_buffer_size(max(options.cache_bytes // 16, 1 << 20))
+        how.set_compaction_readahead_size(256 << 10)  # for each of its files
         how.set_compression_type(rocksdict.DBCompressionType.lz4())
         how.set_keep_log_file_num(2)
         how.set_max_log_file_size(1 << 20)
