@@ -1,11 +1,13 @@
 """Nodes with their data on disk, in one cluster with a Valkey: the short form of `make accept TOPIC=disk`."""
 
 import contextlib
+import os
+import signal
 
 import pytest
 
 from tests.accept import disk_05_kills, disk_07_mixed
-from tests.accept.cluster_parts import many, running_cluster
+from tests.accept.cluster_parts import figures, many, running_cluster
 from tests.accept.lost_08_repair import compare, damage_of, run_all
 from tests.accept.one_node import Findings
 from tests.e2e.harness import wait_for
@@ -13,17 +15,33 @@ from tests.load.disk_store import Engines
 
 
 @contextlib.contextmanager
-def racks(*names):
+def racks(*names, layout=disk_07_mixed.ONE_EACH):
     with (
         contextlib.closing(Engines()) as engines,
-        running_cluster(disk_07_mixed.ONE_EACH, prepare=engines.giving(names)) as cluster,
+        running_cluster(layout, prepare=engines.giving(names)) as cluster,
     ):
         yield cluster, engines
         assert not any("Traceback" in node.log() for node in cluster.nodes)
 
 
+@pytest.mark.parametrize("layout", [disk_07_mixed.ONE_EACH, {"dc1": {"a": "o"}, "dc2": {"a": "o"}}], ids=["3", "2x1"])
+def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
+    with racks("lmdb", layout=layout) as (cluster, _):
+        first, *_, victim = cluster.nodes
+        pid, before = victim.pid_of("datastore"), figures(victim)["write_requests"]
+        os.kill(pid, signal.SIGSTOP)
+        with first.connect() as client:
+            client.send_raw(b"".join(b"INCR %d\r\n" % number for number in range(20)))
+            wait_for(lambda: figures(victim)["write_requests"] > before)
+            os.kill(pid, signal.SIGKILL)
+            assert [client.reply() for _ in range(20)] == [1] * 20
+        wait_for(lambda: victim.pid_of("datastore") not in (0, pid) and disk_05_kills.identity_of(victim))
+        cluster.wait_equal()
+        assert [first.call("GET", number) for number in range(20)] == [b"1"] * 20
+
+
 @pytest.mark.timeout(180)
-def test_writes_that_a_killed_store_had_not_answered_come_again_and_it_needs_no_filling():
+def test_a_store_that_is_killed_under_load_loses_nothing_and_needs_no_filling():
     with racks("lmdb", "rocksdb") as (cluster, engines):
         is_good, line = disk_05_kills.run(cluster, engines, 2, 1500, 0.3)
         assert is_good, line
