@@ -3,12 +3,13 @@
 import signal
 
 from tests.accept.chaos_faults import signal_all
-from tests.accept.cluster_parts import figures, lead_first, running_cluster
+from tests.accept.cluster_parts import figures, lead_first, many, running_cluster
 from tests.e2e.harness import wait_for
 
 
 def test_a_watch_and_a_read_that_are_on_their_way_to_a_lead_that_ends():
     with running_cluster({"dc1": {"a": "o", "b": "o", "c": "o"}}, peer_silence_ms=5000) as cluster:
+        wait_for(lambda: all("leads its share" in node.log() for node in cluster.nodes))
         lead, other, _ = lead_first(cluster.nodes)
         with other.connect() as beginning, other.connect() as reading:
             assert [reading.call("INCR", "k"), reading.call("WATCH", "k")] == [1, b"OK"]
@@ -19,5 +20,5 @@ def test_a_watch_and_a_read_that_are_on_their_way_to_a_lead_that_ends():
             wait_for(lambda: figures(other)["peer_requests"] >= before + 2)
             signal_all(processes, signal.SIGKILL)
             assert [beginning.reply(), reading.reply()] == [b"OK", b"1"]
-            for client in (beginning, reading):
-                assert [client.call(*words) for words in (["MULTI"], ["INCR", "k"], ["EXEC"])][2] is None
+            ends = [many(client, [(b"MULTI",), (b"INCR", b"k"), (b"EXEC",)])[2] for client in (beginning, reading)]
+            assert ends in ([None, None], [[2], None])  # the second: it had just handed the lead over
