@@ -19,6 +19,7 @@ from dynomite_mp.proto.redis.replies import NULLS, array_of, elements_of, encode
 from dynomite_mp.proto.redis.requests import integer_of, request
 
 SCRIPTS: Final = frozenset({"eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"})
+OF_CONSUMERS: Final = frozenset({"xclaim", "xautoclaim", "xreadgroup"})
 NOT_FOR_SCRIPTS: Final = "-select -move -swapdb -flushdb -flushall -keys -scan -randomkey -dbsize -migrate"
 SCRIPT_USER: Final = request("ACL", "SETUSER", "script", "on", "nopass", "&*", "+@all", *NOT_FOR_SCRIPTS.split())
 AS_SCRIPT, AS_STORE = request("AUTH", "script", "-"), request("AUTH", "default", "-")
@@ -51,7 +52,7 @@ class Jobs:
         """None: nobody can say which keys it reads."""
         is_write = row.access == "write"
         if row.key_spec == "1:1:1" and row.name not in ("dump", "restore", "move"):
-            return Order(Job((frame,), 0, ((database, words[1]),), is_write))
+            return Order(Job((frame,), 0, ((database, words[1]),), is_write, row.name in OF_CONSUMERS))
         found = frame_keys(frame)
         names = [(database, key) for key in found.keys]
         if found.refusal == "sort_by_other_keys":
@@ -60,7 +61,7 @@ class Jobs:
             rights = request(b"ACL", b"SETUSER", b"script", b"resetkeys", *map(_pattern, found.keys))
             return Order(Job((rights, AS_SCRIPT, frame, AS_STORE), 2, names, is_write), _explained)
         if row.name in FORMS:
-            return Order(Job((MULTI, frame, EXEC), 2, names, is_write), _only)
+            return Order(Job((MULTI, frame, EXEC), 2, names, is_write, row.name in OF_CONSUMERS), _only)
         if row.name == "restore":
             frame = request(*words[:3], self._versions.fitted(words[3]), *words[4:])
         names += _elsewhere(row.name, words)

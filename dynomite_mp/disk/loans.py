@@ -46,6 +46,8 @@ class Job(NamedTuple):
     reply_at: int
     names: Sequence[Name]
     is_write: bool
+    may_be_unlogged: bool = False
+    """Redis logs neither a consumer that has claimed nothing, nor that it was given its entries once more."""
 
 
 @dataclass(slots=True)
@@ -134,6 +136,8 @@ class Loans:
                 loan = Loan(*name)
                 self._new.append(row)
             self._lent[row] = loan
+            if job.may_be_unlogged:
+                self._changed[row] = None
         self._jobs.append(job)
 
     def finish(self, database: int, protocol: int) -> list[bytes]:
@@ -160,6 +164,7 @@ class Loans:
         now_ms, refusals, late = int(time.time() * 1000), {}, []
         for (row, record), reply in zip(found, said, strict=True):
             if is_error(reply):
+                self._changed.pop(row, None)
                 refusals[self._lent.pop(row).database, record.key] = b"-ERR the stored value is not taken: " + reply[1:]
             elif 0 < record.expires_ms <= now_ms:  # it may never have been there, and then no log says that it went
                 late += [self._select(row), request(b"DEL", record.key)]

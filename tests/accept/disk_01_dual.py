@@ -29,11 +29,13 @@ TITLE = "1: random commands get the replies of a bare server, through kills and 
 OF_NODES = {b"client", b"acl", b"auth", b"wait", b"unsubscribe", b"punsubscribe", b"sunsubscribe"}
 OF_NODES |= {b"blmove", b"brpoplpush", b"zscan"}
 """A node answers these itself; the order of ZSCAN depends on a value's history."""
+SHOW_CONSUMERS = (b"xinfo", b"xgroup")
+"""A kill may take what Redis does not log of them."""
 REFUSED = b"datastore_engine: valkey"
 DATABASES = (0, 1, 2)
 
 
-def dual_run(store: DiskStore, count: int, crashes: int, seed: int) -> list[str]:
+def dual_run(store: DiskStore, count: int, crashes: int, seed: int, *, kills: bool = True) -> list[str]:
     rng, found, left = random.Random(seed), [], count
     with BareStore(binary=workbench(), options=("--hz", "500")) as bare, contextlib.ExitStack() as stack:
 
@@ -57,9 +59,11 @@ def dual_run(store: DiskStore, count: int, crashes: int, seed: int) -> list[str]
             for steps in pipeline:
                 replies, left = list(itertools.islice(said, len(steps))), left - len(steps)
                 if not any(reply.kind == "-" and REFUSED in reply.value for reply in replies):
-                    found += differences(steps, replies, theirs.send([step.args for step in steps]))
+                    wanted = theirs.send([step.args for step in steps])
+                    if not (kills and any(step.args[0].lower() in SHOW_CONSUMERS for step in steps)):
+                        found += differences(steps, replies, wanted)
             if rng.random() < crashes * len(pipeline) / count:
-                assert rng.random() < 0.8 or store.end() == 0, store.log()
+                assert kills or store.end() == 0, store.log()
                 store.crash()
                 ours, theirs = pair()
             elif rng.random() < 0.02:
@@ -87,15 +91,16 @@ def differing(store: DiskStore, bare: BareStore) -> list[str]:
 
 def main(argv: Sequence[str]) -> int:
     (engines, is_short), findings = chosen_engines(argv, TITLE), Findings()
-    count, crashes = (5000, 3) if is_short else (30_000, 15)
+    count, crashes = (5000, 3) if is_short else (20_000, 10)
     for seed, engine in enumerate(engines):
-        for cache_bytes in (16 << 20, 1 << 16):
+        for cache_bytes, kills in ((16 << 20, True), (1 << 16, True), (1 << 16, False)):
             with (
                 tempfile.TemporaryDirectory() as folder,
                 running_store(engine, Path(folder), cache_bytes=cache_bytes) as store,
             ):
-                found = dual_run(store, count, crashes, seed + cache_bytes)
+                found = dual_run(store, count, crashes, seed + cache_bytes, kills=kills)
                 print(*found[:12], sep="\n", end="\n" * bool(found))
-                line = f"{engine}, {cache_bytes >> 10} KiB of memory: {len(found)} of {count} differ"
+                how = "killed" if kills else "ended"
+                line = f"{engine}, {cache_bytes >> 10} KiB, {how}: {len(found)} of {count} differ"
                 findings.check(not found and "Traceback" not in store.log(), line)
     return findings.code

@@ -1,4 +1,4 @@
-"""A client that watches gets no error for the loss of the lead: libraries try again after a null, not after an error."""
+"""A client that watches gets no error for the loss of the lead: libraries try again after a null only."""
 
 import signal
 
