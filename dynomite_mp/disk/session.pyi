@@ -1,7 +1,8 @@
-from typing import Any
+from typing import Any, final
 
 from dynomite_mp.disk.records import Records
 
+@final
 class Session:
     """`others` has `serve(session, words, frame)` and `finish()` of other_commands."""
 

@@ -50,4 +50,6 @@ cdef class Placing:
     cdef size_t group_room
 
     cdef int place(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place) except -2
+    cdef int place_each(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place, bint is_each,
+                        bint is_begun) except -2
     cdef bint add_group(self, uint64_t group) noexcept

@@ -35,12 +35,7 @@ cdef class Placing:
         groups[:group_count] says of every key with which others it may.
         """
         cdef Span key
-        cdef KeyWalk walk
-        cdef int64_t index
         cdef int found = self.stamps.path.protocol.first_key(p, scan, row, &key)
-        cdef uint64_t group
-        cdef uint32_t token
-        cdef bint is_split = False
         cdef bint is_begun = False
         # With other datacenters each key of a write goes the way that it goes alone, lest two writes of it overtake
         # each other there.
@@ -73,6 +68,16 @@ cdef class Placing:
                 and self.owners.table.is_node_rack and self.owners.shard_count == 1 and not is_each):
             place.is_wide = place.has_several = scan.argc > 2   # all keys have the same owners: none is hashed
             return 0
+        return self.place_each(p, scan, row, place, is_each, is_begun)
+
+    cdef int place_each(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place, bint is_each,
+                        bint is_begun) except -2:
+        cdef Span key
+        cdef KeyWalk walk
+        cdef int64_t index
+        cdef uint64_t group
+        cdef uint32_t token
+        cdef bint is_split = False
         if self.stamps.path.protocol.walk_keys(&walk, p, scan, row) < 0:
             return scan.error_code
         self.group_count = 0

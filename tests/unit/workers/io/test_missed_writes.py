@@ -8,6 +8,7 @@ import hiredis
 import pytest
 import pytest_asyncio
 
+from dynomite_mp.ipc.message_codec import COPY_FORGOTTEN
 from dynomite_mp.proto.dnode.frames import DnodeFrame
 from dynomite_mp.workers.io.path.missed_writes import HINT_MISSED, HINT_REFUSED, HINT_UNKNOWN
 from tests.unit.workers.io.io_stage import Client
@@ -187,7 +188,11 @@ async def test_an_error_of_all_replicas_is_none(stage: ReplicaStage) -> None:
 async def test_the_own_datastore_is_a_replica_like_any_other(stage: ReplicaStage) -> None:
     client, frames = await incr(stage)
     stage.store.drop_connections()
-    assert is_hint(await stage.record(), HINT_UNKNOWN, "127.0.0.1:8101")
+    found = []
+    await stage.until(lambda: found.extend(stage.records()) or len(found) > 1)
+    (name, (_token, *copy)), hint = found
+    assert (name, copy) == ("key_copy", [b"k", COPY_FORGOTTEN])  # sent again, it would count as applied
+    assert is_hint(hint, HINT_UNKNOWN, "127.0.0.1:8101")
     stage.peers[0].reply(frames[0], b":1\r\n")
     assert await client.reply() == 1
 

@@ -7,7 +7,8 @@ import pytest
 
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.enums import Missing
-from dynomite_mp.ipc.messages import REASON_DOUBT
+from dynomite_mp.ipc.message_codec import COPY_FORGOTTEN
+from dynomite_mp.ipc.messages import ANY_KEY, REASON_DOUBT
 from tests.unit.workers.io.replica_stage import ReplicaStage
 
 
@@ -27,8 +28,10 @@ async def test_a_write_of_unknown_outcome_has_its_key_compared_there(tmp_path: P
         stage.store.drop_connections()
         with pytest.raises(hiredis.ReplyError, match="outcome unknown"):
             raise await client.reply()
-        name, (_token, key, reason) = await stage.record()
-        assert (name, key, reason) == ("key_copy", b"k", REASON_DOUBT)
+        found = []
+        await stage.until(lambda: found.extend(stage.records()) or len(found) > 1)
+        told = [(name, key, reason) for name, (_token, key, reason) in found]
+        assert told == [("key_copy", ANY_KEY, COPY_FORGOTTEN), ("key_copy", b"k", REASON_DOUBT)]
 
 
 async def test_what_the_datastore_executes_after_all_is_compared_then(tmp_path: Path) -> None:
