@@ -48,7 +48,6 @@ class DataSet:
         functions = [request("FUNCTION", "RESTORE", self.state.functions)] if self.state.functions else []
         self.bench, self.versions = _workbench(options, functions, replay)
         self.loans = Loans(self.records, self.bench, self.versions, replay.loans)
-        self.loans.has_new_functions = True  # commands of the journal may have loaded some
         self.state.boot = boot if options.sync_ms else ""
         self.records.now_ms = int(time.time() * 1000)
         self.settle()

@@ -3,8 +3,8 @@
     a command's keys --RESTORE--> workbench --its log--> the journal: so a write costs its own size, not the value's
                        records <--DUMP-- settled: for a checkpoint, and when room is made there
 
-A key is lent from its first such command until room is needed, a string until the next checkpoint. Meanwhile its record
-is what the journal's commands are applied to after a crash (`Replay`), and nothing else.
+A key is lent from its first such command until room is needed; each checkpoint takes some strings back. Meanwhile its
+record is what the journal's commands are applied to after a crash (`Replay`), and nothing else.
 
 A script sees only the keys that it declares: any other might be on the disk. The workbench's own rights see to that.
 """
@@ -121,7 +121,7 @@ class Loans:
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
         self._is_measured = False
         self._used_bytes = 0
-        self.has_new_functions = bool(found)
+        self.has_new_functions = True  # commands of the journal may have loaded some
 
     @property
     def has_changes(self) -> bool:
