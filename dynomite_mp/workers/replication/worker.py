@@ -300,8 +300,7 @@ class ReplicationWorker(Worker):
             self.repairs.unheard.want(key)
             return
         if key == messages.ANY_KEY and reason == COPY_FORGOTTEN:
-            if self.config.is_on_disk:
-                self.warm_up.forget_identity()
+            self.warm_up.forget_identity()
             return
         if key == messages.ANY_KEY:
             self.hints.lane(self.calls.local_address).log.mark_dirty(DirtyReason.SCRIPT, now_ms())

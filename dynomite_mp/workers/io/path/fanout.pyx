@@ -653,7 +653,7 @@ cdef class Fanout:
         as_asked(slot, &p, &n)
         if slot.is_write:
             self.order.answered((<DatastoreConn>target).group, slot.bucket, slot.is_write == 2)
-            self.missed.unsure.unanswered(p, n)
+            self.missed.unsure.unanswered(request if slot.is_unsent else NULL, p, n)
         elif slot.spreads:
             self.spread.has_arrived(slot, p, n)
         if request == NULL:

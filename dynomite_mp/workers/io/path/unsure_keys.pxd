@@ -31,7 +31,7 @@ cdef class UnsureKeys:
     cdef int copy_keys(self, Request* request, const char* p, size_t n, int reason) except -1
     cdef int executed_late(self, const char* p, size_t n) except -1
     cdef int refused_late(self, const char* p, size_t n, int fate) except -1
-    cdef int unanswered(self, const char* p, size_t n) except -1
+    cdef int unanswered(self, Request* unsent, const char* p, size_t n) except -1
     cdef int refused(self, Request* request, const char* p, size_t n, int fate) except -1
     cdef int value_refused(self, uint32_t token, bytes key, int fate) except -1
     cdef int mend_keys(self, const CommandRow* row, Request* request, const char* p, size_t n, int reason) except -1

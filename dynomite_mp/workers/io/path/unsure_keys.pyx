@@ -87,12 +87,14 @@ cdef class UnsureKeys:
             return 0
         return self.mend_keys(row, NULL, p, n, COPY_FORGOTTEN)
 
-    cdef int unanswered(self, const char* p, size_t n) except -1:
-        """The datastore's connection has ended before the reply to a write; one that keeps its identity is not filled
-        for that. Another rack has the key whole. Another datacenter may lack what was answered here, so that a copy of
-        a key that is being written could lose writes: there it is filled nevertheless."""
+    cdef int unanswered(self, Request* unsent, const char* p, size_t n) except -1:
+        """The datastore's connection has ended before the reply to a write, which counts as applied; `unsent`: its
+        request, if it has not left whole. Another rack has the key whole. Another datacenter may lack what was answered
+        here, so that a copy of a key that is being written could lose writes: from there the datastore is filled."""
         if self.owners.table.racks > 1:
             return self.refused_late(p, n, FATE_OPEN)
+        if unsent != NULL:                          # a value that the datastore breaks off must cost nobody a filling
+            return self.refused(unsent, p, n, FATE_OPEN) if unsent.stamp else 0
         if self.owners.table.has_remote and self.owners.remote is not None and self.unanswered_ns != self.path.now_ns:
             self.unanswered_ns = self.path.now_ns
             self.owners.remote.key_copy(0, ANY_KEY, COPY_FORGOTTEN)

@@ -31,6 +31,7 @@ from typing import Final
 from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.enums import Missing
 from dynomite_mp.ipc.messages import NO_EPISODE
+from dynomite_mp.store.question import DatastoreUnreachable
 from dynomite_mp.workers.replication.calls import CallError, PeerCalls
 from dynomite_mp.workers.replication.key_copies.copies import KeyCopies
 
@@ -154,6 +155,8 @@ class Returning:
     async def _take(self, step: Step, reason: str) -> None:
         try:
             await step(reason)
+        except DatastoreUnreachable as problem:
+            log.warning("on the way back: %s; it begins anew when the datastore is back", problem)
         except Exception:
             # A node that cannot be filled is still better than none; comparison mends what is missing.
             log.exception("on the way back: a step failed")

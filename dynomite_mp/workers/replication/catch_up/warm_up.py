@@ -59,6 +59,8 @@ NEW: Final = "this node is new"
 KEEPS_NOTHING: Final = "the datastore keeps nothing over a restart of the node"
 UNFINISHED: Final = "the last one was not finished"
 STARTED_ANEW: Final = "the datastore was started anew"
+UNANSWERED: Final = "the connection to the datastore ended during writes"
+FORGOTTEN: Final = b"forgotten"  # no datastore has this identity
 TOLD_POLL_S: Final = 0.01
 TOLD_S: Final = 5.0  # so long other datacenters may take for what they were sent
 AWAY_S: Final = 5.0  # all sources: then they are down, and who asks this node gets what it has
@@ -119,7 +121,7 @@ class WarmUp:
 
     def forget_identity(self) -> None:
         """The datastore may lack writes that count as applied: it is filled, whichever it says it is."""
-        self._identity = self._whole = b"forgotten"
+        self._identity = self._whole = FORGOTTEN
         self._identity_file.write_bytes(self._identity)
 
     def is_whole(self, identity: bytes) -> bool:
@@ -238,7 +240,7 @@ class WarmUp:
         if is_first and self._mode is WarmUpMode.FORCE:
             return "warm_up: force"
         if before and before != self._identity:
-            return STARTED_ANEW
+            return UNANSWERED if before == FORGOTTEN else STARTED_ANEW
         expected = await self._expected()
         if own * 2 >= expected:
             return ""
