@@ -267,7 +267,7 @@ class Config:
         " scripts with the same first key find them, and they are not compared or copied.", live="workers")
     admin_commands: bool = setting(
         "clients", read.read_bool, "false",
-        "For tests: CONFIG SET, DEBUG, SAVE and their like are passed on, to one datastore.", live="workers")
+        "For tests: CONFIG SET, DEBUG, SAVE and their like are passed on to datastores.", live="workers")
     client_soft_budget_bytes: int = setting(
         "clients", read.size_bytes(low=16 * KIB), str(8 * MIB),
         "Unanswered requests of one client past which its socket is not read until half are answered.", unit="bytes",

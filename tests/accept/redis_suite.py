@@ -2,8 +2,7 @@
 
 REDIS_SOURCE names the source tree of the installed redis-server (7.0); tclsh runs its tests, each file at a new server.
 A test that fails or hangs often spoils the connections of those behind it, so its file runs again without it; those of
-docs/redis-suite.md are left out from the start. Those that play a follower (SYNC) are not run, nor those that the suite
-calls slow.
+docs/redis-suite.md are left out from the start.
 
 With `--cluster` every connection begins with SELECT 1, at the one of three racks of two nodes that leads that database:
 the tests set and look at things that only one datastore has.
@@ -25,24 +24,25 @@ from pathlib import Path
 from tests.accept.chaos import LAYOUTS
 from tests.accept.cluster_parts import running_cluster
 from tests.accept.one_node import Findings
-from tests.e2e.harness import CLIENT_PORT, Node, Resp
+from tests.e2e.harness import CLIENT_PORT, Node, Resp, wait_for
 from tests.load.bare_store import BareStore
 
 TOPIC = "redis_suite"
 TITLE = "nodes pass what a bare server passes of Redis' own tests"
 UNITS = (
-    *(f"type/{name}" for name in ("string", "incr", "hash", "list", "list-3", "set", "zset")),
+    *(f"type/{name}" for name in ("string", "incr", "hash", "list", "list-2", "list-3", "set", "zset")),
     *("type/stream", "type/stream-cgroups"),
     *("expire", "scan", "bitops", "bitfield", "geo", "dump", "info-command", "quit", "keyspace", "sort", "hyperloglog"),
     *("scripting", "functions", "multi", "pubsub", "protocol", "other", "introspection", "introspection-2", "slowlog"),
-    *("latency-monitor", "pause", "tracking"),
+    *("latency-monitor", "pause", "tracking", "lazyfree", "querybuf", "violations"),
 )
+"""Those of tests/unit that have tests for a server which runs already."""
 FAILURES_MOST = 19
 RUNS_MOST = 12
 LISTED = Path(__file__).resolve().parents[2] / "docs" / "redis-suite.md"
-TEST_S, FILE_S = 15, 400
+TEST_S, FILE_S = 120, 900  # a slow test has its time
 STORE_OPTIONS = ("--enable-debug-command", "yes", "--enable-protected-configs", "yes")
-MARK = (b"tcp-keepalive", b"301")
+SETTINGS = {"admin_commands": "true", "peer_silence_ms": "30000", "timeout": "60000"}  # some scripts take seconds
 SELECTING = """
 rename redis redis_as_it_is
 proc redis {args} {
@@ -65,10 +65,9 @@ def bare_server() -> Iterator[tuple[str, int]]:
 
 @contextlib.contextmanager
 def one_node() -> Iterator[tuple[str, int]]:
-    with bare_server() as (host, port):
-        settings = {"servers": [f"{host}:{port}:1"], "admin_commands": "true"}
-        with running_cluster({"dc1": {"r1": "o"}}, **settings) as cluster:
-            yield cluster.nodes[0].host, CLIENT_PORT
+    layout = {"dc1": {"r1": "o"}}
+    with bare_server() as (host, port), running_cluster(layout, servers=[f"{host}:{port}:1"], **SETTINGS) as cluster:
+        yield cluster.nodes[0].host, CLIENT_PORT
 
 
 @contextlib.contextmanager
@@ -81,25 +80,26 @@ def six_nodes() -> Iterator[tuple[str, int]]:
                 stores[node.host] = stack.enter_context(bare_server())
                 node.conf["servers"] = ["{}:{}:1".format(*stores[node.host])]
 
-        cluster = stack.enter_context(running_cluster(LAYOUTS["3x2"], prepare=prepare, admin_commands="true"))
+        cluster = stack.enter_context(running_cluster(LAYOUTS["3x2"], prepare=prepare, **SETTINGS))
+        wait_for(lambda: all("leads its share" in node.log() for node in cluster.nodes), 30, "all nodes to lead")
         with cluster.nodes[0].connect(30) as client:
             client.call("SELECT", 1)
-            client.call("CONFIG", "SET", *MARK)  # it goes to the lead
-        yield next(host for host, store in stores.items() if is_marked(*store)), CLIENT_PORT
+            client.call("DEBUG", "SLEEP", 0)  # it goes to the lead
+        yield next(host for host, store in stores.items() if has_slept(*store)), CLIENT_PORT
 
 
-def is_marked(host: str, port: int) -> bool:
+def has_slept(host: str, port: int) -> bool:
     with Resp(host, port) as store:
-        return bool(store.call("CONFIG", "GET", MARK[0]) == list(MARK))
+        return b"cmdstat_debug" in store.call("INFO", "commandstats")
 
 
 def output_of(source: Path, unit: str, server: Server, skipped: Sequence[str]) -> str:
     with server() as (host, port), tempfile.TemporaryFile("w+", errors="replace") as log:
         options = f"--host {host} --port {port} --singledb --durable --clients 1 --timeout {TEST_S}"
-        options += f" --single unit/{unit}"
+        options += f" --single unit/{unit} --baseport {10_000 + os.getpid() % 300 * 32}"  # its own, on 127.0.0.1
         skips = [word for name in skipped for word in ("--skiptest", name)]
         with subprocess.Popen(
-            ["tclsh", "tests/test_helper.tcl", *options.split(), "--tags", "-slow -needs:repl", *skips],
+            ["tclsh", "tests/test_helper.tcl", *options.split(), *skips],
             cwd=source, stdout=log, stderr=log, start_new_session=True, env={**os.environ, "TERM": "dumb"},
         ) as suite:  # fmt: skip
             with contextlib.suppress(subprocess.TimeoutExpired):  # what it has not reached has not passed

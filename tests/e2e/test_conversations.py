@@ -218,3 +218,15 @@ def test_info_counts_the_keys_of_all_owners(connect):
     replies(client, " ; ".join(f"SET k{number} v" for number in range(40)) + " ; SELECT 3 ; SET k v EX 1000")
     wanted = rb"db0:keys=40,expires=0,.*\ndb3:keys=1,expires=1,"
     wait_for(lambda: re.search(wanted, client.call("INFO")), 20, "a rack that answers in time")
+
+
+def test_a_writer_at_the_lead_reads_what_those_whom_it_woke_have_left(nodes):
+    lead = nodes.start()
+    with lead.connect(30) as first, lead.connect(30) as second, lead.connect(30) as writer:
+        for _ in range(20):
+            for count, (waiter, *keys) in enumerate([(first, "a", "b"), (second, "b", "c")], 1):
+                waiter.send("BLMOVE", *keys, "LEFT", "LEFT", 0)
+                wait_for(lambda count=count: b"blocked_clients:%d" % count in writer.call("INFO", "clients"), 10)
+            assert writer.call("RPUSH", "a", "job") == 1
+            assert [writer.call("LRANGE", key, 0, -1) for key in "abc"] == [[], [], [b"job"]]
+            assert [first.reply(), second.reply(), writer.call("DEL", "c")] == [b"job", b"job", 1]

@@ -82,6 +82,14 @@ def test_a_monitor_sees_each_request_once_and_no_password(connect):
         assert seen == [rb'"SET" "k" "\"\r\n\xff"', b'"BLPOP" "none" "0.001"', b'"AUTH" "(redacted)" "(redacted)"']
 
 
+def test_a_monitor_sees_what_a_script_calls(connect):
+    client, monitor = connect("root"), connect("root")
+    assert monitor.call("MONITOR") == b"OK"
+    assert client.call("EVAL", "return redis.call('APPEND', KEYS[1], 'x')", 1, "by a script") > 0
+    seen = [monitor.reply() for _ in range(2)]
+    assert any(line.endswith(b'[0 lua] "APPEND" "by a script" "x"') for line in seen), seen
+
+
 def test_paused_writes_wait_and_reads_go_on(connect):
     root = connect("root")
     assert root.call("CLIENT", "PAUSE", 600_000, "WRITE") == b"OK"

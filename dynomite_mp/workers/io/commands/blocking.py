@@ -20,17 +20,21 @@ from typing import Final
 from dynomite_mp.errors import Fate, ProtocolError
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.blocking import FORMS, NOTHING, Blocking
+from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import elements_of, error_line, is_error, no_array, text_of
 from dynomite_mp.proto.redis.requests import integer_of, request
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
+from dynomite_mp.workers.io.path.client_conn import ClientConn
 
 log = logging.getLogger("dynomite_mp.io")
 
 LOOKS: Final = 50  # a second, or more where a round of all keys would take longer than
 ROUND_S: Final = 20
+CHAIN_MOST: Final = 16  # keys between which blocked clients move an element
+SERVED_S: Final = 0.1
 
 
 @dataclass(slots=True, eq=False)
@@ -96,6 +100,39 @@ class BlockedClients:
             self._lines[name] = self._lines.pop(name)
             self._stir(name)
 
+    # ---- who has written: Redis serves those who wait within the write, so what it reads next shows that
+
+    def woken(self, writer: object, name: bytes) -> None:
+        if name not in self._lines or not isinstance(writer, ClientConn):
+            return
+        session, chain = self._reach.conversations.session_of(writer), [name]
+        for one in chain:
+            for waiter in itertools.islice(self._lines[one].waiters, 1):
+                target = named(waiter.session.database, waiter.form.after[0]) if waiter.form.is_move else name
+                if target in self._lines and target not in chain and len(chain) < CHAIN_MOST:
+                    chain.append(target)
+        session.has_woken = tuple(chain)
+        self._reach.conversations.follow(writer)
+
+    def would_overtake(self, session: Session, row: Command) -> bool:
+        """Writes never wait: a producer would pay a round trip to the lead for each job."""
+        if not any(map(self._served_line, session.has_woken)) and session.conn is not None:
+            session.has_woken = ()
+            self._reach.conversations.follow(session.conn)
+        return bool(session.has_woken) and row.access == "read" and not session.queued
+
+    async def until_served(self, session: Session) -> None:
+        names, session.has_woken = session.has_woken, ()
+        until_s = self._reach.loop.time() + SERVED_S
+        for name in names:
+            if line := self._served_line(name):
+                line.newcomers.append(self._reach.loop.create_future())
+                await asyncio.wait(line.newcomers[-1:], timeout=until_s - self._reach.loop.time())
+
+    def _served_line(self, name: bytes) -> Line | None:
+        line = self._lines.get(name)
+        return line if line and line.is_served else None
+
     # ---- one client
 
     def _begin(self, name: str, session: Session, words: list[bytes]) -> Verdict:
@@ -107,7 +144,7 @@ class BlockedClients:
 
     async def _serve(self, session: Session, form: Blocking) -> bytes:
         for key in form.keys:
-            if (line := self._lines.get(named(session.database, key))) and line.is_served:
+            if line := self._served_line(named(session.database, key)):
                 line.newcomers.append(self._reach.loop.create_future())
                 await line.newcomers[-1]
         reply = await (self._read(session, form) if form.ids else self._pop(session, form))

@@ -1,15 +1,16 @@
-"""While a script keeps the datastore of a lone node busy, clients hear that at once, as from the datastore itself.
+"""While a script keeps the datastore busy, clients whose keys are all there hear that at once, as from it.
 
     the shared connection stands still --> PING on another one --> BUSY: the reply to nearly all, until the first moves
 
-Else their requests would wait behind the script until `timeout`, and end with an unknown outcome. In a cluster other
-racks answer meanwhile.
+Else their requests would wait behind the script until `timeout`, and end with an unknown outcome. They are those of a
+lone node, and those of a database from 1 up for as long as this node leads it. Other racks answer the rest.
 """
 
 import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from dynomite_mp.proto.redis.databases import anchor
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.connection import Session
@@ -44,7 +45,7 @@ class BusyStore:
         return bool(self._said)
 
     def on_slow(self) -> None:
-        if self._reach.is_alone and not self._said and (self._look is None or self._look.done()):
+        if not self._said and (self._look is None or self._look.done()):
             self._look = self._reach.spawn(self._ask())
 
     def tick(self) -> None:
@@ -52,10 +53,14 @@ class BusyStore:
             self._said = b""
             self._changed()
 
-    def refusal(self, name: str) -> bytes:
+    def refusal(self, session: Session, name: str) -> bytes:
         """Of a command; empty: it goes its way."""
         self.tick()
-        return b"" if name in STILL_SERVED else self._said
+        if not self._said or name in STILL_SERVED:
+            return b""
+        reach = self._reach
+        is_here = reach.is_alone or (session.database and reach.conversations.leads(anchor(session.database)))
+        return self._said if is_here else b""
 
     async def _ask(self) -> None:
         reply = await self._aside(None, [b"PING"])

@@ -9,12 +9,16 @@ from typing import Final
 
 from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMANDS, Command
 from dynomite_mp.proto.redis.replies import NULLS, array_of, elements_of, encode_reply, is_error, text_of
+from dynomite_mp.workers.io.commands.administration import PASSED_ON
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.newer_commands import NewerCommands
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
 SERVED: Final = frozenset(
-    name.encode() for row in COMMANDS if not row.refusal for name in (row.name, row.container or row.name)
+    name.encode()
+    for row in COMMANDS
+    if not row.refusal or row.refusal == "cluster_disabled"  # a datastore lists these, and refuses them alike
+    for name in (row.name, row.container or row.name)
 )
 OWN: Final = [row.name.encode() for row in COMMANDS if row.tested_by == "dyno"]
 SUBCOMMANDS: Final = 9  # their place in a command's description
@@ -60,7 +64,9 @@ class Catalogue:
 
     def _serves(self, bulk: bytes) -> bool:
         name = text_of(bulk).lower()
-        return name in SERVED or (name in self._newer.rows and not self._newer.rows[name].refusal)
+        if name in SERVED or (self._reach.config.admin_commands and name.decode("latin-1") in PASSED_ON):
+            return True
+        return name in self._newer.rows and not self._newer.rows[name].refusal
 
     def _served(self, description: bytes) -> bytes:
         """Empty, if it is not."""

@@ -75,6 +75,8 @@ class Session:
     is_blocked: bool = False
     is_monitor: bool = False
     is_leaving: bool = False
+    has_woken: tuple[bytes, ...] = ()
+    """Keys whose blocked clients its last write may serve."""
     unanswered: float = 0
     """So many of its next requests get no reply: CLIENT REPLY."""
     subscriptions: dict[str, dict[bytes, None]] = field(default_factory=dict)
@@ -84,7 +86,8 @@ class Session:
     def is_attended(self) -> bool:
         """Whether any command may mean something else to it than to others."""
         may_all = self.user is not None and self.user.may_all
-        return not may_all or any((self.queued, self.is_watching, self.subscriptions, self.unanswered, self.tracking))
+        states = self.queued, self.is_watching, self.subscriptions, self.unanswered, self.tracking, self.has_woken
+        return not may_all or any(states)
 
     @property
     def is_in_the_middle(self) -> bool:

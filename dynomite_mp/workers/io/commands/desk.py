@@ -1,6 +1,7 @@
 """Where a client's request goes when it does not simply go to the owner of its key: one table of handlers, by name.
 
-    attend: allowed? -> busy? -> paused? -> no reply wanted? -> subscribed? -> within MULTI? -> handler -> watching?
+    attend: allowed? -> busy? -> paused? -> has it woken somebody? -> no reply wanted? -> subscribed?
+            -> within MULTI? -> handler -> watching?
 
 What it is not: it carries out no command; the modules beside it do. A GET of a client that is in none of these states
 does not come here (path.conversations).
@@ -14,9 +15,9 @@ from dynomite_mp.proto.command_lookup import row_fields
 from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMAND_IDS, COMMANDS, Command
 from dynomite_mp.proto.redis.key_specs import Described
 from dynomite_mp.proto.redis.replies import error_line
-from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.access import Access
+from dynomite_mp.workers.io.commands.administration import Administration
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.busy_store import BusyStore
 from dynomite_mp.workers.io.commands.catalogue import Catalogue
@@ -27,7 +28,7 @@ from dynomite_mp.workers.io.commands.connection import Session, Sessions
 from dynomite_mp.workers.io.commands.execution import Execution
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.info import Info
-from dynomite_mp.workers.io.commands.key_events import KeyEvents, sets_flags
+from dynomite_mp.workers.io.commands.key_events import KeyEvents
 from dynomite_mp.workers.io.commands.keyspace import Keyspace
 from dynomite_mp.workers.io.commands.newer_commands import NewerCommands
 from dynomite_mp.workers.io.commands.oversight import Oversight
@@ -44,10 +45,6 @@ WRONG_ARITY: Final = b"-ERR wrong number of arguments for '%b' command\r\n"
 ALWAYS_ANSWERED: Final = frozenset({"client|reply", "reset"})
 NEVER_QUEUED: Final = frozenset({"multi", "exec", "discard", "watch", "quit", "reset"})
 REFUSED_IN_MULTI: Final = frozenset({"save", "shutdown", "sync", "psync"})
-FOR_TESTS: Final = frozenset(
-    {"config|set", "config|resetstat", "debug", "pfdebug", "pfselftest", "save", "bgsave", "bgrewriteaof"}
-)
-"""Passed on with `admin_commands`."""
 
 
 class Desk:
@@ -61,16 +58,17 @@ class Desk:
         self._access = Access(reach, sessions)
         self._channels = Channels(reach)
         self._blocked = BlockedClients(reach)
-        self._execution = Execution(reach, self._channels, Watches(reach, path, store), store)
+        self._execution = Execution(reach, self._channels, Watches(reach, path, store), store, self._blocked.woken)
         self._events = KeyEvents(reach, store)
         self._functions = Functions(reach)
         self._newer = NewerCommands(reach)
         self._replicas = ReplicaCount(reach)
         self._tracked = TrackedClients(reach, sessions, store)
+        self._administration = Administration(reach, self._events, store, self._tracked.read_limit)
         self._cluster = ClusterCommands(reach, sessions)
         scripts = Scripts(reach, self._functions)
         self._busy = BusyStore(reach, path, store, self._follow)
-        self._oversight = Oversight(reach, scripts, self._follow)
+        self._oversight = Oversight(reach, scripts, store, self._follow)
         self._transactions = Transactions(reach, sessions, scripts, self._reply_to)
         self._handlers: Handlers = {
             **self._access.handlers,
@@ -88,7 +86,7 @@ class Desk:
             **self._transactions.handlers,
             **Keyspace(reach, sessions).handlers,
             **Clients(reach, sessions).handlers,
-            **dict.fromkeys(FOR_TESTS, self._administer),
+            **self._administration.handlers,
             "reset": self._reset,
         }
         sessions.on_leaving, sessions.on_closed = self._blocked.leave, self._closed
@@ -119,13 +117,15 @@ class Desk:
         return await self.reach.reply_by(session, verdict)
 
     def _attend(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
-        if refusal := self._access.refusal(session, row, words) or self._busy.refusal(row.name):
+        if refusal := self._access.refusal(session, row, words) or self._busy.refusal(session, row.name):
             if row.name == "exec":
                 self._transactions.forget(session)
                 refusal = aborted(refusal)
             return self._refuse(session, refusal)
         if self.reach.conversations.attends_all and self._oversight.may_hold(session, row, words):
             return Later(self._after_pause(session, row, words))
+        if session.has_woken and self._blocked.would_overtake(session, row):
+            return Later(self._after_woken(session, row, words))
         if session.unanswered and row.name not in ALWAYS_ANSWERED:
             return Later(self._without_reply(session, row, words))
         return self._judge(session, row, words)
@@ -182,6 +182,13 @@ class Desk:
         if session.conn is None or session.is_leaving:  # it has given up, and may have asked another node
             session.close()
             return b""
+        return await self._late_reply(session, row, words)
+
+    async def _after_woken(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        await self._blocked.until_served(session)
+        return await self._late_reply(session, row, words)
+
+    async def _late_reply(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         is_silent = session.unanswered and row.name not in ALWAYS_ANSWERED
         return await (self._without_reply if is_silent else self._reply_to)(session, row, words)
 
@@ -192,7 +199,7 @@ class Desk:
         if session.queued and row.name in REFUSED_IN_MULTI:
             session.note_refusal()
             return b"-ERR Command not allowed inside a transaction\r\n"
-        if row.refusal and not self._is_switched_on(row, words):
+        if row.refusal and not (self._administration.serves(row.name, words) or self._cluster.serves(row.name)):
             session.note_refusal()
             return None
         if session.subscriptions and (reply := self._channels.to_subscriber(session, row.name, words)):
@@ -208,12 +215,6 @@ class Desk:
             if isinstance(verdict, Instead):
                 return Later(self.reach.at_lead(session, verdict.request))
         return verdict
-
-    def _is_switched_on(self, row: Command, words: list[bytes]) -> bool:
-        """Of a command that the table refuses."""
-        if row.name in FOR_TESTS:
-            return self.reach.config.admin_commands or sets_flags(words)
-        return self._cluster.serves(row.name)
 
     async def _reply_to(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         """As if the client asked now."""
@@ -234,13 +235,6 @@ class Desk:
         session.unanswered -= 1
         reply = await self._reply_to(session, row, words)
         return reply if row.name.endswith("subscribe") else b""  # those are messages
-
-    def _administer(self, session: Session, words: list[bytes]) -> Verdict:
-        if sets_flags(words):
-            return Later(self._events.set_flags(session, words))
-        if self.reach.is_alone or session.database or words[0].lower() == b"pfdebug":
-            return Later(self.reach.at_lead(session, request(*words)))
-        return Instead(request(*words))
 
     def _reset(self, session: Session, _words: list[bytes]) -> None:
         """The session itself answers, at once."""

@@ -46,9 +46,17 @@ class Plan(NamedTuple):
 
 
 class Execution:
-    """Of one io worker."""
+    """Of one io worker; `woken(source, key)` hears who has written a key that is awaited."""
 
-    def __init__(self, reach: Reach, channels: Channels, watches: Watches, store: DatastoreAddress | None) -> None:
+    def __init__(
+        self,
+        reach: Reach,
+        channels: Channels,
+        watches: Watches,
+        store: DatastoreAddress | None,
+        woken: Callable[[object, bytes], None],
+    ) -> None:
+        self.woken = woken
         self._reach = reach
         self._channels = channels
         self._watches = watches

@@ -6,6 +6,8 @@ start. An io worker that starts during a pause does not know of it.
 
 import asyncio
 import contextlib
+import logging
+import re
 import time
 from collections.abc import Callable
 from typing import Final
@@ -14,12 +16,20 @@ from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.categories import categories
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.replies import OK_LINE
-from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.proto.redis.requests import integer_of, request
+from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 from dynomite_mp.workers.io.commands.scripts import Scripts
+from dynomite_mp.workers.links.store_stream import replies_to
+
+log = logging.getLogger("dynomite_mp.io")
 
 MONITORED_S: Final = 3.0
+BEGIN_S: Final = 0.5  # a datastore that is busy must not keep the monitor out
+OF_SCRIPT: Final = re.compile(rb"[\d.]+ \[\d+ lua\] ")
 SHOWN_BYTES: Final = 64 * 1024  # of a request: more would hold up other clients
 LIKE_WRITES: Final = frozenset({"publish", "spublish", "pfcount"})
 ESCAPES: Final = {
@@ -31,7 +41,11 @@ ESCAPES: Final = {
 class Oversight:
     """Of one io worker; `follow` is called when `is_on` may have changed."""
 
-    def __init__(self, reach: Reach, scripts: Scripts, follow: Callable[[], None]) -> None:
+    def __init__(
+        self, reach: Reach, scripts: Scripts, store: DatastoreAddress | None, follow: Callable[[], None]
+    ) -> None:
+        self._store = store
+        self._listener: asyncio.Task[None] | None = None
         self._follow = follow
         self._reach = reach
         self._scripts = scripts
@@ -51,6 +65,9 @@ class Oversight:
     def tick(self) -> None:
         if self._monitors:
             self._reach.hearing.ask(OWN_NODE, "monitored")
+        elif self._listener is not None:
+            self._listener.cancel()
+            self._listener = None
         self._follow()
 
     @property
@@ -77,7 +94,24 @@ class Oversight:
         if session.conn is not None:
             session.is_monitor = True
             self._monitors.add(session)
+        if self._store is not None and (self._listener is None or self._listener.done()):
+            has_begun = asyncio.Event()
+            self._listener = self._reach.spawn(self._show_calls(self._store, has_begun))
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(has_begun.wait(), BEGIN_S)
         return await self._tell("monitored")
+
+    async def _show_calls(self, store: DatastoreAddress, has_begun: asyncio.Event) -> None:
+        """Of the scripts that run in the own datastore, whoever has sent them."""
+        try:
+            async for said in replies_to(request(b"MONITOR"), store, DIALECTS[self._reach.config.data_store]):
+                has_begun.set()
+                for line in filter(OF_SCRIPT.match, said):
+                    self._on_request(b"+%b\r\n" % line[:SHOWN_BYTES])
+        except (OSError, DatastoreUnreachable) as problem:
+            log.warning("MONITOR does not show what scripts call: %s", problem)
+        finally:
+            has_begun.set()
 
     def _on_monitored(self) -> None:
         self._monitored_until_s = self._reach.loop.time() + MONITORED_S

@@ -4,6 +4,7 @@ Invariant: a key is remembered before it is read, and a client is told behind th
 earlier change may come in the place of the next one, but never before the value that they call back.
 """
 
+import asyncio
 from collections import OrderedDict
 from typing import Final
 
@@ -11,7 +12,8 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.key_specs import keys_in
-from dynomite_mp.proto.redis.replies import OK_LINE, error_line, pushed
+from dynomite_mp.proto.redis.replies import OK_LINE, elements_of, error_line, is_error, pushed, text_of
+from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.tracking import FOR_NEXT, Tracking, asked_for
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.changed_keys import ChangedKeys, Keys
@@ -33,6 +35,7 @@ class TrackedClients:
         self._readers: OrderedDict[bytes, set[int]] = OrderedDict()  # ids, also of those that have left
         self._items = 0  # ids in these
         self._keys_bytes = 0
+        self._keys_most = 0  # 0: any number
         reach.hearing.handlers |= {"has_client": self._sessions.__contains__, "invalid": self._on_redirected}
         self.handlers: Handlers = {
             "client|tracking": lambda session, words: Later(self._switch(session, words[2].lower(), words[3:])),
@@ -52,6 +55,15 @@ class TrackedClients:
             "tracking_total_items": self._items,
             "tracking_total_prefixes": len({prefix for prefixes in self._prefixes.values() for prefix in prefixes}),
         }
+
+    def read_limit(self) -> None:
+        """The datastore's holds for each io worker."""
+        self._reach.send(None, request(b"CONFIG", b"GET", b"tracking-table-max-keys")).add_done_callback(self._limit)
+
+    def _limit(self, reply: asyncio.Future[bytes]) -> None:
+        found = [] if is_error(reply.result()) else elements_of(reply.result())
+        self._keys_most = int(text_of(found[1])) if found else 0
+        self._make_room()
 
     def forget(self, session: Session) -> None:
         session.tracking = None
@@ -96,6 +108,8 @@ class TrackedClients:
             return error_line("older_nodes")
         if not (self._clients or await self._changes.begin()):
             return error_line("no_tracking")
+        if not self._clients:
+            self.read_limit()
         if session.conn is not None:
             session.tracking = tracking
             self._clients.add(session)
@@ -110,7 +124,10 @@ class TrackedClients:
                 self._keys_bytes += len(key) + ENTRY_BYTES
             self._items += reader not in self._readers[key]
             self._readers[key].add(reader)
-        while self._keys_bytes + ENTRY_BYTES * self._items > KEPT_BYTES:
+        self._make_room()
+
+    def _make_room(self) -> None:
+        while self._keys_bytes + ENTRY_BYTES * self._items > KEPT_BYTES or 0 < self._keys_most < len(self._readers):
             self._call_back(next(iter(self._readers)))
 
     def _changed(self, keys: Keys) -> None:

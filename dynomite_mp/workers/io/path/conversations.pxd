@@ -41,7 +41,7 @@ cdef class Conversations:
     cdef int send_bytes(self, SourceConn source, bytes request, int database) except -1
     cdef int send(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
                   int database) except -1
-    cdef int follow(self, ClientConn client) except -1
+    cpdef int follow(self, ClientConn client) except -1
     cpdef object session_of(self, ClientConn client)
     cpdef bint is_store_slow(self) except -1
     cpdef int make_way(self) except -1

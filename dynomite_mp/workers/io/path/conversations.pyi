@@ -17,6 +17,8 @@ class Conversations:
     attends_all: bool
     """Every request comes to the desk, which also hears when it is taken."""
 
+    def follow(self, client: ClientConn) -> int:
+        """After a change of its session by another hand than its own request's."""
     def follow_all(self) -> None:
         """After a change of that, or of sessions by another hand than their clients'."""
     def session_of(self, client: ClientConn) -> Session: ...

@@ -159,7 +159,7 @@ cdef class Conversations:
                 return self.answers.refuse(source, E_TOO_LARGE)
         return self.steps.forward(source, p, scan, row, source.group | level << LEVEL_SHIFT)
 
-    cdef int follow(self, ClientConn client) except -1:
+    cpdef int follow(self, ClientConn client) except -1:
         """What the path needs of a session stands in the connection."""
         session = client.session
         client.group = GROUP_TYPED if session.protocol == 3 else GROUP_BASIC

@@ -539,7 +539,7 @@ cdef class Fanout:
         if slot.is_write:
             self.order.answered((<DatastoreConn>conn).group, slot.bucket, slot.is_write == 2)
             if self.forms.awaited and not (is_error or self.protocol.is_nothing(p, n)):
-                self.forms.wrote(asked, asked_len)
+                self.forms.wrote(request, asked, asked_len)
         elif slot.spreads:
             self.spread.has_arrived(slot, asked, asked_len)
         if slot.place and self.protocol.read_number(p, n, &number):

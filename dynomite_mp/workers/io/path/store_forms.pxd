@@ -66,7 +66,7 @@ cdef class StoreForms:
     cdef bytes take_effect(self, Request* request, const char* p, size_t n)
     cdef int give_up(self) except -1
     cdef int is_everywhere(self, Request* request) except -1
-    cdef int wrote(self, const char* p, size_t n) except -1
+    cdef int wrote(self, const Request* request, const char* p, size_t n) except -1
     cdef list keys_of(self, const char* p, size_t n)
 
 

@@ -21,7 +21,7 @@ from dynomite_mp.ipc.message_codec cimport COPY_DISORDERED
 from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport REASON_DOUBT
-from dynomite_mp.workers.links.request cimport SLOT_PART, SLOT_SELECT
+from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PART, SLOT_SELECT
 
 from dynomite_mp.ipc.messages import ANY_KEY
 
@@ -185,11 +185,13 @@ cdef class StoreForms:
             self.execution.publish(self.messages.pop(<size_t>request))
         return 0
 
-    cdef int wrote(self, const char* p, size_t n) except -1:
-        """The datastore has executed this write."""
+    cdef int wrote(self, const Request* request, const char* p, size_t n) except -1:
+        """The datastore has executed this write; NULL: nobody waits for it any more."""
         for key in self.keys_of(p, n):
             if key in self.awaited:
                 self.execution.changed(key)
+                if request != NULL and request.state == REQUEST_WAITING and request.client != NULL:
+                    self.execution.woken(<object>request.client, key)
         return 0
 
     cdef list keys_of(self, const char* p, size_t n):

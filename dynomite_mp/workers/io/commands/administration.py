@@ -1,0 +1,104 @@
+"""What `admin_commands` passes on to datastores: settings to all of them, the rest to one.
+
+A node that is away misses a setting, and a datastore forgets it when it ends.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from dynomite_mp.proto.dnode.questions import ALL_NODES
+from dynomite_mp.proto.redis.replies import error_line, is_error
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.key_events import KeyEvents, sets_flags
+from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
+from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
+
+log = logging.getLogger("dynomite_mp.io")
+
+FOR_ONE: Final = (
+    *("config|resetstat", "config|rewrite", "debug", "pfdebug", "pfselftest", "save", "bgsave", "bgrewriteaof"),
+    *("replicaof", "slaveof"),
+)
+PASSED_ON: Final = frozenset({*FOR_ONE, "config|set", "sync"})
+UNREAD_BYTES: Final = 4 << 20  # of a follower; what comes faster waits in the datastore
+READ_ON_S, GONE_S = 0.01, 1.0
+
+
+class Administration:
+    """Of one io worker; `configured` is called when a setting of the own datastore may have changed."""
+
+    def __init__(
+        self, reach: Reach, events: KeyEvents, store: DatastoreAddress | None, configured: Callable[[], object]
+    ) -> None:
+        self._reach = reach
+        self._events = events
+        self._store = store
+        self._configured = configured
+        reach.hearing.handlers["configure"] = self._on_configure
+        self.handlers: Handlers = {
+            **dict.fromkeys(FOR_ONE, self._at_one),
+            "config|set": lambda session, words: Later(self._configure(session, words)),
+            "sync": lambda session, _: Later(self._sync(session)),
+        }
+
+    def serves(self, name: str, words: list[bytes]) -> bool:
+        return name in PASSED_ON and (self._reach.config.admin_commands or sets_flags(words))
+
+    def _at_one(self, session: Session, words: list[bytes]) -> Verdict:
+        if self._reach.is_alone or session.database or words[0].lower() == b"pfdebug":
+            return Later(self._reach.at_lead(session, request(*words)))
+        return Instead(request(*words))
+
+    async def _configure(self, session: Session, words: list[bytes]) -> bytes:
+        """The own datastore judges it."""
+        if sets_flags(words):
+            return await self._events.set_flags(session, words)
+        reply = await self._reach.ask(session, *words)
+        if not is_error(reply):
+            await self._reach.hearing.ask(ALL_NODES, "configure", self._reach.hearing.place, words)
+        return reply
+
+    def _on_configure(self, place: str, words: list[bytes]) -> None:
+        reach = self._reach
+        if reach.config.admin_commands and reach.conversations.is_first_worker and place != reach.hearing.place:
+            reach.send(None, request(*words)).add_done_callback(_note_refusal)
+        self._configured()
+
+    async def _sync(self, session: Session) -> bytes:
+        """The snapshot of the own datastore, and then its writes, until one of the two goes."""
+        assert self._store is not None  # else nobody is served
+        try:
+            reader, writer = await open_store(self._store, DIALECTS[self._reach.config.data_store])
+        except (OSError, DatastoreUnreachable) as problem:
+            log.warning("SYNC of %s: %s", session.address, problem)
+            return error_line("datastore_refused")
+        writer.write(request(b"SYNC"))
+        self._reach.spawn(self._pass_on(session, reader, writer))
+        return b""
+
+    async def _pass_on(self, session: Session, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            while session.conn is not None and not reader.at_eof():
+                if session.conn.unread_bytes > UNREAD_BYTES:
+                    await asyncio.sleep(READ_ON_S)
+                    continue
+                try:
+                    self._reach.push(session, await asyncio.wait_for(reader.read(READ_BYTES), GONE_S))
+                except TimeoutError:
+                    continue
+        except OSError as problem:
+            log.warning("SYNC of %s ends: %s", session.address, problem)
+        finally:
+            writer.close()
+            session.close()
+
+
+def _note_refusal(reply: asyncio.Future[bytes]) -> None:
+    if is_error(reply.result()):
+        log.warning("the datastore refuses CONFIG SET, as sent by another node: %s", reply.result().decode().strip())

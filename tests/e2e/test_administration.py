@@ -1,0 +1,71 @@
+"""What `admin_commands` passes on, and what depends on settings of the datastores, in two racks."""
+
+import socket
+
+import pytest
+
+from tests.accept.cluster_parts import running_cluster
+from tests.e2e.harness import CLIENT_PORT, wait_for
+
+ENDLESS = "while true do end"
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster({"dc1": {"r1": "o", "r2": "o"}}, admin_commands="true", peer_silence_ms=10_000) as running:
+        yield running
+        assert not [node.tail() for node in running.nodes if "Traceback" in node.log()]
+
+
+def settings(cluster, name):
+    found = []
+    for node in cluster.nodes:
+        with node.store() as store:
+            found.append(store.call("CONFIG", "GET", name)[1])
+    return found
+
+
+def test_a_setting_reaches_every_datastore_unless_the_first_refuses_it(cluster):
+    node = cluster.nodes[0]
+    assert node.call("CONFIG", "SET", "slowlog-max-len", 7) == b"OK"
+    wait_for(lambda: settings(cluster, "slowlog-max-len") == [b"7", b"7"], 10)
+    assert "CONFIG SET failed" in str(node.call("CONFIG", "SET", "slowlog-max-len", "many"))
+    assert node.call("COMMAND", "LIST", "FILTERBY", "PATTERN", "config|set") == [b"config|set"]
+
+
+def test_sync_brings_the_snapshot_and_then_the_writes(cluster):
+    node = cluster.nodes[0]
+    assert node.call("SET", "before", "in the snapshot") == b"OK"
+    node.call("CONFIG", "SET", "repl-diskless-sync", "no")
+    with socket.create_connection((node.host, CLIENT_PORT), 30) as sock, sock.makefile("rb") as stream:
+        sock.sendall(b"SYNC\r\n")
+        size = next(line for line in stream if line.strip())
+        assert b"in the snapshot" in stream.read(int(size[1:]))
+        assert node.call("SET", "after", "in the stream") == b"OK"
+        assert b"in the stream\r\n" in stream
+    with node.store() as store:
+        wait_for(lambda: b"connected_slaves:0" in store.call("INFO", "replication"), 10, "the follower to be let go")
+
+
+def test_no_more_keys_are_tracked_than_the_datastore_would(cluster):
+    with cluster.nodes[0].connect(30) as client:
+        client.call("HELLO", 3)
+        assert client.call("CLIENT", "TRACKING", "ON") == b"OK"
+        assert [client.call("GET", name) for name in ("oldest", "newest")] == [None, None]
+        cluster.nodes[1].call("CONFIG", "SET", "tracking-table-max-keys", 1)
+        assert client.reply() == [b"invalidate", [b"oldest"]]
+        assert b"tracking_total_keys:1\r\n" in client.call("INFO", "stats")
+
+
+def test_clients_of_a_database_hear_at_its_lead_that_it_is_busy(cluster):
+    assert cluster.nodes[0].call("CONFIG", "SET", "busy-reply-threshold", 50) == b"OK"
+    wait_for(lambda: settings(cluster, "busy-reply-threshold") == [b"50", b"50"], 10)
+    waiting, *others = (node.connect(30) for node in (cluster.nodes[0], *cluster.nodes))
+    with waiting, others[0], others[1]:
+        assert [client.call("SELECT", 1) for client in (waiting, *others)] == [b"OK"] * 3
+        waiting.send("EVAL", ENDLESS, 1, "k")
+        wait_for(lambda: any(str(client.call("PING")).startswith("BUSY") for client in others), 10, "BUSY")
+        assert [node.call("PING") for node in cluster.nodes] == [b"PONG"] * 2
+        assert others[0].call("SCRIPT", "KILL") == b"OK"
+        assert "killed" in str(waiting.reply())
+        wait_for(lambda: [client.call("PING") for client in others] == [b"PONG"] * 2, 10, "the datastore to be free")
