@@ -21,6 +21,7 @@ from tests.load.bare_store import Child, free_port
 from tests.load.memcache_client import BareMemcached, Text
 
 VALUE = b"v" * VALUE_BYTES
+ITEM_BYTES = len(b"VALUE key:%012d 0 %d\r\n%b\r\n" % (0, VALUE_BYTES, VALUE))
 REQUESTS = 1000  # different ones
 SILENT_S = 10
 
@@ -30,14 +31,17 @@ def _set(number: int) -> bytes:
 
 
 def run_at(addresses: Sequence[tuple[str, int]], load: Load, requests: int) -> Figures:
-    """`load.pipeline` keys make one request: a get of them all, or their sets in one piece."""
+    """`load.pipeline` keys make one request: a get of them all, or a get or a set for each in one piece."""
     rng = random.Random(1)
     numbers = [[rng.randrange(KEYSPACE) for _ in range(load.pipeline)] for _ in range(REQUESTS)]
     if load.command == "set":
         texts, reply_bytes = [b"".join(map(_set, some)) for some in numbers], len(b"STORED\r\n") * load.pipeline
+    elif load.command == "get each":
+        texts = [b"".join(b"get key:%012d\r\n" % one for one in some) for some in numbers]
+        reply_bytes = (ITEM_BYTES + len(b"END\r\n")) * load.pipeline
     else:
         texts = [b"get%b\r\n" % b"".join(b" key:%012d" % one for one in some) for some in numbers]
-        reply_bytes = len(b"VALUE key:%012d 0 %d\r\n%b\r\n" % (0, VALUE_BYTES, VALUE)) * load.pipeline + len(b"END\r\n")
+        reply_bytes = ITEM_BYTES * load.pipeline + len(b"END\r\n")
     with contextlib.ExitStack() as stack:
         poll = stack.enter_context(select.epoll())
         socks = [stack.enter_context(socket.create_connection(addresses[0])) for _ in range(load.clients)]

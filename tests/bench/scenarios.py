@@ -71,7 +71,8 @@ SINGLE_LOADS = (
 MEMCACHED_LOADS = tuple(
     Load(f"{command} {keys}".removesuffix(" 1"), command, 50, keys, requests, requests // 5, is_memcached=True)
     for keys, requests in ((1, 100_000), (16, 25_000))
-    for command in ("set", "get")
+    for command in ("set", "get", "get each")
+    if (command, keys) != ("get each", 1)
 )
 
 ONE_PLAIN = "3 racks DC_ONE SET"
@@ -159,7 +160,7 @@ SCENARIOS = {
         parts=(Part(MEMCACHED_LOADS),),
         goals=(
             Goal("cpu_us", ("set", "get"), "nutcracker", 0.70),
-            Goal("cpu_us", ("set 16", "get 16"), "nutcracker", 0.35),
+            Goal("cpu_us", ("set 16", "get 16", "get each 16"), "nutcracker", 0.35),
         ),
     ),
     "together": Scenario(
