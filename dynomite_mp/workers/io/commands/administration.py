@@ -31,10 +31,14 @@ READ_ON_S, GONE_S = 0.01, 1.0
 
 
 class Administration:
-    """Of one io worker; `configured` is called when a setting of the own datastore may have changed."""
+    """Of one io worker; `configured` hears the settings that datastores have taken, by their names in lower case."""
 
     def __init__(
-        self, reach: Reach, events: KeyEvents, store: DatastoreAddress | None, configured: Callable[[], object]
+        self,
+        reach: Reach,
+        events: KeyEvents,
+        store: DatastoreAddress | None,
+        configured: Callable[[dict[bytes, bytes]], object],
     ) -> None:
         self._reach = reach
         self._events = events
@@ -66,9 +70,11 @@ class Administration:
 
     def _on_configure(self, place: str, words: list[bytes]) -> None:
         reach = self._reach
-        if reach.config.admin_commands and reach.conversations.is_first_worker and place != reach.hearing.place:
+        if not reach.config.admin_commands:
+            return
+        if reach.conversations.is_first_worker and place != reach.hearing.place:
             reach.send(None, request(*words)).add_done_callback(_note_refusal)
-        self._configured()
+        self._configured(dict(zip(map(bytes.lower, words[2::2]), words[3::2], strict=True)))
 
     async def _sync(self, session: Session) -> bytes:
         """The snapshot of the own datastore, and then its writes, until one of the two goes."""

@@ -64,7 +64,7 @@ class Desk:
         self._newer = NewerCommands(reach)
         self._replicas = ReplicaCount(reach)
         self._tracked = TrackedClients(reach, sessions, store)
-        self._administration = Administration(reach, self._events, store, self._tracked.read_limit)
+        self._administration = Administration(reach, self._events, store, self._tracked.configured)
         self._cluster = ClusterCommands(reach, sessions)
         scripts = Scripts(reach, self._functions)
         self._busy = BusyStore(reach, path, store, self._follow)

@@ -4,7 +4,6 @@ Invariant: a key is remembered before it is read, and a client is told behind th
 earlier change may come in the place of the next one, but never before the value that they call back.
 """
 
-import asyncio
 from collections import OrderedDict
 from typing import Final
 
@@ -22,6 +21,7 @@ from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
 KEPT_BYTES: Final = 128 << 20  # beyond it the oldest keys count as changed
 ENTRY_BYTES: Final = 200  # beside the key, for each client
+LIMIT: Final = b"tracking-table-max-keys"
 NEEDS: Final = {b"yes": b"optin", b"no": b"optout"}
 
 
@@ -56,14 +56,16 @@ class TrackedClients:
             "tracking_total_prefixes": len({prefix for prefixes in self._prefixes.values() for prefix in prefixes}),
         }
 
-    def read_limit(self) -> None:
-        """The datastore's holds for each io worker."""
-        self._reach.send(None, request(b"CONFIG", b"GET", b"tracking-table-max-keys")).add_done_callback(self._limit)
+    def configured(self, settings: dict[bytes, bytes]) -> None:
+        """Of the datastore: its limit holds for each io worker."""
+        if LIMIT in settings:
+            self._keys_most = int(settings[LIMIT])
+            self._make_room()
 
-    def _limit(self, reply: asyncio.Future[bytes]) -> None:
-        found = [] if is_error(reply.result()) else elements_of(reply.result())
-        self._keys_most = int(text_of(found[1])) if found else 0
-        self._make_room()
+    async def _read_limit(self) -> None:
+        reply = await self._reach.send(None, request(b"CONFIG", b"GET", LIMIT))
+        if not is_error(reply):
+            self.configured({LIMIT: text_of(value) for value in elements_of(reply)[1:]})
 
     def forget(self, session: Session) -> None:
         session.tracking = None
@@ -109,7 +111,7 @@ class TrackedClients:
         if not (self._clients or await self._changes.begin()):
             return error_line("no_tracking")
         if not self._clients:
-            self.read_limit()
+            await self._read_limit()
         if session.conn is not None:
             session.tracking = tracking
             self._clients.add(session)

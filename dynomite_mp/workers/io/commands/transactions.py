@@ -259,7 +259,8 @@ class Transactions:
 
 def aborted(refusal: bytes) -> bytes:
     """Of EXEC, in Redis' words. That a datastore loads or is read-only stays as it is: clients try again after it."""
-    return units.BECAUSE + refusal[1:] if refusal.startswith((b"-OOM ", b"-BUSY ")) else refusal
+    is_wrapped = refusal.startswith((b"-OOM ", b"-BUSY ", b"-NOREPLICAS ", b"-MASTERDOWN "))
+    return units.BECAUSE + refusal[1:] if is_wrapped else refusal
 
 
 def _in_turn(first: int, commands: list[tuple[Place, int, bytes]]) -> tuple[list[Place], list[bytes]]:
