@@ -64,8 +64,8 @@ class TrackedClients:
 
     async def _read_limit(self) -> None:
         reply = await self._reach.send(None, request(b"CONFIG", b"GET", LIMIT))
-        if not is_error(reply):
-            self.configured({LIMIT: text_of(value) for value in elements_of(reply)[1:]})
+        if not is_error(reply) and (found := elements_of(reply)):
+            self.configured({LIMIT: text_of(found[1])})
 
     def forget(self, session: Session) -> None:
         session.tracking = None
