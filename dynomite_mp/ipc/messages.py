@@ -258,10 +258,11 @@ _ROWS = (
         FAR_C_NODES,
         "far_c_nodes",
         "replication > io",
-        ("are_there", "reached_ms", "are_older"),
+        ("are_there", "reached_ms", "are_older", "lag_ms"),
         2,
         "whether other datacenters have nodes of C Dynomite, which take the commands of C's own table only; what was"
-        " written before that time has reached the first datacenter; whether any node there knows no units",
+        " written before that time has reached the first datacenter; whether any node there knows no units; how far"
+        " those that answer lag behind",
     ),
     Message(
         STORE_GIVEN,

@@ -290,8 +290,8 @@ class IoProxy(WorkerProxy):
     def peer_answer(self, call_id: int, reply: bytes) -> bool:
         return self._send(messages.PEER_ANSWER, call_id, reply)
 
-    def far_c_nodes(self, are_there: bool, reached_ms: int, are_older: bool) -> bool:
-        return self._send(messages.FAR_C_NODES, are_there, reached_ms, are_older)
+    def far_c_nodes(self, are_there: bool, reached_ms: int, are_older: bool, lag_ms: int) -> bool:
+        return self._send(messages.FAR_C_NODES, are_there, reached_ms, are_older, lag_ms)
 
     def news(self, number: int, news: bytes) -> bool:
         return self._send(messages.NEWS, number, news)

@@ -8,6 +8,7 @@ cdef class Mend:
     cdef int in_vain                # times that it was asked for, or refused, since it came last
     cdef int64_t rest_ns
     cdef int64_t slot               # in which it is looked at again
+    cdef int64_t far_ns             # when its value last set out for other datacenters; 0: it has not
     cdef uint64_t racks
     cdef bint is_wanted
     cdef bint is_compared
@@ -20,8 +21,10 @@ cdef class KeyMends:
     cdef dict slots                 # slot: the mends that are looked at then, and some that have another time by now
     cdef int64_t first_slot         # nothing is due before
     cdef readonly Py_ssize_t wanted_count
+    cdef public int64_t queued_from_ns  # what has set out for other datacenters since then still waits; 0: none lags
 
     cdef Mend find(self, bytes key)
+    cdef bint is_queued(self, Mend mend, int64_t now_ns) noexcept
     cpdef bint want(self, bytes key, uint32_t token, int64_t now_ns, bint is_refused=*, bint is_lacking=*,
                     uint64_t racks=*) except -1
     cpdef bint is_wanted(self, bytes key) except -1
@@ -35,5 +38,5 @@ cdef class KeyMends:
     cpdef int compared(self, bytes key, int64_t now_ns) except -1
     cpdef int hasten(self, bytes key, int64_t now_ns) except -1
     cpdef bint is_compared(self, bytes key) except -1
-    cpdef int done(self, bytes key, int64_t now_ns, int64_t size=*) except -1
+    cpdef int done(self, bytes key, int64_t now_ns, int64_t size=*, bint goes_far=*) except -1
     cdef int look_at(self, Mend mend, int64_t at_ns) except -1

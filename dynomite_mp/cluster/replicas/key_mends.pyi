@@ -5,6 +5,7 @@ MS: Final[int]
 REST_NS: Final[int]
 REST_MOST_NS: Final[int]
 REST_VAIN_NS: Final[int]
+QUEUED_MOST_NS: Final[int]
 TURN_NS: Final[int]
 SLOT_NS: Final[int]
 
@@ -15,6 +16,7 @@ class KeyMends:
     """One a data path."""
 
     wanted_count: int
+    queued_from_ns: int
     def __len__(self) -> int: ...
     def want(
         self,
@@ -38,4 +40,4 @@ class KeyMends:
     def compared(self, key: bytes, now_ns: int) -> None: ...
     def hasten(self, key: bytes, now_ns: int) -> None: ...
     def is_compared(self, key: bytes) -> bool: ...
-    def done(self, key: bytes, now_ns: int, size: int = 0) -> None: ...
+    def done(self, key: bytes, now_ns: int, size: int = 0, goes_far: bool = False) -> None: ...

@@ -14,7 +14,8 @@ What it is not: it sends nothing (workers.publishing).
 
 Invariants: a key rests between two times, a large one for longer, so that one that is written all the time in conflict
 costs little, and a conflict that goes on is mended again when the rest is over; a wanted key is due again until it is
-done. A mend is in `mends` until its slot finds that it is not wanted.
+done. A mend is in `mends` until its slot finds that it is not wanted. While a key's value waits in the queue to another
+datacenter no second one is made for all: who waits there asks again and again, and the queue would grow by itself.
 """
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
@@ -25,6 +26,7 @@ MS: Final = 1_000_000
 REST_NS: Final = 50 * MS
 REST_MOST_NS: Final = 800 * MS
 REST_VAIN_NS: Final = 60_000 * MS   # of a key whose lead does not publish it, or that a datastore refuses
+QUEUED_MOST_NS: Final = 30_000 * MS  # a queue that stands still must not keep the racks here apart
 TURN_NS: Final = 20_000             # for each key that its lead may have to publish before
 SLOT_NS: Final = 1 << 20
 
@@ -38,6 +40,7 @@ cdef enum:
 cdef int64_t FIRST_REST = REST_NS
 cdef int64_t MOST_REST = REST_MOST_NS
 cdef int64_t VAIN_REST = REST_VAIN_NS
+cdef int64_t QUEUED_MOST = QUEUED_MOST_NS
 cdef int64_t TURN = TURN_NS
 
 
@@ -105,6 +108,9 @@ cdef class KeyMends:
                 mend = <Mend>slot.pop()
                 if mend.slot != self.first_slot:
                     continue                        # it has another time
+                if self.is_queued(mend, now_ns) and (mend.racks == <uint64_t>-1 or not mend.is_wanted):
+                    self.look_at(mend, now_ns + MOST_REST // 2)
+                    continue
                 if not mend.is_wanted:
                     mend.slot = NO_SLOT
                     del self.mends[mend.key]
@@ -121,6 +127,9 @@ cdef class KeyMends:
                 break
             self.first_slot += 1
         return found
+
+    cdef bint is_queued(self, Mend mend, int64_t now_ns) noexcept:
+        return 0 < self.queued_from_ns <= mend.far_ns and now_ns < mend.far_ns + QUEUED_MOST
 
     cpdef int unasked(self, bytes key) except -1:
         """Nobody was there who could publish it, so it need not wait for longer the next time."""
@@ -171,13 +180,15 @@ cdef class KeyMends:
         cdef Mend mend = self.find(key)
         return mend is not None and mend.is_compared
 
-    cpdef int done(self, bytes key, int64_t now_ns, int64_t size=0) except -1:
+    cpdef int done(self, bytes key, int64_t now_ns, int64_t size=0, bint goes_far=False) except -1:
         """`size`: bytes that were sent to each replica."""
         cdef Mend mend = self.find(key)
         if mend is not None:
             self.wanted_count -= mend.is_wanted
             mend.is_wanted = mend.is_compared = mend.is_lacking = False
             mend.in_vain = max(0, mend.in_vain - 1)
+            if goes_far:
+                mend.far_ns = now_ns
             self.look_at(mend, now_ns + max(mend.rest_ns // 2, size * BYTE_NS))
         return 0
 

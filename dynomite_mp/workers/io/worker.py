@@ -389,8 +389,9 @@ class IoWorker(Worker):
     def on_news(self, number: int, news: bytes) -> None:
         self._hearing.from_worker(number, news)
 
-    def on_far_c_nodes(self, are_there: bool, reached_ms: int, are_older: bool) -> None:
+    def on_far_c_nodes(self, are_there: bool, reached_ms: int, are_older: bool, lag_ms: int) -> None:
         self._path.set_far_c_nodes(are_there, reached_ms)
+        self._path.unsure.set_far_lag(lag_ms)
         self._are_older_far = are_older
         self._note_older()
 

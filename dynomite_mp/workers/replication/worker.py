@@ -342,12 +342,13 @@ class ReplicationWorker(Worker):
     def _is_behind(self) -> bool:
         """Whether writes are on their way that would look like differences: to this node, from it to a replica, or to
         another datacenter, if these are there."""
+        return self.returning.is_returning or self.hints.is_bringing() or self._far_lag_ms() > 0
+
+    def _far_lag_ms(self) -> int:
+        """How old the oldest write is that waits for a datacenter which answers; 0: no more than is usual."""
         reached = {link.node.dc for link in self._mesh.links if link.is_up}
-        return (
-            self.returning.is_returning
-            or self.hints.is_bringing()
-            or any(oldest > LAG_MS for dc, (_, _, oldest, *_) in self._path.lags().items() if dc in reached)
-        )
+        oldest_ms = max((lag[2] for dc, lag in self._path.lags().items() if dc in reached), default=0)
+        return oldest_ms if oldest_ms > LAG_MS else 0
 
     def _tell_compared(self, keys: list[bytes]) -> None:
         for worker in range(self.config.io_workers):
@@ -448,7 +449,7 @@ class ReplicationWorker(Worker):
         reached_ms = self._arrivals.reached_ms()
         are_older = any(link.is_older for link in self._mesh.links)
         for worker in range(self.config.io_workers):
-            self.proxies.io(worker).far_c_nodes(bool(self._far_c & present), reached_ms, are_older)
+            self.proxies.io(worker).far_c_nodes(bool(self._far_c & present), reached_ms, are_older, self._far_lag_ms())
 
     def _untold_ms(self) -> int:
         """How old the oldest write is that another datacenter is still to get, and no other rack here has."""

@@ -23,7 +23,7 @@ EXAMPLES = {
     messages.LEAD_DOUBT: ("127.0.0.2:8101",),
     messages.LEADING: (3, "127.0.0.2:8101", True),
     messages.LEADING_SEEN: (3, False),
-    messages.FAR_C_NODES: (True, 1_700_000_000_000, False),
+    messages.FAR_C_NODES: (True, 1_700_000_000_000, False, 900),
     messages.NEWS: (7, b"news"),
     messages.STORE_GIVEN: (True, -1, 0),
     messages.PEER_ANSWER: (7, b"$2\r\n\x92\x00\r\n"),

@@ -5,6 +5,8 @@ from typing import final
 class UnsureKeys:
     """Keys whose replicas may differ."""
 
+    def set_far_lag(self, lag_ms: int) -> None:
+        """How old the oldest write is that waits here for a datacenter which answers; 0: none lags."""
     def is_wanted(self, key: bytes) -> bool:
         """Whether this node waits for a value that the key's lead is to publish."""
     def keys_settled(self, keys: Sequence[bytes]) -> None:

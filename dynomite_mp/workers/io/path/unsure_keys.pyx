@@ -241,7 +241,8 @@ cdef class UnsureKeys:
         if not request.is_foreign:
             self.path.slab.add(self.path.cells.published_keys, 1)
         if len(self.mends) and (request.is_foreign or self.owners.table.is_first or untold_racks(request)[0]):
-            self.mends.done(key_of(self.protocol, p, n), self.path.now_ns, n)
+            self.mends.done(key_of(self.protocol, p, n), self.path.now_ns, n,
+                            not (request.is_foreign or untold_racks(request)[0]))
         return 0
 
     cdef bint is_unheard(self, Request* request, const char* p, size_t n) except -1:
@@ -276,6 +277,10 @@ cdef class UnsureKeys:
             self.path.start_ticking()
             self.path.want_turn()
         return 0
+
+    def set_far_lag(self, uint64_t lag_ms):
+        cdef uint64_t now_ns = self.path.read_clock()
+        self.mends.queued_from_ns = now_ns - min(lag_ms * 1000000, now_ns - 1) if lag_ms else 0
 
     def is_wanted(self, bytes key):
         return self.mends.is_wanted(key)

@@ -2,7 +2,16 @@
 
 import itertools
 
-from dynomite_mp.cluster.replicas.key_mends import MS, REST_MOST_NS, REST_NS, REST_VAIN_NS, SLOT_NS, TURN_NS, KeyMends
+from dynomite_mp.cluster.replicas.key_mends import (
+    MS,
+    QUEUED_MOST_NS,
+    REST_MOST_NS,
+    REST_NS,
+    REST_VAIN_NS,
+    SLOT_NS,
+    TURN_NS,
+    KeyMends,
+)
 
 
 def test_a_key_is_asked_for_at_once_and_again_until_it_is_done() -> None:
@@ -152,3 +161,29 @@ def test_a_key_that_stays_in_doubt_is_to_be_compared_once_within_a_second() -> N
     mends.want(b"k", 1, 0)
     times_ms = [ms for ms in range(30_000) if mends.due(ms * 1_000_000, 1) and mends.doubted(b"k")]
     assert len(times_ms) == 1 and 0 < times_ms[0] < 1000
+
+
+def queued_far() -> KeyMends:
+    """Its key was published after a second, and waits for a datacenter that lags; nobody wants it for five more."""
+    mends = KeyMends()
+    mends.want(b"k", 7, 1_000 * MS)
+    assert mends.due(1_000 * MS, 10)
+    mends.done(b"k", 1_000 * MS, 10, True)
+    mends.queued_from_ns = 500 * MS
+    assert mends.due(6_000 * MS, 10) == []
+    return mends
+
+
+def test_no_second_value_is_made_while_the_first_waits_for_another_datacenter() -> None:
+    mends = queued_far()
+    mends.want(b"k", 7, 6_000 * MS)
+    assert mends.due(9_000 * MS, 10) == []
+    mends.queued_from_ns = 1_001 * MS
+    assert mends.due(10_000 * MS, 10) == [(b"k", 7)]
+
+
+def test_one_rack_does_not_wait_for_that_nor_do_all_for_ever() -> None:
+    for racks, due_ns in ((0b10, 7_000 * MS), (2**64 - 1, 1_000 * MS + QUEUED_MOST_NS)):
+        mends = queued_far()
+        mends.want(b"k", 7, 6_000 * MS, racks=racks)
+        assert mends.due(due_ns, 10) == [(b"k", 7)]
