@@ -145,7 +145,7 @@ dyn_o_mite:
   # scripts with the same first key find them, and they are not compared or copied.
   #stray_script_keys: false
 
-  # For tests: CONFIG SET, DEBUG, SAVE and their like are passed on, to one datastore.
+  # For tests: CONFIG SET, DEBUG, SAVE and their like are passed on to datastores.
   #admin_commands: false
 
   # Unanswered requests of one client past which its socket is not read until half are answered. Bytes.
