@@ -79,20 +79,13 @@ run: build $(addprefix $(VENV)/.engine-,$(filter-out valkey,$(ENGINE))) ## start
 
 # ---- tests -----------------------------------------------------------------------------------------------------------
 
-# These know no real time, so they can have whatever CPU the end-to-end tests leave while they wait.
-CLOCKLESS := $(wildcard tests/test_*.py) tests/property tests/unit/cluster tests/unit/tools/test_sim.py
-
-.PHONY: test test-clockless test-e2e
+.PHONY: test
 test: build $(VENV)/.test-installed $(VENV)/.servers ## all tests; installs redis-server and memcached when root
 	@$(PY) -m compileall -q -x '/test_|programs_as_written' tests
-	$(PYTEST) -q -n 2 --dist worksteal $(wildcard tests/unit tests/load tests/stress) $(addprefix --ignore=,$(CLOCKLESS))
-	@$(MAKE) --jobs 2 --keep-going --output-sync test-clockless test-e2e
-
-test-clockless:
-	nice -n 19 $(PYTEST) -q -n 2 --dist worksteal --timeout 600 $(CLOCKLESS)
-
-test-e2e:
+	$(PYTEST) -q -n 2 --dist worksteal tests/test_*.py $(wildcard tests/unit tests/property tests/load tests/stress)
+ifneq ($(wildcard tests/e2e/test_*.py),)
 	$(PYTEST) -q -n 4 --dist worksteal tests/e2e  # they wait more than they work; neighbours share a cluster
+endif
 
 .PHONY: accept
 accept: build $(VENV)/.test-installed $(VENV)/.servers ## measure what is promised; TOPIC="a b" picks some, ARGS are passed on
