@@ -102,8 +102,9 @@ def test_the_examples_of_the_manual_run(cluster):
 
 
 def test_a_node_is_drained_and_killed(cluster):
+    others = client_03_faults.counted(cluster.nodes[:1], "client_connections")  # examples of the manual close nothing
     with opened("asyncio", f"dyno://{cluster.nodes[0].host}") as client:
-        is_good, line = client_03_faults.drained(cluster, client, 50)
+        is_good, line = client_03_faults.drained(cluster, client, 50, others)
         assert is_good, line
         with client_03_faults.load(client) as books:
             books.wait(50)
