@@ -179,9 +179,8 @@ def counted(nodes: Sequence[Node], name: str) -> int:
     return sum(figures(node)[name] for node in nodes)
 
 
-def drained(cluster: Cluster, client: Any, rounds: int, others: int = 0) -> tuple[bool, str]:
-    """A node counts the requests of its peers with those of clients, so it is judged by its connections; `others` of
-    these may be of other clients."""
+def drained(cluster: Cluster, client: Any, rounds: int) -> tuple[bool, str]:
+    """A node counts the requests of its peers with those of clients, so it is judged by its connections."""
     node = cluster.nodes[0]
     with load(client) as books:
         books.wait(rounds)
@@ -189,7 +188,7 @@ def drained(cluster: Cluster, client: Any, rounds: int, others: int = 0) -> tupl
         own = client.stats()["hosts"][f"{node.host}:{CLIENT_PORT}"]
         books.wait(rounds)
         more = own["busy"] + own["idle"] + counted([node], "client_connections_total") - before
-        wait_for(lambda: counted([node], "client_connections") <= others, 10, "the node to have no clients")
+        wait_for(lambda: not counted([node], "client_connections"), 10, "the node to have no clients")
         client.undrain(node.host)
         books.wait(rounds)
     errors = len(books.errors) + books.unknown.total() + books.refused

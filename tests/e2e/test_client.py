@@ -1,5 +1,6 @@
 """The client at real nodes: short forms of tests/accept/client_*.py, its recipes, and the examples of its manual."""
 
+import gc
 import re
 from pathlib import Path
 
@@ -102,9 +103,13 @@ def test_the_examples_of_the_manual_run(cluster):
 
 
 def test_a_node_is_drained_and_killed(cluster):
-    others = client_03_faults.counted(cluster.nodes[:1], "client_connections")  # examples of the manual close nothing
+    def has_no_clients():
+        gc.collect()  # the examples of the manual close nothing
+        return not client_03_faults.counted(cluster.nodes[:1], "client_connections")
+
+    wait_for(has_no_clients, 30)
     with opened("asyncio", f"dyno://{cluster.nodes[0].host}") as client:
-        is_good, line = client_03_faults.drained(cluster, client, 50, others)
+        is_good, line = client_03_faults.drained(cluster, client, 50)
         assert is_good, line
         with client_03_faults.load(client) as books:
             books.wait(50)
