@@ -5,6 +5,7 @@
     unasked(key)            or could not be, as its lead is out of sight
     lacks(key), copied(key) whether this node has lost writes of it: then it must not publish it, should it lead it now
     compared(key, now)      with its replicas: what this node has is right, if it is nothing, too
+    shared(key)             the racks here have it; the last word of another datacenter is still to come
     done(key, now, size)    it was published; a conflict from now on is another one
 
 When a cut has ended these are most of the keys that both sides have written, so all of this takes constant time: keys
@@ -16,6 +17,8 @@ Invariants: a key rests between two times, a large one for longer, so that one t
 costs little, and a conflict that goes on is mended again when the rest is over; a wanted key is due again until it is
 done. A mend is in `mends` until its slot finds that it is not wanted. While a key's value waits in the queue to another
 datacenter no second one is made for all: who waits there asks again and again, and the queue would grow by itself.
+While another datacenter's writes come late, what only they have made unsure waits: it would be unsure again at once,
+and publishing it takes from the lead the time in which it would catch up with them.
 """
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
@@ -27,6 +30,7 @@ REST_NS: Final = 50 * MS
 REST_MOST_NS: Final = 800 * MS
 REST_VAIN_NS: Final = 60_000 * MS   # of a key whose lead does not publish it, or that a datastore refuses
 QUEUED_MOST_NS: Final = 30_000 * MS  # a queue that stands still must not keep the racks here apart
+LATE_NS: Final = 200 * MS           # after a write of another datacenter that came late, more are expected
 TURN_NS: Final = 20_000             # for each key that its lead may have to publish before
 SLOT_NS: Final = 1 << 20
 
@@ -41,6 +45,7 @@ cdef int64_t FIRST_REST = REST_NS
 cdef int64_t MOST_REST = REST_MOST_NS
 cdef int64_t VAIN_REST = REST_VAIN_NS
 cdef int64_t QUEUED_MOST = QUEUED_MOST_NS
+cdef int64_t LATE = LATE_NS
 cdef int64_t TURN = TURN_NS
 
 
@@ -62,9 +67,10 @@ cdef class KeyMends:
         return <Mend>self.mends.get(key)
 
     cpdef bint want(self, bytes key, uint32_t token, int64_t now_ns, bint is_refused=False, bint is_lacking=False,
-                    uint64_t racks=<uint64_t>-1) except -1:
+                    uint64_t racks=<uint64_t>-1, bint is_far=False) except -1:
         """False: it was already. `is_refused`: a datastore has answered an error to a write, and may do so again.
-        `is_lacking`: this node does not have a write that others have. `racks`: a bit for each that is to have it."""
+        `is_lacking`: this node does not have a write that others have. `racks`: a bit for each that is to have it.
+        `is_far`: for no other reason than a write of another datacenter."""
         cdef Mend mend = self.find(key)
         cdef bint is_new
         if mend is None:
@@ -78,6 +84,9 @@ cdef class KeyMends:
         self.wanted_count += is_new
         mend.racks = racks if is_new else racks | mend.racks
         mend.is_wanted = True
+        mend.is_near = not is_far or (mend.is_near and not is_new)
+        if is_new:
+            mend.since_ns = now_ns
         mend.in_vain += is_refused
         mend.is_lacking = mend.is_lacking or is_lacking
         return is_new
@@ -108,7 +117,8 @@ cdef class KeyMends:
                 mend = <Mend>slot.pop()
                 if mend.slot != self.first_slot:
                     continue                        # it has another time
-                if self.is_queued(mend, now_ns) and (mend.racks == <uint64_t>-1 or not mend.is_wanted):
+                if self.is_early(mend, now_ns) or (
+                        self.is_queued(mend, now_ns) and (mend.racks == <uint64_t>-1 or not mend.is_wanted)):
                     self.look_at(mend, now_ns + MOST_REST // 2)
                     continue
                 if not mend.is_wanted:
@@ -117,6 +127,7 @@ cdef class KeyMends:
                     continue
                 found.append((mend.key, mend.token))
                 mend.in_vain += 1
+                mend.since_ns = now_ns
                 self.look_at(mend, now_ns + mend.rest_ns + len(self.mends) * TURN)
                 mend.rest_ns = min(2 * mend.rest_ns, MOST_REST if mend.in_vain < VAIN else VAIN_REST)
             if slot:
@@ -130,6 +141,16 @@ cdef class KeyMends:
 
     cdef bint is_queued(self, Mend mend, int64_t now_ns) noexcept:
         return 0 < self.queued_from_ns <= mend.far_ns and now_ns < mend.far_ns + QUEUED_MOST
+
+    cdef bint is_early(self, Mend mend, int64_t now_ns) noexcept:
+        return (mend.is_wanted and not (mend.is_near or mend.is_lacking) and self.late_ns != 0
+                and now_ns < min(self.late_ns + LATE, mend.since_ns + QUEUED_MOST))
+
+    cpdef int shared(self, bytes key) except -1:
+        cdef Mend mend = self.find(key)
+        if mend is not None:
+            mend.is_near = False
+        return 0
 
     cpdef int unasked(self, bytes key) except -1:
         """Nobody was there who could publish it, so it need not wait for longer the next time."""
@@ -155,11 +176,13 @@ cdef class KeyMends:
         cdef Mend mend = self.find(key)
         return mend is not None and mend.is_lacking and not mend.is_compared
 
-    cpdef int copied(self, bytes key) except -1:
-        """This node has what the others have."""
+    cpdef int copied(self, bytes key, int64_t now_ns) except -1:
+        """This node has what the others have. If it lacked that, it was due in vain until now."""
         cdef Mend mend = self.find(key)
-        if mend is not None:
+        if mend is not None and mend.is_lacking:
             mend.is_lacking = False
+            mend.in_vain, mend.rest_ns = 0, FIRST_REST
+            self.look_at(mend, now_ns)
         return 0
 
     cpdef int compared(self, bytes key, int64_t now_ns) except -1:

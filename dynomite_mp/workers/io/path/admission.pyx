@@ -289,7 +289,7 @@ cdef class Admission:
         for off, size in old:
             self.owners.token(p + <size_t>off, size, &token)
             self.unsure.mend_key(token, p[<size_t>off:<size_t>off + <size_t>size],
-                                 COPY_BEHIND if off in behind else COPY_WIDE)
+                                 COPY_BEHIND if off in behind else COPY_WIDE, request)
         if klass == WRITE_OVERWRITE and row.split != SPLIT_NONE and any(is_old):
             self.keep_new(row, p, &scan, is_old)
         return NOTE_APPLY

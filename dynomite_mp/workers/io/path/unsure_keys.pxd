@@ -35,8 +35,9 @@ cdef class UnsureKeys:
     cdef int refused(self, Request* request, const char* p, size_t n, int fate) except -1
     cdef int value_refused(self, uint32_t token, bytes key, int fate) except -1
     cdef int mend_keys(self, const CommandRow* row, Request* request, const char* p, size_t n, int reason) except -1
-    cdef int mend_key(self, uint32_t token, bytes key, int reason) except -1
-    cdef bint publishes(self, uint32_t token, bytes key, int reason) except -1
+    cdef int mend_key(self, uint32_t token, bytes key, int reason, Request* request=*) except -1
+    cdef bint publishes(self, uint32_t token, bytes key, int reason, Request* request=*) except -1
+    cdef bint has_crossed(self, Request* request, int reason) noexcept
     cdef int now_wanted(self, bytes key, bint is_new) except -1
     cdef int publish_copied(self, uint32_t token, bytes key) except -1
     cdef bint publishes_to(self, Request* request, bytes node, const char* p, size_t n) except -1

@@ -20,6 +20,7 @@ from dynomite_mp.cluster.replicas.write_table cimport key_hash
 from dynomite_mp.cluster.route cimport NO_OWNER
 from dynomite_mp.ipc.message_codec cimport (
     COPY_BEHIND, COPY_DISORDERED, COPY_FORGOTTEN, COPY_LARGE, COPY_READ, COPY_REFUSED, COPY_REFUSED_THERE,
+    COPY_SKIPPED, COPY_WIDE,
 )
 from dynomite_mp.ipc.key_journal cimport LATE_NS
 from dynomite_mp.proto.command_lookup cimport (
@@ -39,6 +40,7 @@ from dynomite_mp.ipc.messages import ANY_KEY
 
 cdef enum:
     WANTED_MOST = 1000              # in the journal, besides those that are wanted still
+    LATE = 500 << 16                # stamps of half a second: no way between datacenters is as long
 
 
 cdef class UnsureKeys:
@@ -148,18 +150,18 @@ cdef class UnsureKeys:
                 self.stamps.recent.note_lacking(key_hash(p + key.off, key.len), request.conflict, &request.id,
                                                 request.stamp)
             self.owners.token(p + key.off, key.len, &token)
-            self.mend_key(token, p[key.off:key.off + key.len], reason)
+            self.mend_key(token, p[key.off:key.off + key.len], reason, request)
         if not self.path.in_turn:
             self.path.want_turn()
         return 0
 
-    cdef int mend_key(self, uint32_t token, bytes key, int reason) except -1:
+    cdef int mend_key(self, uint32_t token, bytes key, int reason, Request* request=NULL) except -1:
         """By its lead, which publishes what it has, or by a copy from the other replicas."""
-        if not self.publishes(token, key, reason):
+        if not self.publishes(token, key, reason, request):
             self.owners.remote.key_copy(token, key, reason)
         return 0
 
-    cdef bint publishes(self, uint32_t token, bytes key, int reason) except -1:
+    cdef bint publishes(self, uint32_t token, bytes key, int reason, Request* request=NULL) except -1:
         """Whether a key's lead will mend it."""
         cdef bint is_lacking = reason in (COPY_REFUSED, COPY_FORGOTTEN, COPY_BEHIND)
         cdef bint is_lead_lacking = is_lacking and self.leads.may_lead(token)
@@ -168,8 +170,17 @@ cdef class UnsureKeys:
         self.now_wanted(key, self.mends.want(
             key, token, self.path.now_ns, reason in (COPY_REFUSED, COPY_REFUSED_THERE), is_lacking,
             <uint64_t>1 << self.owners.table.my_rack if is_lead_lacking or reason in (COPY_FORGOTTEN, COPY_BEHIND)
-            else ALL_RACKS))
+            else ALL_RACKS, self.has_crossed(request, reason)))
         return not is_lead_lacking                  # what the lead lacks, the others have
+
+    cdef bint has_crossed(self, Request* request, int reason) noexcept:
+        """Whether it is a write of another datacenter that has met newer ones here. How late these come is noted."""
+        cdef uint32_t mark = request.id.origin_worker >> 16 if request != NULL and request.is_foreign else 0
+        if mark == 0 or mark == self.owners.table.dc_mark:
+            return False
+        if request.stamp + LATE < self.stamps.clock.last:
+            self.mends.late_ns = self.path.now_ns
+        return reason in (COPY_DISORDERED, COPY_SKIPPED, COPY_WIDE)
 
     cdef int now_wanted(self, bytes key, bint is_new) except -1:
         """Should this process be killed before the key has come, its successor has it compared."""
@@ -186,7 +197,7 @@ cdef class UnsureKeys:
 
     cdef int publish_copied(self, uint32_t token, bytes key) except -1:
         """A lead has taken over what another replica has of a key: from now on all have the same."""
-        self.mends.copied(key)
+        self.mends.copied(key, self.path.now_ns)
         if not self.owners.table.is_alone and self.leads.may_publish(token):
             self.now_wanted(key, self.mends.want(key, token, self.path.now_ns))
         return 0
@@ -243,6 +254,8 @@ cdef class UnsureKeys:
         if len(self.mends) and (request.is_foreign or self.owners.table.is_first or untold_racks(request)[0]):
             self.mends.done(key_of(self.protocol, p, n), self.path.now_ns, n,
                             not (request.is_foreign or untold_racks(request)[0]))
+        elif len(self.mends):
+            self.mends.shared(key_of(self.protocol, p, n))
         return 0
 
     cdef bint is_unheard(self, Request* request, const char* p, size_t n) except -1:

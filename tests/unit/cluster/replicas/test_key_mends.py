@@ -3,6 +3,7 @@
 import itertools
 
 from dynomite_mp.cluster.replicas.key_mends import (
+    LATE_NS,
     MS,
     QUEUED_MOST_NS,
     REST_MOST_NS,
@@ -121,7 +122,7 @@ def test_what_a_node_lacks_it_copies_before_it_publishes_it() -> None:
     mends.want(b"k", 7, 0, is_lacking=True)
     mends.want(b"k", 7, 0)
     assert mends.lacks(b"k")
-    mends.copied(b"k")
+    mends.copied(b"k", 0)
     assert not mends.lacks(b"k")
     assert mends.is_wanted(b"k")
 
@@ -187,3 +188,45 @@ def test_one_rack_does_not_wait_for_that_nor_do_all_for_ever() -> None:
         mends = queued_far()
         mends.want(b"k", 7, 6_000 * MS, racks=racks)
         assert mends.due(due_ns, 10) == [(b"k", 7)]
+
+
+def times_due_ms(mends: KeyMends, late_until_ms: int, until_ms: int) -> list[int]:
+    """From the first second on, while writes of another datacenter come late, and afterwards."""
+    found = []
+    for ms in range(1_000, until_ms, 10):
+        mends.late_ns = min(ms, late_until_ms) * MS
+        found += [ms for _ in mends.due(ms * MS, 10)]
+    return found
+
+
+def test_what_another_datacenter_has_made_unsure_waits_while_its_writes_come_late() -> None:
+    mends = KeyMends()
+    mends.want(b"k", 7, 1_000 * MS, is_far=True)
+    first_ms = times_due_ms(mends, 10_000, 12_000)[0]
+    assert 10_000 * MS + LATE_NS <= first_ms * MS <= 10_000 * MS + LATE_NS + REST_MOST_NS
+    assert not mends.is_vain(b"k")
+
+
+def test_where_they_always_come_late_it_is_due_twice_a_minute() -> None:
+    mends = KeyMends()
+    mends.want(b"k", 7, 1_000 * MS, is_far=True)
+    assert [ms // 1000 for ms in times_due_ms(mends, 70_000, 70_000)] == [31, 61]
+
+
+def test_racks_that_differ_for_a_reason_of_their_own_do_not_wait_for_that() -> None:
+    for first, second in itertools.permutations(({"is_far": True}, {})):
+        mends = KeyMends()
+        mends.want(b"k", 7, 1_000 * MS, **first)
+        mends.want(b"k", 7, 1_000 * MS, **second)
+        assert times_due_ms(mends, 10_000, 1_010) == [1_000]
+        mends.shared(b"k")
+        assert times_due_ms(mends, 10_000, 10_000) == []
+
+
+def test_a_key_that_was_lacking_for_long_is_due_as_soon_as_it_is_copied() -> None:
+    mends = KeyMends()
+    mends.want(b"k", 7, 1_000 * MS, is_lacking=True)
+    assert times_due_ms(mends, 0, 20_000)[-1] < 19_000
+    mends.copied(b"k", 20_000 * MS)
+    assert mends.due(20_000 * MS, 10) == [(b"k", 7)]
+    assert not mends.is_vain(b"k")
