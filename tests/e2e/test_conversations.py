@@ -173,6 +173,19 @@ def test_who_waits_is_woken_by_any_kind_of_write(connect):
         assert waiter.reply() == wanted
 
 
+@pytest.mark.parametrize("line", ["DEL s", "SET s text", "XGROUP DESTROY s g", "FLUSHDB"])
+def test_a_reader_whose_group_goes_is_told_as_by_a_bare_server(connect, line):
+    def told(waiter, observer, writer):
+        writer.call("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
+        block(waiter, observer, "XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
+        replies(writer, line)
+        return waiter.sock.recv(1000)
+
+    with BareStore() as bare, contextlib.ExitStack() as stack:
+        wanted = told(*(stack.enter_context(Resp(bare.host, bare.port)) for _ in range(3)))
+    assert told(connect(0, 1), connect(0), connect(3, 1)) == wanted
+
+
 def test_who_has_gone_takes_nothing(connect):
     gone, killed, unblocked, last, observer = (connect(0) for _ in range(5))
     numbers = [block(client, observer, "BLPOP", "l", 0) for client in (gone, killed, unblocked, last)]

@@ -25,6 +25,8 @@ NUMBER: Final = re.compile(rb"[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?|[-+]?inf|0x[0-9
 LONGEST_MS: Final = 1 << 62
 SIDES: Final = {b"list": {b"left", b"right"}, b"zset": {b"min", b"max"}}
 STREAM_OPTIONS: Final = {b"block": 1, b"count": 1, b"group": 2, b"noack": 0}
+OF_LOST_GROUP: Final = (b"-NOGROUP", b"-WRONGTYPE")
+HAS_OWN_WORDS: Final = re.compile(rb"redis_version:(6|7\.0)\.")  # later ones execute a reader's command once more
 
 
 @dataclass(slots=True)
@@ -82,6 +84,15 @@ class Blocking:
             return (b"ZADD", key, b"NX", *reversed(found))
         is_left = self.after[0].lower() == b"left" if self.after else self.before[0] == b"LPOP"
         return (b"LPUSH" if is_left else b"RPUSH", key, *reversed(found))
+
+
+def told_of_loss(refusal: bytes, info: bytes, kind: bytes) -> bytes:
+    """What a datastore tells a blocked reader whose group is gone; by its replies to an attempt, INFO and TYPE."""
+    if not HAS_OWN_WORDS.search(info):
+        return refusal
+    if kind == b"+stream\r\n":
+        return b"-NOGROUP the consumer group this client was blocked on no longer exists\r\n"
+    return b"-UNBLOCKED the stream key no longer exists\r\n"
 
 
 def _leaves(reply: bytes) -> list[bytes]:

@@ -19,7 +19,7 @@ from typing import Final
 
 from dynomite_mp.errors import Fate, ProtocolError
 from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.blocking import FORMS, NOTHING, Blocking
+from dynomite_mp.proto.redis.blocking import FORMS, NOTHING, OF_LOST_GROUP, Blocking, told_of_loss
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.refusals import fate
@@ -171,13 +171,16 @@ class BlockedClients:
 
     async def _read(self, session: Session, form: Blocking) -> bytes:
         """Of all streams at once; `$` is where each ends now."""
-        for key, place in form.ids.items():
-            if place == b"$" and not form.is_of_group:
-                last = await self._reach.ask(session, b"XREVRANGE", key, b"+", b"-", b"COUNT", 1)
-                if is_error(last):
-                    return last
-                form.ids[key] = b"0" if last in NOTHING else text_of(elements_of(elements_of(last)[0])[0])
+        ends = {
+            key: self._reach.ask(session, b"XREVRANGE", key, b"+", b"-", b"COUNT", 1)
+            for key, place in form.ids.items()
+            if place == b"$" and not form.is_of_group
+        }
         reply = await self._reach.ask(session, *form.attempt(*form.keys))
+        for key, end in ends.items():
+            if is_error(last := await end):
+                return last if reply in NOTHING or reply == error_line("keys_span_nodes") else reply
+            form.ids[key] = b"0" if last in NOTHING else text_of(elements_of(elements_of(last)[0])[0])
         if reply != error_line("keys_span_nodes"):
             return reply
         replies = await asyncio.gather(*(self._reach.ask(session, *form.attempt(key)) for key in form.ids))
@@ -283,6 +286,9 @@ class BlockedClients:
         """Whether the attempt has given it its reply."""
         waiter.is_trying = True
         found = await self._reach.ask(waiter.session, *waiter.form.attempt(key))
+        if waiter.form.is_of_group and found.startswith(OF_LOST_GROUP):
+            about = (self._reach.ask(waiter.session, *words) for words in ((b"INFO", b"server"), (b"TYPE", key)))
+            found = told_of_loss(found, *await asyncio.gather(*about))
         waiter.is_trying = False
         while waiter.passed:
             self._stir(waiter.passed.pop())
