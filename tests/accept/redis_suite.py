@@ -143,6 +143,9 @@ def main(argv: Sequence[str]) -> int:
         shutil.copytree(source / "tests", copy / "tests")
         with (copy / "tests" / "support" / "redis.tcl").open("a") as client:
             client.write(SELECTING if options.cluster else "")
+        if options.cluster:  # the number that it expects in keyspace events
+            events = copy / "tests" / "unit" / "pubsub.tcl"
+            events.write_text(events.read_text().replace("set db 0", "set db 1"))
         for unit in options.only[:1] if options.short else options.only:
             wanted = [name for name, why in outcomes(copy, unit, bare_server).items() if not why]
             found = outcomes(copy, unit, six_nodes if options.cluster else one_node, listed)

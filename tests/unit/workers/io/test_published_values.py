@@ -10,6 +10,7 @@ import hiredis
 import pytest
 import pytest_asyncio
 
+from dynomite_mp.cluster.replicas.key_mends import LATE_NS
 from dynomite_mp.cluster.replicas.write_table import NOTE_APPLY, WriteTable, memory_bytes
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.enums import Lead
@@ -92,6 +93,17 @@ async def test_one_that_was_longer_on_its_way_than_the_write_does_not_undo_it_ei
     send_far(peer, RESTORE, pushed + 2 * SECOND, WHOLE, 2, contained=pushed - 1)  # so it is lost there
     while (await stage.store.request())[1][0] != b"RESTORE":
         pass
+
+
+async def test_a_key_is_not_published_as_long_as_more_late_writes_are_expected(stage: ReplicaStage) -> None:
+    two_datacenters(stage, "a dc that comes first")
+    client, peer = await stage.client(), await stage.asking_peer()
+    pushed, sent_ns = await push_here(stage, client), time.monotonic_ns()
+    send_far(peer, PUSH, pushed - SECOND, ORDERED, 1)
+    assert (await stage.store.request())[1][0] == b"LPUSH"
+    stage.store.reply(b":2\r\n")
+    assert (await stage.store.request())[1] == [b"EXISTS", b"k"]
+    assert time.monotonic_ns() > sent_ns + LATE_NS
 
 
 async def test_a_key_that_is_wanted_is_on_record_until_it_has_come(stage: ReplicaStage) -> None:
