@@ -302,7 +302,7 @@ class Config:
         "consistency", read.read_bool, "true",
         "INCR, SADD and other writes that add up run at one place in each datacenter, so that no two clients are given"
         " the same number. false: in every rack at once, as C Dynomite does; less CPU and latency, but clients of"
-        " different nodes may be given the same one.")
+        " different nodes may be given the same one, or be told that they deleted the same key.")
     read_other_datacenters: bool = setting(
         "consistency", read.read_bool, "false",
         "A read that no rack of this datacenter can answer is asked of another; it may be older than the last write."
