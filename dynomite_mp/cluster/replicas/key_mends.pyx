@@ -3,7 +3,8 @@
     want(key, token, now)   its writes came in different orders, or a replica refused one
     due(now, most)          those whose time has come: each is asked for now
     unasked(key)            or could not be, as its lead is out of sight
-    lacks(key), copied(key) whether this node has lost writes of it: then it must not publish it, should it lead it now
+    lacks(key)              whether this node has lost writes of it: then it must not publish it, should it lead it now
+    copied(key, now)        it has them again
     compared(key, now)      with its replicas: what this node has is right, if it is nothing, too
     shared(key)             the racks here have it; the last word of another datacenter is still to come
     done(key, now, size)    it was published; a conflict from now on is another one
