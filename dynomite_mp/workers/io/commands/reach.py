@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -9,6 +10,7 @@ from dynomite_mp.cluster.places import place_of
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config.reading import Config
 from dynomite_mp.proto.redis import units
+from dynomite_mp.proto.redis.commands import command_of
 from dynomite_mp.proto.redis.databases import anchor, named
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import error_line
@@ -20,6 +22,7 @@ from dynomite_mp.workers.io.path.conversations import Conversations
 log = logging.getLogger("dynomite_mp.io")
 
 UNREAD_BYTES: Final = 32 << 20  # as client-output-buffer-limit of Redis
+LEAD_LOST: Final = error_line("outcome_unknown")
 
 T = TypeVar("T")
 
@@ -86,7 +89,20 @@ class Reach:
 
     async def at_lead(self, session: Session, asked: bytes) -> bytes:
         """As it is, in the datastore of its keys' lead; without keys, in that of its database."""
-        return await self.send_unit(session, self.keys_of(session, asked), units.SINGLE, [asked])
+        keys, row = self.keys_of(session, asked), command_of(units.words_of(asked))
+        if row is not None and row.access == "read":
+            return await self.read_at_lead(session, keys, asked)
+        return await self.send_unit(session, keys, units.SINGLE, [asked])
+
+    async def read_at_lead(self, session: Session, keys: Sequence[bytes], asked: bytes) -> bytes:
+        """Again whenever the lead is lost meanwhile, for `timeout` from the first loss. One loss can take several
+        attempts with it: every connection, and every node that relays, learns of it by itself."""
+        until_s = math.inf
+        while (reply := await self.send_unit(session, keys, units.READ, [asked])) == LEAD_LOST:
+            until_s = min(until_s, self.loop.time() + self.config.timeout / 1000)
+            if self.loop.time() >= until_s:
+                break
+        return reply
 
     @staticmethod
     def keys_of(session: Session, asked: bytes) -> list[bytes]:

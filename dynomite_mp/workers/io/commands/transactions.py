@@ -23,11 +23,10 @@ from dynomite_mp.proto.redis.key_specs import Described
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.io.commands.connection import Queued, Session, Sessions
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.reach import LEAD_LOST, Handlers, Later, Reach, Verdict
 from dynomite_mp.workers.io.commands.scripts import Scripts
 
 WORD_BYTES: Final = 48  # beside its own
-LEAD_LOST: Final = error_line("outcome_unknown")
 OF_DATABASE: Final = frozenset({"dbsize", "keys", "randomkey"})
 OF_ALL_KEYS: Final = frozenset({"flushdb", "flushall", "move", "swapdb", "copy"})
 """Writes that may be left to the node: they cannot keep their place among those of a unit then."""
@@ -99,16 +98,11 @@ class Transactions:
 
     async def read(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         """For a client that watches."""
-        reply = await self._read_at_lead(session, request(*words))
+        reply = await self._reach.at_lead(session, request(*words))
         if reply != error_line("keys_span_nodes") or row.split == "none":
             return reply
-        pieces = (self._read_at_lead(session, piece) for piece in units.by_key(row, words))
+        pieces = (self._reach.at_lead(session, piece) for piece in units.by_key(row, words))
         return units.joined(row, await asyncio.gather(*pieces))
-
-    async def _read_at_lead(self, session: Session, asked: bytes) -> bytes:
-        """At the next one, if that is lost meanwhile: a read may happen twice."""
-        reply = await self._reach.at_lead(session, asked)
-        return await self._reach.at_lead(session, asked) if reply == LEAD_LOST else reply
 
     # ---- watching
 

@@ -128,3 +128,17 @@ async def test_the_key_that_has_changed_first_serves_all_its_waiters_first(stage
     await serve(stage, ("RPUSH a 1 2", None), ("RPUSH b 3", b":2\r\n:1\r\n"))
     await serve(stage, ("LPOP a", b"$1\r\n1\r\n"), ("LPOP a", b"$1\r\n2\r\n"))
     assert [await waiter.reply() for waiter in waiters] == [[b"a", b"1"], [b"a", b"2"]]
+
+
+@pytest.mark.parametrize(("line", "times"), [("DBSIZE", 4), ("EVAL x 0", 1)])
+async def test_only_a_read_is_sent_again_after_a_lost_lead_and_as_often_as_it_takes(stage, monkeypatch, line, times):
+    replies = [b":7\r\n", *[reach.LEAD_LOST] * 3]
+
+    async def send_unit(*_):
+        return replies.pop()
+
+    monkeypatch.setattr(reach.Reach, "send_unit", send_unit)
+    client = await stage.client()
+    await client.call("SELECT", 1)
+    reply = await client.call(*line.split())
+    assert (4 - len(replies), reply == 7) == (times, times == 4)
