@@ -63,6 +63,8 @@ class Line:
     is_served: bool = False
     is_stirred: bool = False
     has_changed: bool = False
+    is_giving: bool = False
+    """Its key may hold something for them; not so while it is only looked at."""
     turns: tuple[int, asyncio.Event] | None = None
     """While they try after a change: its number among all changes, and their end."""
     newcomers: list[asyncio.Future[None]] = field(default_factory=list)
@@ -140,11 +142,12 @@ class BlockedClients:
             form = FORMS[name](words)
         except ProtocolError as refusal:
             return b"-%b\r\n" % refusal.detail.encode()
-        return None if form is None else Later(self._serve(session, form))
+        return None if form is None else Later(self._serve(session, form), is_prompt=True)
 
     async def _serve(self, session: Session, form: Blocking) -> bytes:
         for key in form.keys:
-            if line := self._served_line(named(session.database, key)):
+            line = self._served_line(named(session.database, key))
+            if line and (line.has_changed or line.is_giving):
                 line.newcomers.append(self._reach.loop.create_future())
                 await line.newcomers[-1]
         reply = await (self._read(session, form) if form.ids else self._pop(session, form))
@@ -239,10 +242,13 @@ class BlockedClients:
             while line.is_stirred:
                 has_changed, line.has_changed, line.is_stirred = line.has_changed, False, False
                 earlier, line.newcomers = line.newcomers, []
+                line.is_giving = has_changed
                 if has_changed:
                     await self._follow_change(name, line)
                 if any(not waiter.reply.done() for waiter in line.waiters):
-                    await self._take_turns(name, line, await self._look(name))
+                    kind = await self._look(name)
+                    line.is_giving = kind != b"none"
+                    await self._take_turns(name, line, kind)
                 _let_in(earlier)
         finally:
             line.is_served = False

@@ -39,6 +39,9 @@ class Later(NamedTuple):
     task: Coroutine[Any, Any, bytes]
     may_overlap: bool = False
     """With others of its kind, and with the client's next requests."""
+    is_prompt: bool = False
+    """What it asks first is ahead of all requests that come later, of any client. It runs outside of any asyncio.Task,
+    so it may await futures but set no time-out of asyncio."""
 
 
 Verdict = bytes | Instead | Later | None
@@ -137,6 +140,26 @@ class Reach:
                 raise
 
         self.spawn(run())
+
+    def start_promptly(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
+        """The same, and it has run up to its first wait when this returns. Its reply comes later."""
+
+        def go_on(awaited: object = None) -> None:
+            try:
+                task.send(None).add_done_callback(go_on)
+                return
+            except StopIteration as end:
+                reply = end.value
+            except Exception:
+                log.exception("what was done for a client has failed")
+                reply = error_line("internal")
+            if awaited is None:
+                self.loop.call_soon(give, reply)
+                self.conversations.make_way()
+            else:
+                give(reply)
+
+        go_on()
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = self.loop.create_task(work)

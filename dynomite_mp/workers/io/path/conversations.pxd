@@ -27,6 +27,7 @@ cdef class Conversations:
     cdef Staleness staleness
     cdef Buf addressed
     cdef set askers                 # whose requests are under way
+    cdef list prompt_askers         # while a prompt task runs up to its first wait
     cdef uint64_t busy_turn         # up to this turn tasks may wait for the event loop
     cdef public object desk
     cdef public bint has_older_nodes
@@ -37,6 +38,7 @@ cdef class Conversations:
     cdef bint is_told(self, ClientConn client) except -1
     cdef int route(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1
+    cdef int start_promptly(self, task, give) except -1
     cdef int answer(self, ClientConn client, bytes reply) except -1
     cdef int send_bytes(self, SourceConn source, bytes request, int database) except -1
     cdef int send(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,

@@ -123,8 +123,22 @@ cdef class Conversations:
         else:
             client.pause_bits |= PAUSE_AWAITED
             client.resume()                         # it may have been held
-        self.desk.start(verdict.task, owed.give)
+        if verdict.is_prompt:
+            self.start_promptly(verdict.task, owed.give)
+        else:
+            self.desk.start(verdict.task, owed.give)
         return TAKEN
+
+    cdef int start_promptly(self, task, give) except -1:
+        cdef list askers = []
+        self.prompt_askers = askers
+        try:
+            self.desk.reach.start_promptly(task, give)
+        finally:
+            self.prompt_askers = None
+        for asker in askers:
+            self.path.guarded_feed(<Asker>asker)
+        return 0
 
     cdef int answer(self, ClientConn client, bytes reply) except -1:
         self.path.slab.add(self.path.cells.local_requests, 1)
@@ -202,6 +216,9 @@ cdef class Conversations:
             asker.group = GROUP_TYPED if session.protocol == 3 else GROUP_BASIC
             asker.read_level, asker.write_level = session.read_consistency, session.write_consistency
         self.askers.add(asker)
+        if self.prompt_askers is not None:
+            self.prompt_askers.append(asker)
+            return
         self.answers.hold(asker, 0, False)          # it begins in a turn, which looks at the clock first
         self.make_way()
         self.path.want_turn()
