@@ -5,7 +5,8 @@ import socket
 import pytest
 
 from tests.accept.cluster_parts import many, running_cluster
-from tests.e2e.harness import CLIENT_PORT, wait_for
+from tests.e2e.harness import CLIENT_PORT, Resp, wait_for
+from tests.load.bare_store import BareStore
 
 ENDLESS = "while true do end"
 
@@ -79,3 +80,16 @@ def test_a_transaction_that_no_datastore_takes_is_aborted_in_the_words_of_redis(
         assert client.call("CONFIG", "SET", "min-replicas-to-write", 0) == b"OK"
         assert str(reply).startswith("EXECABORT Transaction discarded because of: NOREPLICAS")
         wait_for(lambda: client.call("INCR", "refused") == 1, 30, "a write to be taken")
+
+
+def test_migrate_takes_keys_from_every_rack(cluster):
+    with BareStore() as target, cluster.nodes[1].connect(30) as client, Resp(target.host, target.port) as there:
+        to = "MIGRATE", target.host, target.port
+        client.call("SELECT", 5)
+        assert client.call("MSET", "a", 1, "b", 2, "c", 3) == b"OK"
+        assert [client.call(*to, "a", 0, 5000, "COPY"), client.call(*to, "none", 0, 5000)] == [b"OK", b"NOKEY"]
+        assert "BUSYKEY" in str(client.call(*to, "a", 0, 5000))
+        assert client.call(*to, "", 0, 5000, "KEYS", "b", "c") == b"OK"
+        assert there.call("MGET", "a", "b", "c") == [b"1", b"2", b"3"]
+        cluster.wait_equal(database=5)
+        assert client.call("MGET", "a", "b", "c") == [b"1", None, None]

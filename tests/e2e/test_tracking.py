@@ -94,3 +94,15 @@ def test_prefixes_that_overlap_are_named_in_the_order_given(cluster, first, seco
     with cluster.nodes[0].connect(30) as client:
         reply = client.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", first, "PREFIX", second)
     assert f"Prefix '{first}' overlaps with another prefix '{second}'" in str(reply)
+
+
+@pytest.mark.parametrize("mode", [(), ("BCAST", "PREFIX", "own")])
+def test_noloop_keeps_only_its_own_values_from_a_client(cluster, mode):
+    own, lost = (b"own%d:%b" % (len(mode), name) for name in (b"kept", b"lost"))
+    with cluster.nodes[0].connect(30) as client, cluster.nodes[2].connect(30) as writer:
+        cache = Cache(client, "NOLOOP", *mode)
+        cache.call("MGET", own, lost)
+        assert cache.call("SET", own, "mine") == cache.call("SET", lost, "mine") == b"OK"
+        assert writer.call("APPEND", lost, "theirs")
+        wait_for(lambda: cache.call("PING") and lost in cache.named, 30)
+        assert own not in cache.named

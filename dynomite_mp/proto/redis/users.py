@@ -78,8 +78,8 @@ class User:
             return ""
         found = frame_keys(request(*words))
         allowed = self.writable if row.access == "write" else self.readable
-        if found.error and ANY not in allowed:  # the datastore may find keys where the table does not
-            return NO_KEY
+        if (found.error or row.name == "migrate") and ANY not in allowed:
+            return NO_KEY  # the datastore may find keys where the table does not
         if found.refusal == "sort_by_other_keys" and ANY not in self.readable:
             return NO_KEY
         is_reserved = any(key.startswith(NAME_MARK) for key in found.keys)

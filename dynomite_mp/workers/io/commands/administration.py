@@ -9,7 +9,10 @@ from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.proto.dnode.questions import ALL_NODES
-from dynomite_mp.proto.redis.replies import error_line, is_error
+from dynomite_mp.proto.redis import units
+from dynomite_mp.proto.redis.databases import named
+from dynomite_mp.proto.redis.migration import as_copy, migration_of
+from dynomite_mp.proto.redis.replies import OK_LINE, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.store.question import DatastoreUnreachable
@@ -25,7 +28,7 @@ FOR_ONE: Final = (
     *("config|resetstat", "config|rewrite", "debug", "pfdebug", "pfselftest", "save", "bgsave", "bgrewriteaof"),
     *("replicaof", "slaveof"),
 )
-PASSED_ON: Final = frozenset({*FOR_ONE, "config|set", "sync"})
+PASSED_ON: Final = frozenset({*FOR_ONE, "config|set", "sync", "migrate"})
 UNREAD_BYTES: Final = 4 << 20  # of a follower; what comes faster waits in the datastore
 READ_ON_S, GONE_S = 0.01, 1.0
 
@@ -49,6 +52,7 @@ class Administration:
             **dict.fromkeys(FOR_ONE, self._at_one),
             "config|set": lambda session, words: Later(self._configure(session, words)),
             "sync": lambda session, _: Later(self._sync(session)),
+            "migrate": lambda session, words: Later(self._migrate(session, words)),
         }
 
     def serves(self, name: str, words: list[bytes]) -> bool:
@@ -58,6 +62,17 @@ class Administration:
         if self._reach.is_alone or session.database or words[0].lower() == b"pfdebug":
             return Later(self._reach.at_lead(session, request(*words)))
         return Instead(request(*words))
+
+    async def _migrate(self, session: Session, words: list[bytes]) -> bytes:
+        """In a cluster the lead's datastore sends copies, and then the keys are removed as by any client."""
+        reach, migration = self._reach, migration_of(words)
+        is_in_steps = not (reach.is_alone or migration.is_copy)
+        keys = [named(session.database, key) for key in migration.keys]
+        asked = request(*(as_copy(words) if is_in_steps else words))
+        reply = await reach.send_unit(session, keys, units.READ, [asked])
+        if is_in_steps and reply == OK_LINE and is_error(refusal := await reach.ask(session, b"DEL", *migration.keys)):
+            return refusal
+        return reply
 
     async def _configure(self, session: Session, words: list[bytes]) -> bytes:
         """The own datastore judges it."""

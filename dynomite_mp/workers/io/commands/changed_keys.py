@@ -3,7 +3,8 @@
     each datastore --its own CLIENT TRACKING, of all keys--> its node --numbered news--> every io worker
     who wants them --once a second--> every node: goes on listening, and says how many it has told
 
-Every replica tells of a change, so a value that was read at a late one is called back, too.
+Every replica tells of a change, so a value that was read at a late one is called back, too. For clients
+that hear of every change (BCAST), what the racks tell of a key is gathered, and passed on behind the last of them.
 Invariant: what may have been missed - a gap in the numbers, another connection to a datastore, no whole rack that
 listens - counts as a change of all keys.
 """
@@ -27,6 +28,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 WANTED_S: Final = 10.0
 BEGIN_S, LOOK_S = 1.0, 0.01
+GATHER_S: Final = 0.05  # for a rack that is late, or has told of two changes as one
 COUNT_BITS: Final = 40
 FOLLOW: Final = request(b"HELLO", 3) + request(b"CLIENT", b"TRACKING", b"ON", b"BCAST")
 
@@ -35,9 +37,20 @@ Keys = list[bytes] | None
 
 
 class ChangedKeys:
-    """Of one io worker; the first one of a node listens to its datastore."""
+    """Of one io worker; the first one of a node listens to its datastore. `changed` hears all news, `gathered` those
+    that name keys, while it `gathers`."""
 
-    def __init__(self, reach: Reach, store: DatastoreAddress | None, changed: Callable[[Keys], None]) -> None:
+    def __init__(
+        self,
+        reach: Reach,
+        store: DatastoreAddress | None,
+        changed: Callable[[Keys], None],
+        gathered: Callable[[list[bytes]], None],
+    ) -> None:
+        self.gathers = False
+        self._gathered = gathered
+        self._untold: dict[bytes, set[str]] = {}  # key -> the racks that have still to tell of it
+        self._timer: asyncio.TimerHandle | None = None
         self._reach = reach
         self._store = store
         self._changed = changed
@@ -82,7 +95,28 @@ class ChangedKeys:
 
     def _on_news(self, place: str, number: int, keys: Keys) -> None:
         last, self._heard[place] = self._heard.get(place, 0), number
-        self._changed(keys if _connection(last) == _connection(number) and number <= last + 1 else None)
+        keys = keys if _connection(last) == _connection(number) and number <= last + 1 else None
+        self._changed(keys)
+        if keys and self.gathers:
+            self._gather(_rack_of(place), keys)
+
+    def _gather(self, rack: str, keys: list[bytes]) -> None:
+        racks, whole = {_rack_of(place) for place, number in self._due.items() if number}, []
+        for key in keys:
+            untold = self._untold.setdefault(key, racks.copy())
+            untold.discard(rack)
+            if not untold:
+                del self._untold[key]
+                whole.append(key)
+        self._gathered(whole)
+        if self._untold and self._timer is None:
+            self._timer = self._reach.loop.call_later(GATHER_S, self._pass_on, set(self._untold))
+
+    def _pass_on(self, overdue: set[bytes]) -> None:
+        keys = [key for key in self._untold if key in overdue]
+        self._untold = {key: racks for key, racks in self._untold.items() if key not in overdue}
+        self._timer = self._reach.loop.call_later(GATHER_S, self._pass_on, set(self._untold)) if self._untold else None
+        self._gathered(keys)
 
     # ---- of the own datastore
 
@@ -111,6 +145,10 @@ class ChangedKeys:
             self._problem = str(problem)
         finally:
             self._number = 0
+
+
+def _rack_of(place: str) -> str:
+    return place.rpartition("/")[0]
 
 
 def _connection(number: int) -> int:

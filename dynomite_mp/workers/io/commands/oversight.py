@@ -15,6 +15,7 @@ from typing import Final
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.categories import categories
 from dynomite_mp.proto.redis.commands import Command
+from dynomite_mp.proto.redis.migration import migration_of
 from dynomite_mp.proto.redis.replies import OK_LINE
 from dynomite_mp.proto.redis.requests import integer_of, request
 from dynomite_mp.store.dialect import DIALECTS
@@ -81,7 +82,7 @@ class Oversight:
     # ---- monitors
 
     def show(self, session: Session, row: Command, words: list[bytes]) -> None:
-        is_hidden = row.refusal or row.name in categories()["admin"] or session.user is None
+        is_hidden = (row.refusal and row.name != "migrate") or row.name in categories()["admin"] or session.user is None
         if self._reach.loop.time() < self._monitored_until_s and not is_hidden:
             line = f"+{time.time():.6f} [{session.database} {session.address}] {_quoted(_redacted(row, words))}\r\n"
             self._reach.hearing.ask(OWN_NODE, "request", line.encode())
@@ -168,6 +169,9 @@ def _writes(session: Session, row: Command, words: list[bytes]) -> list[list[byt
 
 
 def _redacted(row: Command, words: list[bytes]) -> list[bytes]:
+    if row.name == "migrate":
+        secrets = set(migration_of(words).secrets)
+        return [b"(redacted)" if place in secrets else word for place, word in enumerate(words)]
     lower = [word.lower() for word in words] if row.name in ("auth", "hello") else []
     shown = lower.index(b"auth") + 1 if b"auth" in lower else len(words)
     return words[:shown] + [b"(redacted)"] * (len(words) - shown)

@@ -4,7 +4,9 @@ Invariant: a key is remembered before it is read, and a client is told behind th
 earlier change may come in the place of the next one, but never before the value that they call back.
 """
 
+import asyncio
 from collections import OrderedDict
+from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.errors import ProtocolError
@@ -17,6 +19,7 @@ from dynomite_mp.proto.redis.tracking import FOR_NEXT, Tracking, asked_for
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.changed_keys import ChangedKeys, Keys
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
+from dynomite_mp.workers.io.commands.own_writes import OwnWrites
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
 KEPT_BYTES: Final = 128 << 20  # beyond it the oldest keys count as changed
@@ -29,7 +32,8 @@ class TrackedClients:
     def __init__(self, reach: Reach, sessions: Sessions, store: DatastoreAddress | None) -> None:
         self._reach = reach
         self._sessions = sessions.open_sessions
-        self._changes = ChangedKeys(reach, store, self._changed)
+        self._changes = ChangedKeys(reach, store, self._changed, self._changed_everywhere)
+        self._own = OwnWrites()
         self._clients: set[Session] = set()
         self._prefixes: dict[Session, tuple[bytes, ...]] = {}
         self._readers: OrderedDict[bytes, set[int]] = OrderedDict()  # ids, also of those that have left
@@ -46,6 +50,7 @@ class TrackedClients:
 
     def tick(self) -> None:
         self._changes.tick(is_wanted=bool(self._clients))
+        self._own.forget_old()
 
     def figures(self) -> dict[str, int]:
         """By their names in INFO."""
@@ -71,6 +76,7 @@ class TrackedClients:
         session.tracking = None
         self._clients.discard(session)
         self._prefixes.pop(session, None)
+        self._changes.gathers = bool(self._prefixes)
         if not self._clients:
             self._changed(None)
 
@@ -80,6 +86,8 @@ class TrackedClients:
             return
         written: list[bytes] = []
         for one, its_words in session.queued.commands if session.queued else [(row, words)]:
+            if b"noloop" in tracking.flags and one.access != "none":
+                self._own.note(session.id, session.database, one, its_words, keys_in(one, its_words))
             if one.name == "client|caching":
                 _caching(session, its_words)
             elif one.access == "write" and one.resp3_shape != "script":
@@ -90,10 +98,7 @@ class TrackedClients:
             tracking.flags -= FOR_NEXT
         # It would read its own old value until the datastore's word has come.
         for key in written if b"noloop" not in tracking.flags else ():
-            if session.id in self._readers.get(key, ()):
-                self._readers[key].remove(session.id)
-                self._items -= 1
-                self._tell(session, [key])
+            self._call_back_from(session, key)
 
     async def _switch(self, session: Session, how: bytes, options: list[bytes]) -> bytes:
         if how == b"off":
@@ -117,6 +122,7 @@ class TrackedClients:
             self._clients.add(session)
             if tracking.prefixes:
                 self._prefixes[session] = tracking.prefixes
+                self._changes.gathers = True
         return OK_LINE
 
     def _remember(self, reader: int, keys: list[bytes]) -> None:
@@ -140,19 +146,47 @@ class TrackedClients:
                 self._tell(session, None)
             return
         for key in filter(self._readers.__contains__, keys):
-            self._call_back(key)
+            writers = [reader for reader in self._readers[key] if self._looks_first(reader, key)]
+            self._call_back(key, writers)
+            if writers:  # the next news may come before the look has ended
+                self._keys_bytes += len(key) + ENTRY_BYTES
+                self._items += len(writers)
+                self._readers[key] = set(writers)
+
+    def _changed_everywhere(self, keys: list[bytes]) -> None:
         for session, prefixes in list(self._prefixes.items()):
             for prefix in prefixes:
-                if found := [key for key in keys if key.startswith(prefix)]:
+                if found := [key for key in keys if key.startswith(prefix) and not self._looks_first(session.id, key)]:
                     self._tell(session, found)
 
-    def _call_back(self, key: bytes) -> None:
+    def _looks_first(self, client: int, key: bytes) -> bool:
+        """Whether the change may be that client's own; it is told when the key's value says otherwise."""
+
+        def looked(reply: asyncio.Future[bytes]) -> None:
+            if (session := self._sessions.get(client)) and self._own.is_news(client, key, reply.result()):
+                if session in self._prefixes:
+                    self._tell(session, [key])
+                else:
+                    self._call_back_from(session, key)
+
+        database = self._own.database_of(client, key)
+        if database is not None:
+            self._reach.send(None, request(b"GET", key), database).add_done_callback(looked)
+        return database is not None
+
+    def _call_back(self, key: bytes, spared: Sequence[int] = ()) -> None:
         readers = self._readers.pop(key)
         self._keys_bytes -= len(key) + ENTRY_BYTES
         self._items -= len(readers)
-        for session in map(self._sessions.get, readers):
+        for session in map(self._sessions.get, readers.difference(spared)):
             if session is not None and session not in self._prefixes:
                 self._tell(session, [key])
+
+    def _call_back_from(self, session: Session, key: bytes) -> None:
+        if session.id in self._readers.get(key, ()):
+            self._readers[key].remove(session.id)
+            self._items -= 1
+            self._tell(session, [key])
 
     def _tell(self, session: Session, keys: Keys) -> None:
         tracking = session.tracking

@@ -28,7 +28,7 @@ from dynomite_mp.workers.io.commands.scripts import Scripts
 
 WORD_BYTES: Final = 48  # beside its own
 OF_DATABASE: Final = frozenset({"dbsize", "keys", "randomkey"})
-OF_ALL_KEYS: Final = frozenset({"flushdb", "flushall", "move", "swapdb", "copy"})
+OF_ALL_KEYS: Final = frozenset({"flushdb", "flushall", "move", "swapdb", "copy", "migrate"})
 """Writes that may be left to the node: they cannot keep their place among those of a unit then."""
 
 Owner = tuple[int, int]
@@ -219,7 +219,9 @@ class Transactions:
         has_all = bool(database) or reach.has_one_owner
         if reach.is_alone or (has_all and row.name in OF_DATABASE) or row.resp3_shape == "script":
             return names or [anchor(database)]
-        if row.name == "move" or (row.name == "copy" and b"db" in map(bytes.lower, units.words_of(asked)[3:])):
+        if row.name in ("move", "migrate"):
+            return None
+        if row.name == "copy" and b"db" in map(bytes.lower, units.words_of(asked)[3:]):
             return None
         return None if found.refusal == "sort_by_other_keys" and not has_all else names or None
 

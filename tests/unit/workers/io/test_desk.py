@@ -142,3 +142,11 @@ async def test_only_a_read_is_sent_again_after_a_lost_lead_and_as_often_as_it_ta
     await client.call("SELECT", 1)
     reply = await client.call(*line.split())
     assert (4 - len(replies), reply == 7) == (times, times == 4)
+
+
+async def test_a_blocking_command_is_not_passed_by_a_write_that_came_behind_it(stage):
+    first, second = await stage.client(), await stage.client()
+    assert [await first.call("PING"), await second.call("PING")] == [b"PONG"] * 2
+    first.send("BRPOP", "l", 0)
+    second.send("LPUSH", "l", "x")
+    await serve(stage, ("RPOP l", None), ("LPUSH l x", None))

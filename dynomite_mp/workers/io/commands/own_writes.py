@@ -1,0 +1,68 @@
+"""What clients with NOLOOP have just written (tracking). A datastore does not say who has changed a key, and tells of
+several changes as one, so news are kept from a client only if the key still holds what that client knows.
+
+Invariant: what is not known here is told.
+"""
+
+import time
+from collections import OrderedDict
+from collections.abc import Sequence
+from typing import Final
+
+from dynomite_mp.proto.redis.commands import Command
+from dynomite_mp.proto.redis.replies import encode_reply
+
+KEPT_S: Final = 1.0
+KEPT_MOST: Final = 10_000
+VALUE_BYTES: Final = 64 * 1024  # each piece of news costs a GET of it
+GONE: Final = encode_reply(None, 2)
+VALUE_AT: Final = {"set": 2, "getset": 2, "setex": 3, "psetex": 3}
+EXPIRIES: Final = frozenset({b"ex", b"px", b"exat", b"pxat", b"keepttl", b"get"})
+
+
+class OwnWrites:
+    """By the id of the client, and the key."""
+
+    def __init__(self) -> None:
+        self._known: OrderedDict[tuple[int, bytes], tuple[float, int, int]] = OrderedDict()  # until, database, hash
+
+    def note(self, client: int, database: int, row: Command, words: Sequence[bytes], keys: Sequence[bytes]) -> None:
+        """Of each command with keys: after a read the client may know any value."""
+        for key in keys:
+            self._known.pop((client, key), None)
+        for key, value in _left_by(row, words):
+            if len(key) + len(value or b"") <= VALUE_BYTES:
+                self._known[client, key] = time.monotonic() + KEPT_S, database, hash(encode_reply(value, 2))
+        self.forget_old()
+
+    def database_of(self, client: int, key: bytes) -> int | None:
+        """In which it has just written that key; None: it has not."""
+        known = self._known.get((client, key))
+        return None if known is None else known[1]
+
+    def is_news(self, client: int, key: bytes, reply: bytes) -> bool:
+        """Of the reply to a GET that was sent after the datastore had told of a change."""
+        known = self._known.get((client, key))
+        if known is not None and known[2] == hash(reply):
+            return False
+        if known is not None and reply == GONE:  # that GET may have made it expire, which is told once more
+            self._known[client, key] = known[0], known[1], hash(GONE)
+        else:
+            self._known.pop((client, key), None)
+        return True
+
+    def forget_old(self) -> None:
+        now_s = time.monotonic()
+        while self._known and (len(self._known) > KEPT_MOST or next(iter(self._known.values()))[0] < now_s):
+            self._known.popitem(last=False)
+
+
+def _left_by(row: Command, words: Sequence[bytes]) -> list[tuple[bytes, bytes | None]]:
+    """Keys and their values after a write that does not depend on what they held."""
+    if row.name in ("del", "unlink"):
+        return [(key, None) for key in words[1:]]
+    if row.name == "mset":
+        return list(dict(zip(words[1::2], words[2::2], strict=False)).items())
+    if row.name == "set" and not all(word.isdigit() or word.lower() in EXPIRIES for word in words[3:]):
+        return []
+    return [(words[1], words[VALUE_AT[row.name]])] if row.name in VALUE_AT else []
