@@ -96,6 +96,17 @@ def test_no_update_under_watch_is_lost(cluster, connect):
     cluster.wait_equal()
 
 
+@pytest.mark.parametrize("database", [0, 1])
+def test_pipelined_transactions_keep_their_place_among_the_client_s_other_commands(cluster, connect, database):
+    other = "b" if database else "a"
+    line = f"SET a 5 ; MULTI ; INCR a ; INCR {other} ; EXEC ; GET a ; MULTI ; INCR a ; EXEC ; DEL a ; DEL {other}"
+    with BareStore() as bare, Resp(bare.host, bare.port) as oracle:
+        wanted = replies(oracle, " ; ".join([line] * 40))
+    for number in range(3):
+        assert replies(connect(number, database), " ; ".join([line] * 40)) == wanted
+    cluster.wait_equal(database=database)
+
+
 def test_keys_of_several_owners(cluster, connect):
     client = connect(0)
     first, second = (cluster.key_of(node).decode() for node in (cluster.nodes * 2)[:2])

@@ -61,6 +61,14 @@ def test_others_stand_in_for_it(cluster: Cluster, how: str) -> None:
     wait_for(lambda: not cluster.replica_problems(), 10, "the replicas to be equal")
 
 
+def test_another_lead_takes_a_transaction(cluster: Cluster) -> None:
+    lead, other, _ = lead_first(cluster.nodes)
+    with refusing([lead], "OOM"), other.connect() as client:
+        assert many(client, [("MULTI",), ("INCR", "unit"), ("INCR", "unit"), ("EXEC",)])[-1] == [1, 2]
+    cluster.wait_quiet()
+    wait_for(lambda: not cluster.replica_problems(), 10, "the replicas to be equal")
+
+
 def test_who_leads_gives_that_up_though_it_has_lost_sight_of_others_before(cluster: Cluster) -> None:
     """Even the first count is taken by another one."""
     clients = [node.connect() for node in cluster.nodes]

@@ -549,7 +549,7 @@ cdef int effect_of_probes(const CommandRow* row, const char* p, RequestScan* s, 
     return EFFECT_WRITTEN if count else EFFECT_NOTHING
 
 
-# ---- for the commands within a unit, and for tests
+# ---- for tests
 
 cdef const CommandRow* framed(bytes request, RequestScan* s) except NULL:
     cdef const CommandRow* row

@@ -64,7 +64,7 @@ cdef int moves_apart(const CommandRow* row, const char* p, const RequestScan* s,
     return put_both(take, give, p, &args[1], &args[2], element, n - <size_t>(element - reply) - 2, False, out)
 
 
-# ---- for the commands within a unit, and for tests
+# ---- for tests
 
 def moved(bytes request, bytes reply):
     """The requests, joined; None: not a command that moves an element."""

@@ -1,3 +1,6 @@
+BECAUSE: bytes
+"""How the refusal of a transaction begins."""
+
 """What an error reply says of the request that it answers."""
 
 def fate(reply: bytes) -> int:

@@ -30,6 +30,7 @@ cdef struct Beginning:
     size_t len
     int fate
 
+BECAUSE = b"-EXECABORT Transaction discarded because of: "
 _AWAY = NOT_YET | Fate.AWAY
 _BEGINNINGS = (
     # a datastore that loads its data, or copies another one's
@@ -37,6 +38,8 @@ _BEGINNINGS = (
     # one that may take this request later, and gives what it has meanwhile
     (b"-READONLY", NOT_YET | Fate.CLOSED), (b"-OOM", NOT_YET), (b"-MISCONF", NOT_YET), (b"-NOREPLICAS", NOT_YET),
     (b"-BUSY ", NOT_YET), (b"-CLUSTERDOWN", NOT_YET), (b"-NOAUTH", NOT_YET), (b"-TRYAGAIN", NOT_YET),
+    # the same of a transaction
+    *((BECAUSE + why, NOT_YET) for why in (b"OOM", b"NOREPLICAS", b"BUSY ")), (BECAUSE + b"MASTERDOWN", _AWAY),
     # in the order of writes there it is refused for good
     (b"-WRONGTYPE", Fate.MISFIT), (b"-INVALIDOBJ", Fate.MISFIT),
     (b"-ERR value is not", Fate.MISFIT), (b"-ERR hash value is not", Fate.MISFIT),

@@ -16,16 +16,25 @@ cdef enum:
     HEAD_ROOM = 32             # more than "*9223372036854775807\r\n" and the NUL of snprintf
 
 
-cdef int put_array(Buf* out, int64_t argc) noexcept nogil:
+cdef int put_count(Buf* out, char kind, size_t count) noexcept nogil:
+    """snprintf would take longer than all the rest of a request."""
     cdef char[HEAD_ROOM] head
-    cdef int n = snprintf(head, HEAD_ROOM, b"*%lld\r\n", <long long>argc)
-    return buf_append(out, head, n)
+    cdef int at = HEAD_ROOM - 2
+    head[at], head[at + 1] = c"\r", c"\n"
+    while count or at == HEAD_ROOM - 2:
+        at -= 1
+        head[at] = <char>(c"0" + count % 10)
+        count //= 10
+    head[at - 1] = kind
+    return buf_append(out, &head[at - 1], HEAD_ROOM - at + 1)
+
+
+cdef int put_array(Buf* out, int64_t argc) noexcept nogil:
+    return put_count(out, c"*", <size_t>argc)
 
 
 cdef int put_bulk(Buf* out, const char* p, size_t n) noexcept nogil:
-    cdef char[HEAD_ROOM] head
-    cdef int written = snprintf(head, HEAD_ROOM, b"$%zu\r\n", n)
-    if buf_append(out, head, written) < 0 or buf_append(out, p, n) < 0:
+    if put_count(out, c"$", n) < 0 or buf_append(out, p, n) < 0:
         return -1
     return buf_append(out, b"\r\n", 2)
 
@@ -61,7 +70,7 @@ def request_of(args):
         if put_array(&out, len(args)) < 0:
             raise MemoryError
         for arg in args:
-            word = bytes(arg) if isinstance(arg, bytes) else str(arg).encode()
+            word = arg if type(arg) is bytes else bytes(arg) if isinstance(arg, bytes) else str(arg).encode()
             if put_bulk(&out, word, len(word)) < 0:
                 raise MemoryError
         return buf_ptr(&out)[:buf_len(&out)]

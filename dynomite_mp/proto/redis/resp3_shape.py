@@ -71,7 +71,7 @@ def _of_unit(words: Words, reply: bytes) -> bytes:
         return reshape(command, inner, answer) if command else answer
 
     how, _watch, *requests = words[2 + int(words[1]) :]
-    if how == units.SINGLE:
+    if how in (units.SINGLE, units.READ):
         return shaped(requests[0], reply)
     if reply[:1] != b"*" or reply in NULLS:
         return reply

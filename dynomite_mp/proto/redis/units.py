@@ -12,21 +12,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.proto.redis import blocking, effects, expiry, moves
+from dynomite_mp.proto.redis import blocking
 from dynomite_mp.proto.redis.commands import Command, command_of
-from dynomite_mp.proto.redis.databases import addressed, named
-from dynomite_mp.proto.redis.framer import frame_keys, frame_requests
+from dynomite_mp.proto.redis.databases import addressed
+from dynomite_mp.proto.redis.refusals import BECAUSE
 from dynomite_mp.proto.redis.replies import array_of, elements_of, is_error
 from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.unit_commands import note_write, words_in
 
 # How a unit is executed
 TOGETHER: Final = b"exec"  # between MULTI and EXEC, if nothing has changed that its watch looks at
+PLAIN: Final = b"plain"  # the same of commands on keys, without a watch; the reply is the client's, a refusal too
 SINGLE: Final = b"one"
 READ: Final = b"read"  # a single one, of which replicas get nothing
 WATCH: Final = b"watch"  # its requests begin or widen the watch
 UNWATCH: Final = b"unwatch"
 
-BECAUSE: Final = b"-EXECABORT Transaction discarded because of: "
 MESSAGES: Final = frozenset({"publish", "spublish"})
 
 
@@ -35,7 +36,13 @@ def unit(keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watc
 
 
 def words_of(frame: bytes) -> list[bytes]:
-    return frame_requests(frame)[0][0].args
+    return words_in(frame)
+
+
+def aborted(refusal: bytes) -> bytes:
+    """Of EXEC, in Redis' words. That a datastore loads or is read-only stays as it is: clients try again after it."""
+    is_wrapped = refusal.startswith((b"-OOM ", b"-BUSY ", b"-NOREPLICAS ", b"-MASTERDOWN "))
+    return BECAUSE + refusal[1:] if is_wrapped else refusal
 
 
 def by_key(row: Command, words: Sequence[bytes]) -> list[bytes]:
@@ -71,8 +78,9 @@ class Done:
     """Those of its keys that are made of unnamed ones, whose writes may reach a replica later: they are published."""
     is_unsure: bool = False
     """One of them is not in the table: it may have written any of the declared keys, and otherwise at a replica."""
+    is_plain: bool = True
+    """Each write is one that nodes take by itself."""
     _selected: int | None = None
-    _is_plain: bool = True  # each write is one that nodes take by itself
 
     def note(self, words: Sequence[bytes], reply: bytes, now_ms: int) -> None:
         """One of its commands."""
@@ -90,7 +98,7 @@ class Done:
             if reply not in blocking.NOTHING:
                 self.note(*blocking.POPS[row.name](words).as_attempt(reply), now_ms)
         elif row.access == "write":
-            self._wrote(row, expiry.absolute(request(*words), now_ms), reply)
+            note_write(self, self.selected, request(*words), reply, now_ms)
 
     @property
     def selected(self) -> int:
@@ -103,26 +111,10 @@ class Done:
 
     def _add(self, write: bytes) -> None:
         self.writes.append(write)
-        self._is_plain = False
-
-    def _wrote(self, row: Command, asked: bytes, reply: bytes) -> None:
-        if row.routing != "normal" or row.replicate == "effect:keys" or row.name in ("mset", "pfadd"):
-            self._add(asked)  # from equal keys it makes equal ones
-        elif effect := effects.effect(asked, reply):
-            if row.replicate == "effect:element":
-                effect = moves.moved(asked, reply) or effect
-            self.writes += [asked] if effect is asked else [frame.raw for frame in frame_requests(effect)[0]]
-            self._is_plain = self._is_plain and row.key_spec == "1:1:1"
-        else:
-            return
-        found = frame_keys(asked)
-        for key in found.keys:
-            self.keys[named(self.selected, key)] = None
-        if found.refusal == "sort_by_other_keys":
-            self.by_value = [*self.by_value, *(named(self.selected, key) for key in found.keys[1:])]
+        self.is_plain = False
 
     def effect(self, keys: Sequence[bytes]) -> bytes:
         """For the other replicas, by the way of these keys."""
-        if self._is_plain and len(self.writes) == 1 and list(self.keys) == keys:
+        if self.is_plain and len(self.writes) == 1 and list(self.keys) == keys:
             return addressed(self.writes[0], self.database)
         return request(b"DYNO:APPLY", len(keys), *keys, *self.writes)

@@ -86,8 +86,9 @@ class Session:
     def is_attended(self) -> bool:
         """Whether any command may mean something else to it than to others."""
         may_all = self.user is not None and self.user.may_all
-        states = self.queued, self.is_watching, self.subscriptions, self.unanswered, self.tracking, self.has_woken
-        return not may_all or any(states)
+        if self.queued or not may_all:
+            return True
+        return bool(self.is_watching or self.subscriptions or self.unanswered or self.tracking or self.has_woken)
 
     @property
     def is_in_the_middle(self) -> bool:
@@ -97,6 +98,9 @@ class Session:
     @property
     def user_name(self) -> bytes:
         return self.user.name if self.user else DEFAULT
+
+    def end_transaction(self) -> None:
+        self.queued = None
 
     def note_refusal(self) -> None:
         if self.queued:

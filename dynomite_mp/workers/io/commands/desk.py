@@ -15,6 +15,7 @@ from dynomite_mp.proto.command_lookup import row_fields
 from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMAND_IDS, COMMANDS, Command
 from dynomite_mp.proto.redis.key_specs import Described
 from dynomite_mp.proto.redis.replies import error_line
+from dynomite_mp.proto.redis.units import aborted
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.access import Access
 from dynomite_mp.workers.io.commands.administration import Administration
@@ -36,7 +37,7 @@ from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reac
 from dynomite_mp.workers.io.commands.replica_count import ReplicaCount
 from dynomite_mp.workers.io.commands.scripts import Scripts
 from dynomite_mp.workers.io.commands.tracking import TrackedClients
-from dynomite_mp.workers.io.commands.transactions import Transactions, aborted
+from dynomite_mp.workers.io.commands.transactions import Transactions
 from dynomite_mp.workers.io.commands.watches import Watches
 from dynomite_mp.workers.io.hearing import Hearing
 from dynomite_mp.workers.io.path.request_path import RequestPath

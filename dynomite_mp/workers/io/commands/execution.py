@@ -17,10 +17,11 @@ from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis import script_notes, script_rights, units
 from dynomite_mp.proto.redis.commands import COMMANDS
 from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.refusals import fate
+from dynomite_mp.proto.redis.refusals import BECAUSE, fate
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.units import BECAUSE, Done
+from dynomite_mp.proto.redis.unit_commands import note_write
+from dynomite_mp.proto.redis.units import Done
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.reach import Reach
@@ -28,6 +29,7 @@ from dynomite_mp.workers.io.commands.watches import Watches
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
 DISCARD: Final = b"DISCARD".ljust(len(EXEC) - 2) + b"\r\n"  # as typed by hand, to fit into the place of EXEC
+APPLIED: Final = Done(OK_LINE)
 AWAITED_S: Final = 60.0  # who still waits has looked again by then
 
 Opener = Callable[[bytes], None]
@@ -113,6 +115,8 @@ class Execution:
     def _unit(self, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan:
         how, watch, *requests = words
         is_noted = is_once and (self._needs_notes() or not self._reach.is_alone)
+        if how == units.PLAIN:
+            return Plan(EXEC, partial(_plain, requests if is_noted else (), database), [MULTI, *requests])
         if how == units.WATCH:
             return self._watch(watch, database, requests) if is_once else self.refusal("no_watch")
         if how == units.SINGLE and is_noted:
@@ -209,10 +213,22 @@ def _executed(commands: list[list[bytes]], database: int, protocol: int, reply: 
     return done
 
 
+def _plain(requests: Sequence[bytes], database: int, reply: bytes, refusal: bytes | None) -> Done:
+    if is_error(reply):
+        return Done(units.aborted(_why_not(reply, refusal)))
+    done = Done(reply, database)
+    if requests:
+        now_ms = int(time.time() * 1000)
+        for asked, answer in zip(requests, elements_of(reply), strict=True):
+            if not (is_error(answer) or note_write(done, database, asked, answer, now_ms)):
+                done.note(units.words_of(asked), answer, now_ms)
+    return done
+
+
 def _applied(reply: bytes, refusal: bytes | None) -> Done:
     """None of them has failed at the lead: an error here means that the keys differ. The others were executed, so it
     must not say that nothing was."""
     if is_error(reply):
         return Done(_why_not(reply, refusal))
     failed = next(filter(is_error, elements_of(reply)), None) if b"\n-" in reply else None
-    return Done(OK_LINE if failed is None else b"-ERR within a unit: " + failed[1:])
+    return APPLIED if failed is None else Done(b"-ERR within a unit: " + failed[1:])

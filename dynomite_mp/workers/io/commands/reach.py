@@ -31,6 +31,8 @@ class Instead(NamedTuple):
     """Goes its way in the place of the client's request."""
 
     request: bytes
+    when_taken: Callable[[], None] | None = None
+    """Called when it is not judged again."""
 
 
 class Later(NamedTuple):
@@ -117,6 +119,8 @@ class Reach:
             return verdict
         if isinstance(verdict, Later):
             return await verdict.task
+        if verdict.when_taken is not None:
+            verdict.when_taken()
         return await self.send(session, verdict.request, session.database)
 
     def push(self, session: Session, message: bytes) -> None:

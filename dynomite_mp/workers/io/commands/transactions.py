@@ -22,8 +22,9 @@ from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.key_specs import Described
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.unit_commands import packed
 from dynomite_mp.workers.io.commands.connection import Queued, Session, Sessions
-from dynomite_mp.workers.io.commands.reach import LEAD_LOST, Handlers, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.reach import LEAD_LOST, Handlers, Instead, Later, Reach, Verdict
 from dynomite_mp.workers.io.commands.scripts import Scripts
 
 WORD_BYTES: Final = 48  # beside its own
@@ -154,7 +155,17 @@ class Transactions:
         if session.queued.is_spoilt:
             self.forget(session)
             return error_line("transaction_aborted")
-        return Later(self._execute(session, session.queued))
+        return self._as_plain_unit(session, session.queued) or Later(self._execute(session, session.queued))
+
+    def _as_plain_unit(self, session: Session, queued: Queued) -> Instead | None:
+        """Most transactions need nothing of this node but the way. Not where the desk wants to see what was queued."""
+        reach, conversations = self._reach, self._reach.conversations
+        if session.is_watching or session.tracking or conversations.attends_all or conversations.has_older_nodes:
+            return None
+        keys, requests = packed(queued.commands, 0 if reach.is_alone else int(time.time() * 1000)) or ((), ())
+        if len(keys) != 1 and len({conversations.group_of(named(session.database, key)) for key in keys}) != 1:
+            return None
+        return Instead(units.unit(keys, units.PLAIN, requests), session.end_transaction)
 
     async def _execute(self, session: Session, queued: Queued) -> bytes:
         if session.queued is not queued:  # the client has gone, and its watches with it
@@ -164,7 +175,7 @@ class Transactions:
         refusal = await self._share_out(session, queued, parts) or await self._send_all(session, parts, replies)
         self._let_go(session, parts)
         if refusal:
-            return no_array(session.protocol) if refusal in NULLS else aborted(refusal)
+            return no_array(session.protocol) if refusal in NULLS else units.aborted(refusal)
         pieces: dict[int, list[bytes]] = {}
         for (place, _), reply in sorted(replies.items()):
             pieces.setdefault(place, []).append(reply)
@@ -251,12 +262,6 @@ class Transactions:
             return reply
         replies.update(zip(places, elements_of(reply), strict=True))
         return b""
-
-
-def aborted(refusal: bytes) -> bytes:
-    """Of EXEC, in Redis' words. That a datastore loads or is read-only stays as it is: clients try again after it."""
-    is_wrapped = refusal.startswith((b"-OOM ", b"-BUSY ", b"-NOREPLICAS ", b"-MASTERDOWN "))
-    return units.BECAUSE + refusal[1:] if is_wrapped else refusal
 
 
 def _in_turn(first: int, commands: list[tuple[Place, int, bytes]]) -> tuple[list[Place], list[bytes]]:

@@ -101,10 +101,15 @@ cdef class Conversations:
 
     cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1:
         cdef OwedReply owed
+        cdef int taken
         if isinstance(verdict, bytes):
             return self.answer(client, verdict)
         if hasattr(verdict, "request"):
-            return self.send_bytes(client, verdict.request, client.database)
+            taken = self.send_bytes(client, verdict.request, client.database)
+            if taken != HOLD and verdict.when_taken is not None:
+                verdict.when_taken()
+                self.follow(client)
+            return taken
         if queue_len(&client.queue) and not (
                 verdict.may_overlap and client.overlap_tail == client.queue.tail
                 and queue_len(&client.queue) < OVERLAP_MOST and client.in_flight_bytes < self.path.client_soft_bytes):

@@ -17,6 +17,8 @@ from dynomite_mp.proto.redis.refusals import fate
         (b"-OOM command not allowed when used memory > 'maxmemory'. script: f, on @user_function:3.", Fate.OPEN),
         (b"-NOAUTH Authentication required.", NOT_YET),
         (b"-BUSY Redis is busy running a script.", NOT_YET),
+        (b"-EXECABORT Transaction discarded because of: OOM command not allowed", NOT_YET),
+        (b"-EXECABORT Transaction discarded because of: ERR unknown command", Fate.ANSWERED),
         (b"-BUSYKEY Target key name already exists.", Fate.ANSWERED),
         (b"-WRONGTYPE Operation against a key holding the wrong kind of value", Fate.MISFIT),
         (b"-ERR value is not an integer or out of range", Fate.MISFIT),

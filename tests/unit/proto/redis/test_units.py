@@ -5,11 +5,14 @@ import random
 import pytest
 
 from dynomite_mp.cluster.token import HASH_NAMES, hash_key, tagged
-from dynomite_mp.proto.redis import blocking, patterns
+from dynomite_mp.proto.redis import blocking, patterns, units
+from dynomite_mp.proto.redis.commands import COMMAND_IDS
 from dynomite_mp.proto.redis.databases import addressed, named, unaddressed
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import encode_reply
 from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.resp3_shape import reshape_frame
+from dynomite_mp.proto.redis.unit_commands import packed
 from dynomite_mp.proto.redis.units import Done
 from tests.e2e.harness import Resp
 from tests.load.bare_store import BareStore
@@ -66,3 +69,18 @@ def test_patterns_match_what_they_do_in_a_datastore():
             pattern = bytes(rng.choices(b"abc**?[[]]-^\\", k=rng.randint(1, 7)))
             assert set(filter(patterns.compiled(pattern).fullmatch, names)) == set(store.call("KEYS", pattern)), pattern
     assert not patterns.compiled(b"a*" * 200 + b"b").fullmatch(b"a" * 5000)
+
+
+@pytest.mark.parametrize("line", ["PING", "PUBLISH c m", "EVAL x 1 a", "BLPOP a 0", "SELECT 2", "SORT a", "MOVE a 2"])
+def test_only_commands_on_keys_make_a_plain_unit(line):
+    commands = [(None, one.encode().split()) for one in ("SETEX a 2 v", "MGET b a", line)]
+    assert packed(commands, 5000) is None
+    requests = [request("SET", "a", "v", "PXAT", 7000), request("MGET", "b", "a")]
+    assert packed(commands[:2], 5000) == ([b"a", b"b"], requests)
+    assert packed(commands[:1], 0) == ([b"a"], [request("SETEX", "a", 2, "v")])
+
+
+@pytest.mark.parametrize("how", [units.SINGLE, units.READ])
+def test_the_reply_to_a_single_command_at_a_lead_gets_its_shape(how):
+    asked = units.unit([b"h"], how, [request("HGETALL", "h")])
+    assert reshape_frame(COMMAND_IDS["dyno:unit"], asked, encode_reply([b"f", b"v"], 2)) == encode_reply({"f": "v"}, 3)
