@@ -140,3 +140,9 @@ def test_memcached():
             client_03_faults.kill(cluster.nodes[:1])
             use(b"second")
             assert sync.stats()["pool"]["NumFailover"] and other.stats()["pool"]["NumFailover"]
+
+
+def test_with_slots_a_key_with_an_empty_tag_is_the_same_through_every_node(cluster):
+    counts = [node.call("INCR", "f({})") for node in cluster.nodes]
+    assert counts == list(range(1, len(cluster.nodes) + 1))
+    assert {node.call("GET", "f({})") for node in cluster.nodes} == {b"%d" % counts[-1]}

@@ -18,6 +18,7 @@ cdef class Owners:
     cdef char tag_open
     cdef char tag_close
     cdef bint has_tag
+    cdef bint owns_empty_tags       # else such a key stays at the node that is asked
     cdef list peers                 # PeerOutConn that are up, node after node; None where one is missing
     cdef uint32_t peer_count        # connections to a node
     cdef list lead_peers            # as `peers`: the connections on which these are asked to lead

@@ -34,13 +34,13 @@ cdef class Owners:
         self.node_state = STATE_NORMAL
 
     cdef bint token(self, const char* key, size_t n, uint32_t* token) noexcept:
-        """Token of a key by hash function and hash tag; False: the tag is empty."""
+        """Token of a key by hash function and hash tag; False: the tag is empty, and so it has no owner."""
         cdef const char* part = key
         cdef size_t part_len = n
         if self.has_tag:
             hash_tag_span(key, n, self.tag_open, self.tag_close, &part, &part_len)
         token[0] = token_of(self.hash_kind, part, part_len)
-        return part_len > 0 or n == 0
+        return part_len > 0 or n == 0 or self.owns_empty_tags
 
     cdef bytes address_of(self, TargetConn conn):
         """Peer address of the replica behind a connection."""

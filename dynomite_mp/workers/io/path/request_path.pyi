@@ -93,6 +93,7 @@ class RequestPath(DataPath):
         process_bytes: int,
         exact_counts: bool = True,
         max_value_bytes: int = 512 << 20,
+        owns_empty_tags: bool = False,
     ) -> None:
         """hash_tag is empty or has two bytes."""
     def set_gossip_text(self, on_gossip_text: Callable[[str, bytes], object] | None) -> None:

@@ -297,10 +297,10 @@ cdef class RequestPath(DataPath):
 
     def configure(self, *, hash_name, hash_tag, timeout_ms, peer_timeout_ms, peer_silence_ms, client_soft_bytes,
                   client_hard_bytes, datastore_bytes, peer_bytes, process_bytes, exact_counts=True,
-                  max_value_bytes=512 << 20):
+                  max_value_bytes=512 << 20, owns_empty_tags=False):
         """Settings that may change while the worker runs."""
         self.owners.hash_kind = hash_kind(hash_name)
-        self.owners.has_tag = bool(hash_tag)
+        self.owners.has_tag, self.owners.owns_empty_tags = bool(hash_tag), owns_empty_tags
         if hash_tag:
             self.owners.tag_open = <char><unsigned char>hash_tag[0]
             self.owners.tag_close = <char><unsigned char>hash_tag[1]
