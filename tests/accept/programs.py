@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 import os
 import shutil
 import signal
@@ -142,14 +143,26 @@ def run(cluster: Cluster, name: str, jobs: int, folder: Path, with_kills: bool) 
                     running[place], ends = start(place), ends + 1
             time.sleep(0.2)
     done, took_s = ledger.read_text().split(), time.monotonic() - began_s
-    lost, doubled = undone(), len(done) - len(set(done))
+    missing = set(sent.read_text().split()) - set(done)
+    held = missing & held_by_dramatiq(nodes[0]) if name == "dramatiq" and killer.kills else set()
+    lost, doubled = len(missing - held), len(done) - len(set(done))
     line = f"{len(set(done))} jobs in {took_s:.0f} s, {killer.kills} kills, {ends} ends, {lost} lost, {doubled} doubled"
+    line += f", {len(held)} held until their worker ends" * bool(held)
     try:
         cluster.wait_equal(database=1)
     except AssertionError as problem:
         return False, f"{line}; {problem}"
     is_allowed = lost <= program.may_lose * killer.kills and doubled <= program.may_double * killer.kills
     return is_allowed, f"{line}, replicas equal" + ("" if is_allowed else f"\n{(folder / 'log').read_text()[-1500:]}")
+
+
+def held_by_dramatiq(node: Node) -> set[str]:
+    """Jobs that are stored as taken by a worker, which may never have got them: others do them when it has ended."""
+    with node.connect(30) as client:
+        client.call("SELECT", 1)
+        taken = [one for key in client.call("KEYS", "dramatiq:__acks__.*") for one in client.call("SMEMBERS", key)]
+        messages = [client.call("HGET", "dramatiq:default.msgs", one) for one in taken]
+    return {str(json.loads(message)["args"][0]) for message in messages if message}
 
 
 def _end_group(pid: int) -> None:

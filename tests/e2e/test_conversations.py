@@ -136,6 +136,14 @@ def test_replicas_get_what_a_function_wrote(cluster, connect):
     cluster.wait_equal(database=1)
 
 
+def test_a_function_registers_no_other(connect):
+    client, inner = connect(0, 1), "redis.register_function('inner', function() return 2 end)"
+    code = f"#!lua name=nested\nredis.register_function('outer', function() {inner} return 1 end)"
+    assert client.call("FUNCTION", "LOAD", "REPLACE", code) == b"nested"
+    assert "attempt to call field 'register_function'" in str(client.call("FCALL", "outer", 0))
+    assert client.call("FUNCTION", "DELETE", "nested") == b"OK"
+
+
 def test_what_is_sorted_by_keys_that_a_replica_lacks_yet_ends_equal(cluster, connect):
     client = connect(0, 1)
     for node in cluster.owners(b"", "dc1", 1):

@@ -24,7 +24,8 @@ def script_of(code: bytes, name: bytes, flags: Sequence[bytes]) -> bytes:
         return b""
     head = b"#!lua flags=" + b",".join(flags) if flags else b"#!lua"
     body = code.partition(b"\n")[2]
-    return b"%b\n%b%b\nend)() return dyno_all['%b'](KEYS, ARGV)%b%b" % (head, BEFORE, body, name, MARK, name)
+    call = b"end)() redis.register_function = nil return dyno_all['%b'](KEYS, ARGV)" % name
+    return b"%b\n%b%b\n%b%b%b" % (head, BEFORE, body, call, MARK, name)
 
 
 def function_of(text: bytes) -> bytes:
