@@ -90,6 +90,7 @@ cdef enum:
     FIRST_READ_BYTES = 16384
     LINGER_NS = 5000000             # so long the event loop's own events may have to wait
     STALL_NS = 400000000            # less than what others take for silence
+    ASKING_NS = 100000000           # so long after its last request a source is expected to ask again
     WINDOW_NS = 1000000             # so long sources are counted before the next rest is set
     RESTING_SOURCES = 16            # fewer are served as they come
     REST_NS_PER_SOURCE = 1250       # a small part of what one round of all of them takes
@@ -350,10 +351,11 @@ cdef class PollSet:
         return total
 
     def shrink_idle(self):
-        """Gives back the memory of buffers that are empty now."""
+        """Gives back the memory of buffers that are empty now; who has just asked keeps the room for one read."""
         cdef Conn conn
+        cdef uint64_t now_ns = monotonic_ns()
         for conn in self.conns.values():
-            buf_shrink_idle(&conn.inbuf, 0)
+            buf_shrink_idle(&conn.inbuf, FIRST_READ_BYTES if now_ns - conn.window < ASKING_NS else 0)
             buf_shrink_idle(&conn.outbuf, 0)
 
     def close_all(self):
