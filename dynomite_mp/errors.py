@@ -268,11 +268,6 @@ _LATER: tuple[Row, ...] = (
         "-NOPERM dynomite-mp: the datastore checks what a script calls, and answers {name} to this user's rules; "
         "name only commands that it has, or set acl_unchecked_scripts: true",
     ),
-    (
-        "script_at_replicas",
-        "-NOPERM dynomite-mp: this script would run again at each replica, with all rights; use EVAL_RO or FCALL_RO, "
-        "do without _G, load, loadstring and getfenv, or set acl_unchecked_scripts: true",
-    ),
     ("no_aclfile", "-ERR dynomite-mp: this node has no file of users; set aclfile and restart it"),
     (
         "not_described",

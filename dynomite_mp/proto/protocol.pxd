@@ -49,6 +49,8 @@ cdef struct Protocol:
     bint (*is_error)(const char* p, size_t n) noexcept nogil
     int (*fate_of)(const char* p, size_t n) noexcept nogil
     bint (*says)(const char* p, size_t n, uint16_t code) noexcept nogil
+    # Of a reply that begins with "-": so many bytes of it are for nodes only
+    size_t (*quote_of)(const char* p, size_t n) noexcept nogil
 
     # Other replies: when two are equal; one of an older protocol as the client's; a number, and back
     uint64_t (*digest_of)(const CommandRow* row, const char* p, size_t n) noexcept nogil

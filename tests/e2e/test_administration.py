@@ -93,3 +93,25 @@ def test_migrate_takes_keys_from_every_rack(cluster):
         assert there.call("MGET", "a", "b", "c") == [b"1", b"2", b"3"]
         cluster.wait_equal(database=5)
         assert client.call("MGET", "a", "b", "c") == [b"1", None, None]
+
+
+def test_the_slow_log_names_the_client_of_a_slow_command(cluster):
+    node = cluster.nodes[0]
+    with node.connect(30) as slow:
+        slow.call("CLIENT", "SETNAME", "sluggard")
+        words = [b"EVAL_RO", b"for _ = 1, 1e8 do end return 1", b"1", b"k"]
+        assert slow.call(*words) == 1
+        entry = next(one for one in node.call("SLOWLOG", "GET") if one[3] == words)
+        assert entry[5] == b"sluggard" and b" addr=%b " % entry[4] in slow.call("CLIENT", "INFO")
+
+
+def test_a_threshold_of_0_logs_what_clients_send_without_their_secrets(cluster):
+    with cluster.nodes[0].connect(30) as client:
+        sent = [("SLOWLOG", "RESET"), ("SELECT", 2), ("EXPIRE", "k", 9), ("AUTH", "x", "y"), ("ECHO", "e" * 130)]
+        many(client, [("CONFIG", "SET", "slowlog-log-slower-than", 0), *sent, ("MULTI",), ("GET", "k"), ("EXEC",)])
+        assert client.call("CONFIG", "SET", "slowlog-log-slower-than", 10**7) == b"OK"
+        assert [b" ".join(one[3]) for one in reversed(client.call("SLOWLOG", "GET"))] == [
+            *(b"SLOWLOG RESET", b"SELECT 2", b"EXPIRE k 9", b"AUTH (redacted) (redacted)"),
+            *(b"ECHO " + b"e" * 128 + b"... (2 more bytes)", b"MULTI", b"GET k"),
+        ]
+        assert many(client, [("SLOWLOG", "LEN"), ("SLOWLOG", "RESET"), ("SLOWLOG", "LEN")]) == [7, b"OK", 0]

@@ -52,3 +52,13 @@ def test_clients_of_a_lone_node_hear_that_it_is_busy(cluster: Cluster) -> None:
         assert other.call("FUNCTION", "KILL") == b"OK"
         wait_for(lambda: other.call("PING") == b"PONG", 10, "the datastore to be free")
         assert queuing.call("GET", "half") is None
+
+
+def test_a_function_is_ended_as_a_function(cluster: Cluster) -> None:
+    with cluster.nodes[0].connect(15) as waiting, cluster.nodes[-1].connect(15) as other:
+        library = f"#!lua name=long\nredis.register_function('spin', function() {ENDLESS} end)"
+        assert waiting.call("FUNCTION", "LOAD", "REPLACE", library) == b"long"
+        assert "outcome unknown" in str(waiting.call("FCALL", "spin", 1, "k"))
+        assert "FUNCTION KILL" in str(other.call("SCRIPT", "KILL"))
+        assert other.call("FUNCTION", "KILL") == b"OK"
+        wait_for(lambda: other.call("SET", "k", 1) == b"OK", 10, "the datastore to be free")

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.accept.cluster_parts import lead_first, many, running_cluster
-from tests.e2e.harness import Resp
+from tests.e2e.harness import Resp, wait_for
 from tests.load.bare_store import BareStore
 
 RULES = ("on", ">app", "~app:*", "%R~shared:*", "&news", "+@all", "-@dangerous", "-hset")
@@ -74,6 +74,13 @@ def test_within_a_transaction_and_as_a_function(app, cluster):
 )
 def test_replicas_do_nothing_for_it_that_the_lead_has_refused(app, script):
     assert isinstance(app.call("EVAL", script, 1, "app:1"), Exception)
+
+
+def test_a_script_that_runs_at_each_replica_has_its_users_rights_there(app, cluster):
+    assert app.call("EVAL", "_G.redis.pcall('set', 'secret', 1) return _G.redis.call('incr', KEYS[1])", 1, "app:1") == 1
+    for node in cluster.nodes:
+        with node.store() as store:
+            assert wait_for(lambda store=store: store.call("GET", "app:1"), 10) == b"1"
 
 
 def test_a_rule_that_the_datastore_does_not_know_allows_nothing(app, cluster):

@@ -106,3 +106,25 @@ def test_noloop_keeps_only_its_own_values_from_a_client(cluster, mode):
         assert writer.call("APPEND", lost, "theirs")
         wait_for(lambda: cache.call("PING") and lost in cache.named, 30)
         assert own not in cache.named
+
+
+def test_news_of_another_rack_count_for_what_may_have_been_read_there():
+    with running_cluster({"dc1": {"r1": "o", "r2": "o"}}, peer_silence_ms=5000) as two, contextlib.ExitStack() as stack:
+        near, far = (stack.enter_context(node.store()) for node in two.nodes)
+        cache = Cache(stack.enter_context(two.nodes[0].connect(30)))
+
+        def named():
+            cache.named.clear()
+            for level, key in (("DC_ONE", "at home"), ("DC_ONE", "last"), ("DC_QUORUM", "by all")):
+                assert cache.call("DYNO_CONFIG:CONN_CONSISTENCY", level) == b"OK"
+                cache.values[key] = cache.call("GET", key)
+            far.call("SET", "at home", 1, "PX", 1), far.call("SET", "by all", 1, "PX", 1)
+            wait_for(lambda: cache.call("PING") and (b"by all" in cache.named or not cache.values), 30)
+            return cache.named == {b"by all"}  # all are called back while the nodes still find each other
+
+        wait_for(named, 30)
+        near.call("SET", "last", 1)
+        wait_for(lambda: cache.call("PING") and b"last" in cache.named, 30)
+        cache.values["other"] = cache.call("GET", "other")
+        assert two.nodes[1].call("FLUSHDB") == b"OK"
+        wait_for(lambda: cache.call("PING") and not cache.values, 30)

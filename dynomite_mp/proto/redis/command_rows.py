@@ -372,10 +372,10 @@ module|help      2     -         -     local_node -     -     -         -       
 module|list      2     -         -     local_node -     -     -         -                -       always      maps
 monitor          1     -         -     answered   -     -     -         -                desk    -           -
 role             1     -         -     local_node -     -     -         -                -       always      -
-slowlog|get      -2    -         -     local_node -     -     -         -                -       always      -
+slowlog|get      -2    -         -     local_node -     -     -         -                desk    always      -
 slowlog|help     2     -         -     local_node -     -     -         -                -       always      -
-slowlog|len      2     -         -     local_node -     -     -         -                -       always      -
-slowlog|reset    2     -         -     local_node -     -     -         -                -       always      -
+slowlog|len      2     -         -     local_node -     -     -         -                desk    always      -
+slowlog|reset    2     -         -     local_node -     -     -         -                desk    always      -
 swapdb           3     -         write answered   -     -     lead      -                desk    -           -
 time             1     -         -     local_node -     -     -         -                -       always      -
 wait             3     -         -     answered   -     -     -         -                desk    -           -

@@ -10,12 +10,21 @@ from typing import Final
 
 LUA: Final = re.compile(rb"#!lua\s", re.IGNORECASE)
 MARK: Final = b"\n-- dynomite-mp: function "
-# One line, so that those of the library keep their numbers.
+READ_ONLY: Final = b"Attempt to modify a readonly table"
+# One line, so that those of the library keep their numbers. As in Redis, the library has another `redis` than its
+# functions, which is of no use to them.
 BEFORE: Final = (
-    b"local dyno_all = {} local redis = setmetatable({register_function = function(name, call) "
+    b"local dyno_all, dyno_real, dyno_loaded = {}, redis local redis = setmetatable({}, {__index = setmetatable({"
+    b"register_function = function(name, call) "
+    b"if dyno_loaded then error({err = 'ERR redis.register_function can only be called on FUNCTION LOAD command'}) end "
     b"if type(name) == 'table' then name, call = name.function_name, name.callback end dyno_all[name] = call end}, "
-    b"{__index = redis}) local server = redis; (function() "
+    b"{__index = redis}), __newindex = function() error('%b', 2) end}) local server = redis; (function() " % READ_ONLY
 )
+CALL: Final = (
+    b"end)() redis, server, dyno_loaded = dyno_real, dyno_real, true local result = dyno_all['%b'](KEYS, ARGV) "
+    b"if redis ~= dyno_real then error('%b', 0) end return result"
+)
+LINES_BEHIND: Final = 2  # the call and the mark
 
 
 def script_of(code: bytes, name: bytes, flags: Sequence[bytes]) -> bytes:
@@ -24,8 +33,7 @@ def script_of(code: bytes, name: bytes, flags: Sequence[bytes]) -> bytes:
         return b""
     head = b"#!lua flags=" + b",".join(flags) if flags else b"#!lua"
     body = code.partition(b"\n")[2]
-    call = b"end)() redis.register_function = nil return dyno_all['%b'](KEYS, ARGV)" % name
-    return b"%b\n%b%b\n%b%b%b" % (head, BEFORE, body, call, MARK, name)
+    return b"%b\n%b%b\n%b%b%b" % (head, BEFORE, body, CALL % (name, READ_ONLY), MARK, name)
 
 
 def function_of(text: bytes) -> bytes:

@@ -5,3 +5,4 @@ from libc.stdint cimport uint16_t
 cdef int fate_of(const char* p, size_t n) noexcept nogil
 cdef bint says(const char* p, size_t n, uint16_t code) noexcept nogil
 cdef bint is_error(const char* p, size_t n) noexcept nogil
+cdef size_t quote_of(const char* p, size_t n) noexcept nogil

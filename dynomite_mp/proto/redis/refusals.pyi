@@ -1,7 +1,9 @@
+"""What an error reply says of the request that it answers."""
+
 BECAUSE: bytes
 """How the refusal of a transaction begins."""
-
-"""What an error reply says of the request that it answers."""
+QUOTED: bytes
+"""Before an error that says nothing of its request, whatever its words."""
 
 def fate(reply: bytes) -> int:
     """Bits of errors.Fate."""

@@ -2,6 +2,8 @@
 
     fate_of(p, n)    bits of errors.Fate, for whatever a node or its datastore has answered
     says(p, n, code) whether it is this row of errors.WIRE_ERRORS
+    quote_of(p, n)   a script may return any error as its result. One that nodes would take for a refusal travels behind
+                     QUOTED, which the client's node takes off
 
 This is the one place that judges by the text of an error. Texts of nodes are rows of errors.WIRE_ERRORS, with their
 fate; those of datastores, and the beginnings that all texts of C nodes share, stand here.
@@ -23,6 +25,8 @@ cdef enum:
 
 cdef const char* HALF_WAY = b"on @user_"            # a script or a function, which may have written before
 cdef size_t HALF_WAY_LEN = 9
+cdef const char* QUOTE = b"-DYNO:RETURNED "
+cdef size_t QUOTE_LEN = 15
 
 
 cdef struct Beginning:
@@ -31,6 +35,7 @@ cdef struct Beginning:
     int fate
 
 BECAUSE = b"-EXECABORT Transaction discarded because of: "
+QUOTED = QUOTE[:QUOTE_LEN]
 _AWAY = NOT_YET | Fate.AWAY
 _BEGINNINGS = (
     # a datastore that loads its data, or copies another one's
@@ -81,6 +86,10 @@ cdef bint says(const char* p, size_t n, uint16_t code) noexcept nogil:
     cdef size_t size
     cdef const char* text = error_text(code, &size)
     return n >= size and memcmp(p, text, size) == 0
+
+
+cdef size_t quote_of(const char* p, size_t n) noexcept nogil:
+    return QUOTE_LEN if n > QUOTE_LEN and p[QUOTE_LEN] == c"-" and memcmp(p, QUOTE, QUOTE_LEN) == 0 else 0
 
 
 def fate(bytes reply):

@@ -1,7 +1,8 @@
 """A script that tells what it did: text around the user's, and what to make of its reply.
 
     noting(text)    the user's script as a function, in which `redis` notes each call that succeeds, and its reply
-    its reply       [notes, result], or [notes, error, line]: what was written before an error counts too
+    its reply       [notes, result], or [notes, message, line, error]: what was written before an error counts too.
+                    The last is for the datastore's statistics, which count an error when it is sent
 
 The user's text keeps its line numbers, and sees none of the names that are used around it. Numbers are noted as the
 text that the datastore made of them, which differs between versions.
@@ -11,17 +12,19 @@ What it is not: it does not know which calls write, nor what replicas get for th
 
 import hashlib
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.proto.redis.commands import COMMANDS
-from dynomite_mp.proto.redis.function_scripts import function_of
+from dynomite_mp.proto.redis.function_scripts import LINES_BEHIND, READ_ONLY, function_of
 from dynomite_mp.proto.redis.replies import elements_of, encode_reply, is_error, text_of
+from dynomite_mp.proto.redis.unit_commands import note_calls
+from dynomite_mp.proto.redis.units import Done
 
-READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "read")
+READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "read") | {b"ping", b"echo", b"time"}
 QUOTED: Final = re.compile(rb"""(?<=['"])\w+(?=['"])""")
 TAIL_CALL: Final = re.compile(rb"return\s+(redis|server)\.call")
 WAY_AROUND: Final = re.compile(rb"\b(_G|[gs]etfenv|loadstring)\b|(?<![\w.:])load\(")
@@ -46,27 +49,24 @@ local function noting(call) return function(...)
   end
   return r
 end end
-redis = setmetatable({call = noting(real.call), pcall = noting(real.pcall)}, {__index = real})
-server = redis
-local line = 0
+local own = setmetatable({}, {
+  __index = setmetatable({call = noting(real.call), pcall = noting(real.pcall)}, {__index = real}),
+  __newindex = function() error('%b', 2) end})
+redis, server = own, own
+local line, is_counted = 0
 local ok, r = xpcall(body, function(e)
   for level = 3, 8 do
     local at = tonumber(select(2, pcall(error, '', level)):match(':(%%d+):'))
     if at and at <= %d then line = at break end
   end
+  is_counted = type(e) == 'table' and e.ignore_error_stats_update
   return type(e) == 'table' and e.err or 'ERR ' .. tostring(e)
 end)
-if ok then return {table.concat(notes), r} end
-return {table.concat(notes), tostring(r), line}
+if ok and redis == own then return {table.concat(notes), r} end
+r = ok and 'ERR %b' or tostring(r)
+return {table.concat(notes), r, line, {err = r, ignore_error_stats_update = is_counted}}
 """.split()
 )
-
-
-class Call(NamedTuple):
-    """One that has succeeded."""
-
-    words: list[bytes]
-    reply: bytes
 
 
 def name_of(text: bytes) -> bytes:
@@ -103,23 +103,32 @@ def _noting(text: bytes) -> bytes:
         return b""
     begin = _begin_of(text)
     reads = b",".join(sorted({b"%b=1" % word for word in QUOTED.findall(text) if word.lower() in READS}))
-    return text[:begin] + BEFORE + text[begin:] + AFTER % (reads, len(text.splitlines()))
+    lines = len(text.splitlines()) - (LINES_BEHIND if function_of(text) else 0)
+    return text[:begin] + BEFORE + text[begin:] + AFTER % (reads, READ_ONLY, lines, READ_ONLY)
 
 
-def opened(text: bytes, reply: bytes, protocol: int) -> tuple[bytes, list[Call]]:
-    """The reply that the user's script would have had by itself, and its calls."""
+def as_called(words: Sequence[bytes]) -> list[bytes]:
+    """The FCALL that an EVAL for the datastore stands for; empty: none."""
+    name = function_of(words[1].rpartition(AFTER[:32])[0] or words[1])
+    return [b"fcall", name, *words[2 : -1 if IS_WHOLE in words[1] else None]] if name else []
+
+
+def opened(done: Done, text: bytes, reply: bytes, protocol: int, now_ms: int) -> bytes:
+    """The reply that the user's script would have had by itself; its calls are noted in `done`."""
     if is_error(reply):  # it has not begun, or was killed before it wrote
-        return reply.replace(name_of(noting(text)), name_of(text)), []
+        return reply.replace(name_of(noting(text)), name_of(text))
     notes, *result = elements_of(reply)
-    calls = list(_calls(text_of(notes)))
+    if notes := text_of(notes):
+        _note_calls(done, notes, now_ms)
     if len(result) < 2:
-        return result[0] if result else encode_reply(None, protocol), calls
+        done.has_returned = True
+        return result[0] if result else encode_reply(None, protocol)
     message = text_of(result[0]).replace(b"\r", b" ").replace(b"\n", b" ")
     line = int(result[1][1:]) or _line_of_tail_call(text)
     if function := function_of(text):
         message = message.replace(b"user_script:", b"user_function:", 1)
-        return b"-%b script: %b, on @user_function:%d.\r\n" % (message, function, line), calls
-    return b"-%b script: %b, on @user_script:%d.\r\n" % (message, name_of(text), line), calls
+        return b"-%b script: %b, on @user_function:%d.\r\n" % (message, function, line)
+    return b"-%b script: %b, on @user_script:%d.\r\n" % (message, name_of(text), line)
 
 
 def _line_of_tail_call(text: bytes) -> int:
@@ -128,12 +137,12 @@ def _line_of_tail_call(text: bytes) -> int:
     return 1 + text.count(b"\n", 0, found.start() if found else 0)
 
 
-def _calls(notes: bytes) -> Iterator[Call]:
-    if notes:
-        values = msgpack.Unpacker(raw=True, strict_map_key=False, read_size=len(notes), max_buffer_size=len(notes))
-        values.feed(notes)
-        for words in values:
-            yield Call(words, _reply_of(next(values)))
+def _note_calls(done: Done, notes: bytes, now_ms: int) -> None:
+    values = msgpack.Unpacker(raw=True, strict_map_key=False, read_size=len(notes), max_buffer_size=len(notes))
+    values.feed(notes)
+    selected = done.selected
+    note_calls(done, values, _reply_of, now_ms)
+    done.select(selected)  # what a script selects ends with it
 
 
 def _reply_of(value: Any) -> bytes:

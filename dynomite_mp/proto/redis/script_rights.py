@@ -2,6 +2,7 @@
 
     the client's node   limited(user, script)   one request of a unit, with the user's rules
     the keys' lead      Rights.around           within MULTI: a user with these rules is made, runs it, and is deleted
+    other replicas      the same, for a script that cannot tell what it did
 
 Invariant: whatever goes wrong, the script has no more rights than its user. A datastore that does not let the node make
 users refuses the whole transaction, and a rule that it does not know leaves a user who may do nothing.
@@ -27,7 +28,11 @@ def limited(user: User, words: Sequence[bytes]) -> bytes:
     keys = [b"~*"] if ANY in user.writable else user.key_rules
     channels = [b"&*"] if ANY in user.channels else user.channel_rules
     rules = *keys, *channels, *user.command_rules, *OF_THE_NODE, b"+" + words[0].lower()
-    return request(LIMITED, b" ".join(rules), request(*words))
+    return closed(b" ".join(rules), request(*words))
+
+
+def closed(rules: bytes, asked: bytes) -> bytes:
+    return request(LIMITED, rules, asked)
 
 
 def opened(asked: bytes) -> tuple[bytes, bytes]:

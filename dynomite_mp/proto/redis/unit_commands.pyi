@@ -1,3 +1,6 @@
+from collections.abc import Callable, Iterator
+from typing import Any
+
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.units import Done
 
@@ -10,3 +13,6 @@ def packed(commands: list[tuple[Command, list[bytes]]], now_ms: int) -> tuple[li
 
 def note_write(done: Done, database: int, asked: bytes, reply: bytes, now_ms: int) -> bool:
     """Of a command that has succeeded, whatever it has written; False: it is not in the table."""
+
+def note_calls(done: Done, calls: Iterator[Any], reply_of: Callable[[Any], bytes], now_ms: int) -> None:
+    """Of a script: the words of each call that has succeeded, and then its reply as Lua has it."""

@@ -2,6 +2,7 @@
 
     packed(words of each)           -> keys, requests       at the client's node
     note_write(request, reply, ..)  -> writes, keys         at the lead, for the other replicas
+    note_calls(a script's calls)    -> the same
 
 Every transaction and every script passes here. What it is not: it knows neither units nor scripts (units).
 """
@@ -53,6 +54,17 @@ cdef bytes with_absolute_expiry(bytes asked, RequestScan* s, const CommandRow* r
     return buf_ptr(room)[:buf_len(room)]
 
 
+cdef bytes request_made_of(list words, Buf* room):
+    cdef bytes word
+    buf_clear(room)
+    if put_array(room, len(words)) < 0:
+        raise MemoryError
+    for word in words:
+        if put_bulk(room, word, len(word)) < 0:
+            raise MemoryError
+    return buf_ptr(room)[:buf_len(room)]
+
+
 def words_in(bytes asked):
     cdef const char* p = asked
     cdef RequestScan s
@@ -76,13 +88,7 @@ def packed(list commands, int64_t now_ms):
     cdef dict keys = {}
     cdef list requests = []
     for _, words in commands:
-        buf_clear(&room.buf)
-        if put_array(&room.buf, len(words)) < 0:
-            raise MemoryError
-        for word in words:
-            if put_bulk(&room.buf, word, len(word)) < 0:
-                raise MemoryError
-        asked = buf_ptr(&room.buf)[:buf_len(&room.buf)]
+        asked = request_made_of(words, &room.buf)
         row = row_within(asked, &s)
         if row == NULL or not row.is_plain or row.access == ACCESS_NONE:
             return None
@@ -96,24 +102,46 @@ def packed(list commands, int64_t now_ms):
 
 
 def note_write(done, int database, bytes asked, bytes reply, int64_t now_ms):
+    cdef RequestScan s
+    cdef const CommandRow* row = row_within(asked, &s)
+    if row != NULL and row.access == ACCESS_WRITE:
+        add_write(done, database, asked, reply, now_ms, ByteBuffer())
+    return row != NULL
+
+
+def note_calls(done, calls, reply_of, int64_t now_ms):
     cdef ByteBuffer room = ByteBuffer()
+    cdef RequestScan s
+    cdef const CommandRow* row
+    cdef int database = done.selected
+    cdef bytes asked, reply
+    for words in calls:
+        value = next(calls)
+        reply = b":%d\r\n" % value if type(value) is int else reply_of(value)
+        asked = request_made_of(words, &room.buf)
+        row = row_within(asked, &s)
+        if row != NULL and row.is_plain and row.access == ACCESS_WRITE:
+            add_write(done, database, asked, reply, now_ms, room)
+        else:
+            done.note(words, reply, now_ms)
+            database = done.selected
+
+
+cdef int add_write(done, int database, bytes asked, bytes reply, int64_t now_ms, ByteBuffer room) except -1:
     cdef char[NAME_HEAD] head
     cdef RequestScan s
     cdef const CommandRow* row = row_within(asked, &s)
     cdef int made = EFFECT_SAME
-    if row == NULL:
-        return False
-    if row.access != ACCESS_WRITE:
-        return True
-    asked = with_absolute_expiry(asked, &s, row, now_ms, &room.buf)
-    row = row_within(asked, &s)
+    if row.effect == EFFECT_EXPIRE_AT:
+        asked = with_absolute_expiry(asked, &s, row, now_ms, &room.buf)
+        row = row_within(asked, &s)
     buf_clear(&room.buf)
     if row.routing != ROUTING_NORMAL or row.effect == EFFECT_KEYS or row.id == UNIT_MSET or row.id == UNIT_PFADD:
         done.is_plain = False                       # as it is: from equal keys it makes equal ones
     else:
         made = effect_within(row, asked, &s, reply, &room.buf)
         if made != EFFECT_SAME and buf_len(&room.buf) == 0:
-            return True
+            return 0
         if not (row.key_kind == KEYS_RANGE and row.first_key == 1 and row.last_key == 1):
             done.is_plain = False
     done.writes += [asked] if made == EFFECT_SAME else requests_within(&room.buf)
@@ -125,7 +153,7 @@ def note_write(done, int database, bytes asked, bytes reply, int64_t now_ms):
         (<dict>done.keys)[name] = None
     if row.options == OPTIONS_PATTERNS and request_refusal(asked, &s, row):
         done.by_value = [*done.by_value, *names[1:]]
-    return True
+    return 0
 
 
 cdef int effect_within(const CommandRow* row, bytes asked, RequestScan* s, bytes reply, Buf* out) except -2:

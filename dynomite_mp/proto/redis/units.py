@@ -80,6 +80,8 @@ class Done:
     """One of them is not in the table: it may have written any of the declared keys, and otherwise at a replica."""
     is_plain: bool = True
     """Each write is one that nodes take by itself."""
+    has_returned: bool = False
+    """A script has run to its end."""
     _selected: int | None = None
 
     def note(self, words: Sequence[bytes], reply: bytes, now_ms: int) -> None:

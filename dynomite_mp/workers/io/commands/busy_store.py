@@ -15,6 +15,7 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.running_scripts import RunningScripts
 from dynomite_mp.workers.io.commands.watches import LentConnection
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
@@ -28,16 +29,22 @@ class BusyStore:
     """Of one io worker; `changed` is called when `is_busy` does."""
 
     def __init__(
-        self, reach: Reach, path: RequestPath, store: DatastoreAddress | None, changed: Callable[[], None]
+        self,
+        reach: Reach,
+        path: RequestPath,
+        store: DatastoreAddress | None,
+        running: RunningScripts,
+        changed: Callable[[], None],
     ) -> None:
         self._reach = reach
         self._path = path
         self._store = store
+        self._running = running
         self._changed = changed
         self._look: asyncio.Task[None] | None = None
         self._said = b""
         self.handlers: Handlers = {
-            "function|stats": lambda session, words: Later(self._aside(session, words)) if self._said else None
+            "function|stats": lambda session, words: Later(self._stats(session, words)) if self._said else None
         }
 
     @property
@@ -65,10 +72,13 @@ class BusyStore:
     async def _ask(self) -> None:
         reply = await self._aside(None, [b"PING"])
         if reply.startswith(b"-BUSY "):
-            self._said = reply
+            self._said = await self._running.refusal(reply)
             self._changed()
         else:
             await asyncio.sleep(AGAIN_S)
+
+    async def _stats(self, session: Session, words: list[bytes]) -> bytes:
+        return await self._running.stats(session) or await self._aside(session, words)
 
     async def _aside(self, session: Session | None, words: list[bytes]) -> bytes:
         assert self._store is not None  # something was sent to it

@@ -3,20 +3,22 @@
     each datastore --its own CLIENT TRACKING, of all keys--> its node --numbered news--> every io worker
     who wants them --once a second--> every node: goes on listening, and says how many it has told
 
-Every replica tells of a change, so a value that was read at a late one is called back, too. For clients
-that hear of every change (BCAST), what the racks tell of a key is gathered, and passed on behind the last of them.
+Every replica tells of a change, so a value that was read at a late one is called back, too. While this node reads at
+its own rack only, news of other racks are marked as from afar. For clients that hear of every change (BCAST), what the
+racks tell of a key is gathered, and passed on behind the last of them.
 Invariant: what may have been missed - a gap in the numbers, another connection to a datastore, no whole rack that
-listens - counts as a change of all keys.
+listens, reads that begin or cease to go to other racks - counts as a change of all keys.
 """
 
 import asyncio
 import logging
 import secrets
+from collections import deque
 from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.cluster.places import place_of
-from dynomite_mp.proto.dnode.questions import OWN_DATACENTER
+from dynomite_mp.proto.dnode.questions import OWN_DATACENTER, OWN_NODE
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.store.question import DatastoreUnreachable
@@ -29,6 +31,8 @@ log = logging.getLogger("dynomite_mp.io")
 WANTED_S: Final = 10.0
 BEGIN_S, LOOK_S = 1.0, 0.01
 GATHER_S: Final = 0.05  # for a rack that is late, or has told of two changes as one
+ROAMS_S: Final = 10.0  # so that reads which go elsewhere now and then do not call all keys back each time
+UNDER_WAY_MOST: Final = 4  # pieces of news; what comes faster than all nodes hear it waits in the datastore
 COUNT_BITS: Final = 40
 FOLLOW: Final = request(b"HELLO", 3) + request(b"CLIENT", b"TRACKING", b"ON", b"BCAST")
 
@@ -37,14 +41,14 @@ Keys = list[bytes] | None
 
 
 class ChangedKeys:
-    """Of one io worker; the first one of a node listens to its datastore. `changed` hears all news, `gathered` those
-    that name keys, while it `gathers`."""
+    """Of one io worker; the first one of a node listens to its datastore. `changed` hears all news and whether they
+    are from afar, `gathered` those that name keys, while it `gathers`."""
 
     def __init__(
         self,
         reach: Reach,
         store: DatastoreAddress | None,
-        changed: Callable[[Keys], None],
+        changed: Callable[[Keys, bool], None],
         gathered: Callable[[list[bytes]], None],
     ) -> None:
         self.gathers = False
@@ -60,11 +64,16 @@ class ChangedKeys:
         self._number = 0  # of its last news, from a random one for each connection; 0: it does not listen
         self._heard: dict[str, int] = {}  # by place
         self._due: dict[str, int] = {}  # what had been told at the last look
+        self._reads_elsewhere = 0  # of all io workers, at the last look
+        self._roams_until_s = 0.0
+        self._is_at_home = False
         reach.hearing.handlers |= {"changes?": self._on_wanted, "changes": self._on_news}
+        reach.hearing.handlers["reads_elsewhere"] = lambda: reach.conversations.reads_elsewhere
 
     async def begin(self) -> bool:
         """Whether a whole rack listens."""
         until_s = self._reach.loop.time() + BEGIN_S
+        self._reads_elsewhere = sum(await self._reach.hearing.ask(OWN_NODE, "reads_elsewhere"))
         while not all((told := await self._ask()).values()) and self._reach.loop.time() < until_s:
             await asyncio.sleep(LOOK_S)
         return self._check(told)
@@ -79,24 +88,30 @@ class ChangedKeys:
         return dict(await self._reach.hearing.ask(OWN_DATACENTER, "changes?"))
 
     async def _look(self) -> None:
+        count = sum(await self._reach.hearing.ask(OWN_NODE, "reads_elsewhere"))
+        if count != self._reads_elsewhere:
+            self._reads_elsewhere, self._roams_until_s = count, self._reach.loop.time() + ROAMS_S
         self._check(await self._ask())
 
     def _check(self, told: dict[str, int]) -> bool:
-        near = self._reach.near
-        is_whole = bool({node.rack for node in near} - {node.rack for node in near if not told.get(place_of(node))})
+        places = [place_of(node) for node in self._reach.near]
+        whole = set(map(_rack_of, places)) - {_rack_of(place) for place in places if not told.get(place)}
+        was_at_home, roams = self._is_at_home, self._reach.loop.time() < self._roams_until_s
+        self._is_at_home = _rack_of(self._reach.hearing.place) in whole and not roams
         is_new = {place: _connection(number) for place, number in told.items()} != {
             place: _connection(number) for place, number in self._due.items()
         }
-        if is_new or not is_whole or any(self._heard[place] < number for place, number in self._due.items()):
+        is_new |= self._is_at_home != was_at_home
+        if is_new or not whole or any(self._heard[place] < number for place, number in self._due.items()):
             self._heard = dict(told)
-            self._changed(None)
+            self._changed(None, False)
         self._due = told
-        return is_whole
+        return bool(whole)
 
     def _on_news(self, place: str, number: int, keys: Keys) -> None:
         last, self._heard[place] = self._heard.get(place, 0), number
         keys = keys if _connection(last) == _connection(number) and number <= last + 1 else None
-        self._changed(keys)
+        self._changed(keys, self._is_at_home and _rack_of(place) != _rack_of(self._reach.hearing.place))
         if keys and self.gathers:
             self._gather(_rack_of(place), keys)
 
@@ -131,6 +146,7 @@ class ChangedKeys:
 
     async def _listen(self, store: DatastoreAddress) -> None:
         hearing = self._reach.hearing
+        under_way: deque[asyncio.Future[list[object]]] = deque()
         try:
             async for said in replies_to(FOLLOW, store, DIALECTS[self._reach.config.data_store]):
                 if b"OK" in said:
@@ -138,7 +154,9 @@ class ChangedKeys:
                 if parts := [one[1] for one in said if isinstance(one, list)]:
                     self._number += 1
                     keys = None if None in parts else [key for part in parts for key in part]
-                    await hearing.ask(OWN_DATACENTER, "changes", hearing.place, self._number, keys)
+                    under_way.append(hearing.ask(OWN_DATACENTER, "changes", hearing.place, self._number, keys))
+                    if len(under_way) > UNDER_WAY_MOST:
+                        await under_way.popleft()
         except (OSError, DatastoreUnreachable) as problem:
             if str(problem) != self._problem:
                 log.warning("the datastore does not say which keys change: %s; trying again", problem)

@@ -1,6 +1,6 @@
 """Where a client's request goes when it does not simply go to the owner of its key: one table of handlers, by name.
 
-    attend: allowed? -> busy? -> paused? -> has it woken somebody? -> no reply wanted? -> subscribed?
+    attend: allowed? -> busy? -> paused? -> has it woken somebody? -> logged, or no reply wanted? -> subscribed?
             -> within MULTI? -> handler -> watching?
 
 What it is not: it carries out no command; the modules beside it do. A GET of a client that is in none of these states
@@ -35,7 +35,9 @@ from dynomite_mp.workers.io.commands.newer_commands import NewerCommands
 from dynomite_mp.workers.io.commands.oversight import Oversight
 from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
 from dynomite_mp.workers.io.commands.replica_count import ReplicaCount
+from dynomite_mp.workers.io.commands.running_scripts import RunningScripts
 from dynomite_mp.workers.io.commands.scripts import Scripts
+from dynomite_mp.workers.io.commands.slow_log import SlowLog
 from dynomite_mp.workers.io.commands.tracking import TrackedClients
 from dynomite_mp.workers.io.commands.transactions import Transactions
 from dynomite_mp.workers.io.commands.watches import Watches
@@ -65,16 +67,20 @@ class Desk:
         self._newer = NewerCommands(reach)
         self._replicas = ReplicaCount(reach)
         self._tracked = TrackedClients(reach, sessions, store)
-        self._administration = Administration(reach, self._events, store, self._tracked.configured)
+        self._slow = SlowLog(reach, self._follow)
+        self._administration = Administration(reach, self._events, store, self._configured)
         self._cluster = ClusterCommands(reach, sessions)
         scripts = Scripts(reach, self._functions)
-        self._busy = BusyStore(reach, path, store, self._follow)
+        running = RunningScripts(reach, self._functions)
+        self._busy = BusyStore(reach, path, store, running, self._follow)
         self._oversight = Oversight(reach, scripts, store, self._follow)
         self._transactions = Transactions(reach, sessions, scripts, self._reply_to)
         self._handlers: Handlers = {
             **self._access.handlers,
             **self._oversight.handlers,
             **self._busy.handlers,
+            **running.handlers,
+            **self._slow.handlers,
             **self._cluster.handlers,
             **Catalogue(reach, self._newer, self._by_table).handlers,
             **self._replicas.handlers,
@@ -127,8 +133,8 @@ class Desk:
             return Later(self._after_pause(session, row, words))
         if session.has_woken and self._blocked.would_overtake(session, row):
             return Later(self._after_woken(session, row, words))
-        if session.unanswered and row.name not in ALWAYS_ANSWERED:
-            return Later(self._without_reply(session, row, words))
+        if self._slow.logs_all or (session.unanswered and row.name not in ALWAYS_ANSWERED):
+            return Later(self._late_reply(session, row, words))
         return self._judge(session, row, words)
 
     def taken(self, session: Session, command_id: int, words: list[bytes]) -> None:
@@ -155,6 +161,7 @@ class Desk:
 
     def on_slow_store(self) -> None:
         self._busy.on_slow()
+        self._slow.on_slow()
 
     def on_new_datastore(self) -> None:
         self._functions.on_new_datastore()
@@ -165,9 +172,13 @@ class Desk:
         self._blocked.drain()
         self._oversight.unpause()
 
+    def _configured(self, settings: dict[bytes, bytes]) -> None:
+        self._tracked.configured(settings)
+        self._slow.configured(settings)
+
     def _follow(self) -> None:
         conversations = self.reach.conversations
-        if conversations.attends_all != (self._oversight.is_on or self._busy.is_busy):
+        if conversations.attends_all != (self._oversight.is_on or self._busy.is_busy or self._slow.logs_all):
             conversations.attends_all = not conversations.attends_all
             conversations.follow_all()
 
@@ -191,7 +202,8 @@ class Desk:
 
     async def _late_reply(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         is_silent = session.unanswered and row.name not in ALWAYS_ANSWERED
-        return await (self._without_reply if is_silent else self._reply_to)(session, row, words)
+        reply = (self._without_reply if is_silent else self._reply_to)(session, row, words)
+        return await (self._slow.timed(session, row, words, reply) if self._slow.logs_all else reply)
 
     def _judge(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
         if row.tested_by == "between_nodes":

@@ -17,7 +17,7 @@ from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis import script_notes, script_rights, units
 from dynomite_mp.proto.redis.commands import COMMANDS
 from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.refusals import BECAUSE, fate
+from dynomite_mp.proto.redis.refusals import BECAUSE, QUOTED, fate
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.unit_commands import note_write
@@ -76,7 +76,7 @@ class Execution:
             self.awaited.setdefault(named(database, words[1]), {})[words[2].decode()] = self._reach.loop.time()
             return Plan(request(b"TYPE", words[1]), _as_it_is)
         if name == "dyno:apply":
-            return Plan(EXEC, _applied, [MULTI, *words[2 + int(words[1]) :]])
+            return self._apply(words[2 + int(words[1]) :])
         if name == "dyno:unit":
             return self._unit(words[2 + int(words[1]) :], database, protocol, is_once)
         return None
@@ -112,6 +112,13 @@ class Execution:
             return bool(self.awaited) or self._channels.has_subscribers
         return not reach.conversations.has_older_nodes
 
+    def _apply(self, writes: list[bytes]) -> Plan:
+        for write in writes:
+            if write.startswith(script_rights.HEAD):
+                rules, requests = zip(*map(script_rights.opened, writes), strict=True)
+                return Plan(EXEC, _applied, [MULTI, *self._rights.around(rules, requests)])
+        return Plan(EXEC, _applied, [MULTI, *writes])
+
     def _unit(self, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan:
         how, watch, *requests = words
         is_noted = is_once and (self._needs_notes() or not self._reach.is_alone)
@@ -139,7 +146,7 @@ class Execution:
             self._watches.end(watch, lambda is_same: let_through(b"" if is_same else DISCARD))
 
         def finish(reply: bytes, refusal: bytes | None) -> Done:
-            return _executed(commands, database, protocol, script_rights.without_extras(rules, reply), refusal)
+            return _executed(commands, rules, database, protocol, script_rights.without_extras(rules, reply), refusal)
 
         return Plan(EXEC, finish, [*watching, MULTI, *self._rights.around(rules, requests)], gate if watch else None)
 
@@ -147,6 +154,8 @@ class Execution:
         def finish(reply: bytes, _refusal: bytes | None) -> Done:
             done = Done(reply, database)
             done.reply = _noted(done, words, reply, protocol)
+            if done.has_returned and is_error(done.reply) and fate(done.reply):
+                done.reply = QUOTED + done.reply
             return done
 
         return Plan(_noting(words) if _is_script(words) else request(*words), finish)
@@ -181,18 +190,17 @@ def _noting(words: list[bytes]) -> bytes:
     return request(b"EVAL", script_notes.noting(words[1]), *words[2:])
 
 
-def _noted(done: Done, words: list[bytes], reply: bytes, protocol: int) -> bytes:
-    """The reply of one command for the client."""
+def _noted(done: Done, words: list[bytes], reply: bytes, protocol: int, rules: bytes = b"") -> bytes:
+    """The reply of one command for the client. What had to keep to `rules` here has to at the replicas."""
     now_ms = int(time.time() * 1000)
     if not _is_script(words):
+        before = len(done.writes)
         done.note(words, reply, now_ms)
+        if rules:
+            done.writes[before:] = [script_rights.closed(rules, write) for write in done.writes[before:]]
+            done.is_plain = False
         return reply
-    reply, calls = script_notes.opened(words[1], reply, protocol)
-    selected = done.selected
-    for call in calls:
-        done.note(call.words, call.reply, now_ms)
-    done.select(selected)  # what a script selects ends with it
-    return reply
+    return script_notes.opened(done, words[1], reply, protocol, now_ms)
 
 
 def _why_not(reply: bytes, refusal: bytes | None) -> bytes:
@@ -201,15 +209,17 @@ def _why_not(reply: bytes, refusal: bytes | None) -> bytes:
     return why if fate(why) & Fate.UNDONE else BECAUSE + why[1:]
 
 
-def _executed(commands: list[list[bytes]], database: int, protocol: int, reply: bytes, refusal: bytes | None) -> Done:
+def _executed(
+    commands: list[list[bytes]], rules: list[bytes], database: int, protocol: int, reply: bytes, refusal: bytes | None
+) -> Done:
     if is_error(reply):
         return Done(_why_not(reply, refusal))
     if reply == OK_LINE or reply in NULLS:
         return Done(no_array(protocol))
     done = Done(reply, database)
     if commands:
-        replies = zip(commands, elements_of(reply), strict=True)
-        done.reply = array_of([_noted(done, words, one, protocol) for words, one in replies])
+        replies = zip(commands, elements_of(reply), rules, strict=True)
+        done.reply = array_of([_noted(done, words, one, protocol, own) for words, one, own in replies])
     return done
 
 

@@ -72,6 +72,10 @@ class Functions:
         function = None if is_error(listed) else _functions(listed).get(name.lower())
         return function is not None and b"no-writes" in function[2]
 
+    def counts(self) -> tuple[int, int]:
+        """Of libraries and of functions, at the last look."""
+        return len({code for code, _, _ in self._functions.values()}), len(self._functions)
+
     def _outdate(self) -> None:
         self._listing = None
 

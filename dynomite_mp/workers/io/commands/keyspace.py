@@ -9,14 +9,13 @@ import asyncio
 from functools import partial
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
 
-ANSWER_S: Final = 12.0  # a datastore may be busy, and listen again only after seconds
 REMOVED_AT_ONCE: Final = b"500"
 READS: Final = {"dbsize": "count", "keys": "keys", "randomkey": "any_key", "scan": "page"}
 
@@ -29,19 +28,10 @@ class Keyspace:
             **{name: partial(self._read, word) for name, word in READS.items()},
             **dict.fromkeys(("flushdb", "flushall"), lambda session, words: Later(self._flush(session, words))),
             **dict.fromkeys(("sort", "sort_ro"), self._sort),
-            "script|kill": lambda *_: Later(self._ask_all("end_script", 2, 0, [])),
-            "function|kill": lambda *_: Later(self._ask_all("end_script", 2, 0, [b"function"])),
             "swapdb": self._swap,
             "move": lambda session, words: Later(self._carry(session, words, words[1], words[2])),
             "copy": self._copy,
         }
-
-    async def _ask_all(self, word: str, protocol: int, database: int, options: list[bytes]) -> bytes:
-        if database and self._reach.conversations.has_older_nodes:
-            return error_line("older_nodes")
-        reply: asyncio.Future[bytes] = self._reach.loop.create_future()
-        self._reach.hearing.call((word, protocol, database, options), ANSWER_S, reply.set_result)
-        return await reply or error_line("call_lost")
 
     def _read(self, word: str, session: Session, words: list[bytes]) -> Verdict:
         reach = self._reach
@@ -51,7 +41,7 @@ class Keyspace:
             return Later(self._here(session, words))
         if reach.has_one_owner and word != "page" and not session.database and reach.conversations.is_whole():
             return Later(self._here(session, words))  # a cursor has to be one that other nodes understand
-        return Later(self._ask_all(word, session.protocol, session.database, words[1:]))
+        return Later(self._reach.ask_all(word, session.protocol, session.database, words[1:]))
 
     async def _here(self, session: Session, words: list[bytes]) -> bytes:
         return await self._reach.ask(session, *words)
@@ -67,9 +57,10 @@ class Keyspace:
             return await self._alone(session, words)
         if b" ".join(words[1:]).lower() not in (b"", b"sync", b"async"):
             return error_line("syntax_error")
+        self._reach.hearing.ask(ALL_NODES, "flushing")
         if words[0].lower() == b"flushdb":
             return await self._clear(session, session.database)
-        databases = await self._ask_all("databases", 2, 0, [])
+        databases = await self._reach.ask_all("databases", 2, 0, [])
         if is_error(databases):
             return databases
         replies = [await self._clear(session, int(one[1:])) for one in elements_of(databases)]
@@ -78,7 +69,7 @@ class Keyspace:
     async def _clear(self, session: Session, database: int) -> bytes:
         cursor = b""
         while cursor != b"0":
-            page = await self._ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
+            page = await self._reach.ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
             if is_error(page):
                 return page
             after, found = elements_of(page)

@@ -15,9 +15,9 @@ from typing import Final
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.categories import categories
 from dynomite_mp.proto.redis.commands import Command
-from dynomite_mp.proto.redis.migration import migration_of
 from dynomite_mp.proto.redis.replies import OK_LINE
 from dynomite_mp.proto.redis.requests import integer_of, request
+from dynomite_mp.proto.redis.shown_words import redacted
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.store.question import DatastoreUnreachable
 from dynomite_mp.workers.base import DatastoreAddress
@@ -84,7 +84,7 @@ class Oversight:
     def show(self, session: Session, row: Command, words: list[bytes]) -> None:
         is_hidden = (row.refusal and row.name != "migrate") or row.name in categories()["admin"] or session.user is None
         if self._reach.loop.time() < self._monitored_until_s and not is_hidden:
-            line = f"+{time.time():.6f} [{session.database} {session.address}] {_quoted(_redacted(row, words))}\r\n"
+            line = f"+{time.time():.6f} [{session.database} {session.address}] {_quoted(redacted(row.name, words))}\r\n"
             self._reach.hearing.ask(OWN_NODE, "request", line.encode())
 
     def forget(self, session: Session) -> None:
@@ -166,15 +166,6 @@ def _writes(session: Session, row: Command, words: list[bytes]) -> list[list[byt
     """What a request has that may write."""
     commands = session.queued.commands if row.name == "exec" and session.queued else [(row, words)]
     return [its_words for one, its_words in commands if one.access == "write" or one.name in LIKE_WRITES]
-
-
-def _redacted(row: Command, words: list[bytes]) -> list[bytes]:
-    if row.name == "migrate":
-        secrets = set(migration_of(words).secrets)
-        return [b"(redacted)" if place in secrets else word for place, word in enumerate(words)]
-    lower = [word.lower() for word in words] if row.name in ("auth", "hello") else []
-    shown = lower.index(b"auth") + 1 if b"auth" in lower else len(words)
-    return words[:shown] + [b"(redacted)"] * (len(words) - shown)
 
 
 def _quoted(words: list[bytes]) -> str:

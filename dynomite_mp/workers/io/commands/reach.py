@@ -22,6 +22,7 @@ from dynomite_mp.workers.io.path.conversations import Conversations
 log = logging.getLogger("dynomite_mp.io")
 
 UNREAD_BYTES: Final = 32 << 20  # as client-output-buffer-limit of Redis
+ANSWER_S: Final = 12.0  # a datastore may be busy, and listen again only after seconds
 LEAD_LOST: Final = error_line("outcome_unknown")
 
 T = TypeVar("T")
@@ -108,6 +109,14 @@ class Reach:
             if self.loop.time() >= until_s:
                 break
         return reply
+
+    async def ask_all(self, word: str, protocol: int, database: int, options: list[bytes]) -> bytes:
+        """What the replication process finds out from the nodes (replication.all_nodes), as the reply."""
+        if database and self.conversations.has_older_nodes:
+            return error_line("older_nodes")
+        reply: asyncio.Future[bytes] = self.loop.create_future()
+        self.hearing.call((word, protocol, database, options), ANSWER_S, reply.set_result)
+        return await reply or error_line("call_lost")
 
     @staticmethod
     def keys_of(session: Session, asked: bytes) -> list[bytes]:

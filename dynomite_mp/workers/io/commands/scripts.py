@@ -13,7 +13,7 @@ from dynomite_mp.proto.dnode.questions import ALL_NODES
 from dynomite_mp.proto.redis import script_rights, units
 from dynomite_mp.proto.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.script_notes import name_of, noting, says_no_writes
+from dynomite_mp.proto.redis.script_notes import name_of, says_no_writes
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
@@ -72,10 +72,7 @@ class Scripts:
             return error_line("no_auth")
         if not self._is_limited(session):
             return request(*words)
-        name = words[0].lower()
-        if not self._reach.is_alone and (name == b"fcall" or (name == b"eval" and not noting(words[1]))):
-            return error_line("script_at_replicas")
-        if name == b"evalsha":  # no node has its text; a datastore may
+        if words[0].lower() == b"evalsha":  # no node has its text; a datastore may
             return NO_SCRIPT
         return script_rights.limited(session.user, words)
 

@@ -1,7 +1,8 @@
 """Client-side caching: which clients of this io worker keep which keys, and are told when these change (changed_keys).
 
 Invariant: a key is remembered before it is read, and a client is told behind the replies that it is owed. So news of an
-earlier change may come in the place of the next one, but never before the value that they call back.
+earlier change may come in the place of the next one, but never before the value that they call back. News from afar
+count only for keys that may have been read there.
 """
 
 import asyncio
@@ -9,9 +10,11 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final
 
+from dynomite_mp.enums import Consistency
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.commands import Command
+from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.key_specs import keys_in
 from dynomite_mp.proto.redis.replies import OK_LINE, elements_of, error_line, is_error, pushed, text_of
 from dynomite_mp.proto.redis.requests import request
@@ -37,10 +40,12 @@ class TrackedClients:
         self._clients: set[Session] = set()
         self._prefixes: dict[Session, tuple[bytes, ...]] = {}
         self._readers: OrderedDict[bytes, set[int]] = OrderedDict()  # ids, also of those that have left
+        self._read_afar: set[bytes] = set()  # of those keys
         self._items = 0  # ids in these
         self._keys_bytes = 0
         self._keys_most = 0  # 0: any number
         reach.hearing.handlers |= {"has_client": self._sessions.__contains__, "invalid": self._on_redirected}
+        reach.hearing.handlers["flushing"] = lambda: self._changed(None)
         self.handlers: Handlers = {
             "client|tracking": lambda session, words: Later(self._switch(session, words[2].lower(), words[3:])),
             "client|caching": _caching,
@@ -84,16 +89,18 @@ class TrackedClients:
         """A request is on its way, and nothing has been read for it yet."""
         if session.queued and row.name != "exec":
             return
-        written: list[bytes] = []
+        written: dict[bytes, None] = {}
         for one, its_words in session.queued.commands if session.queued else [(row, words)]:
             if b"noloop" in tracking.flags and one.access != "none":
-                self._own.note(session.id, session.database, one, its_words, keys_in(one, its_words))
+                # Within a transaction it reads what it has written there.
+                keys = [key for key in keys_in(one, its_words) if one.access == "write" or key not in written]
+                self._own.note(session.id, session.database, one, its_words, keys)
             if one.name == "client|caching":
                 _caching(session, its_words)
             elif one.access == "write" and one.resp3_shape != "script":
-                written += keys_in(one, its_words)
+                written |= dict.fromkeys(keys_in(one, its_words))
             elif one.access != "none" and tracking.wants_next:
-                self._remember(session.id, keys_in(one, its_words))
+                self._remember(session, one, keys_in(one, its_words))
         if row.container != "client":
             tracking.flags -= FOR_NEXT
         # It would read its own old value until the datastore's word has come.
@@ -125,8 +132,14 @@ class TrackedClients:
                 self._changes.gathers = True
         return OK_LINE
 
-    def _remember(self, reader: int, keys: list[bytes]) -> None:
+    def _remember(self, session: Session, row: Command, keys: list[bytes]) -> None:
+        reader, leads = session.id, self._reach.conversations.leads
+        is_at_lead = row.session == "desk" or session.queued or session.is_watching
         for key in keys:
+            if session.read_consistency is not Consistency.DC_ONE or (
+                is_at_lead and not leads(named(session.database, key))
+            ):
+                self._read_afar.add(key)
             if key not in self._readers:
                 self._readers[key] = set()
                 self._keys_bytes += len(key) + ENTRY_BYTES
@@ -138,14 +151,15 @@ class TrackedClients:
         while self._keys_bytes + ENTRY_BYTES * self._items > KEPT_BYTES or 0 < self._keys_most < len(self._readers):
             self._call_back(next(iter(self._readers)))
 
-    def _changed(self, keys: Keys) -> None:
+    def _changed(self, keys: Keys, is_from_afar: bool = False) -> None:
         if keys is None:
             self._readers.clear()
+            self._read_afar.clear()
             self._items = self._keys_bytes = 0
             for session in list(self._clients):
                 self._tell(session, None)
             return
-        for key in filter(self._readers.__contains__, keys):
+        for key in filter((self._read_afar if is_from_afar else self._readers).__contains__, keys):
             writers = [reader for reader in self._readers[key] if self._looks_first(reader, key)]
             self._call_back(key, writers)
             if writers:  # the next news may come before the look has ended
@@ -176,6 +190,8 @@ class TrackedClients:
 
     def _call_back(self, key: bytes, spared: Sequence[int] = ()) -> None:
         readers = self._readers.pop(key)
+        if not spared:
+            self._read_afar.discard(key)
         self._keys_bytes -= len(key) + ENTRY_BYTES
         self._items -= len(readers)
         for session in map(self._sessions.get, readers.difference(spared)):

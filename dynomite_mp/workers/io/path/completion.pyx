@@ -45,6 +45,7 @@ cdef class Answers:
 
     cdef int complete(self, Request* request, const char* p, size_t n) except -1:
         """The reply of a request; what replicas send later is swallowed."""
+        cdef size_t quote = 0
         if request.state != REQUEST_WAITING:
             return 0
         if request.parent != NULL:
@@ -54,7 +55,10 @@ cdef class Answers:
             self.path.slab.add(self.path.cells.shard_replies_sent, 1)
             return (<ShardLink>self.shards[request.shard - 1]).send_reply(request, p, n)
         self.path.slab.observe(self.path.cells.request_latency + request.klass, self.path.now_ns - request.started_ns)
-        return (<SourceConn>request.client).deliver(request, p, n)
+        if n and p[0] == c"-" and ((<SourceConn>request.client).is_inner or not (
+                <SourceConn>request.client).frames_replies):
+            quote = self.protocol.quote_of(p, n)
+        return (<SourceConn>request.client).deliver(request, p + quote, n - quote)
 
     cdef int fail(self, Request* request, uint16_t code) except -1:
         """Complete it with a row of the wire-error table. A client whose write may have been executed is told so; other

@@ -45,6 +45,7 @@ cdef class Conversations:
                   int database) except -1
     cpdef int follow(self, ClientConn client) except -1
     cpdef object session_of(self, ClientConn client)
+    cdef object asked_by(self, const Request* request)
     cpdef bint is_store_slow(self) except -1
     cpdef int make_way(self) except -1
 
@@ -55,6 +56,7 @@ cdef class Asker(SourceConn):
     cdef bytes request
     cdef int database
     cdef object future
+    cdef object asking              # the session for which it asks
 
 
 @cython.final

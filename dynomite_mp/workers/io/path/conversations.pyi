@@ -43,6 +43,12 @@ class Conversations:
         """Addresses of the nodes here that may lack a write which this io worker had for them that long ago."""
     def is_store_slow(self) -> bool:
         """Whether this node's datastore owes a reply, and has said nothing for a while."""
+    def unanswered(self) -> list[tuple[bytes, Session | None, int]]:
+        """The oldest requests that this node's datastore owes a reply to: as it got them, the client of this io worker
+        that has asked, and nanoseconds since."""
+    @property
+    def reads_elsewhere(self) -> int:
+        """How often another rack was asked for a read that needs one replica."""
     def is_whole(self) -> bool:
         """Whether this node's datastore may be read, and lacks nothing of its keys."""
 

@@ -21,7 +21,9 @@ from dynomite_mp.proto.frames cimport FRAME_OK, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
 from dynomite_mp.workers.io.path.placing cimport LEVEL_SHIFT
 from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, PAUSE_AWAITED, TAKEN
-from dynomite_mp.workers.links.request cimport REQUEST_WAITING, queue_len, queue_push, request_new, request_release
+from dynomite_mp.workers.links.request cimport (
+    REQUEST_WAITING, SLOT_PART, Slot, queue_len, queue_push, request_new, request_of, request_release, slots_at,
+)
 from dynomite_mp.workers.links.target_conn cimport TargetConn, oldest_asked
 
 from dynomite_mp.enums import NodeState
@@ -30,6 +32,8 @@ cdef enum:
     BUSY_TURNS = 8                  # more than the longest chain of callbacks between a reply and the next request
     OVERLAP_MOST = 256              # tasks of one client
     SLOW_STORE_NS = 50000000
+    UNANSWERED_MOST = 256           # of each connection to the datastore; what holds it up is among the oldest
+    UNANSWERED_BYTES = 1048576
 
 
 cdef class Conversations:
@@ -218,6 +222,7 @@ cdef class Conversations:
         asker.conversations, asker.request, asker.database, asker.future = self, request, database, future
         asker.is_inner = asker.frames_replies = True    # so each reply passes emit
         if session is not None:
+            asker.asking = session
             asker.group = GROUP_TYPED if session.protocol == 3 else GROUP_BASIC
             asker.read_level, asker.write_level = session.read_consistency, session.write_consistency
         self.askers.add(asker)
@@ -263,6 +268,42 @@ cdef class Conversations:
             if store is not None and (<TargetConn>store).has_paused(SLOW_STORE_NS):
                 return True
         return False
+
+    def unanswered(self):
+        cdef TargetConn store
+        cdef Slot* slot
+        cdef uint64_t position, now_ns = self.path.read_clock()
+        cdef size_t at
+        found = []
+        for store in self.owners.datastores:
+            if store is None or store.fd < 0:
+                continue
+            at, parts = 0, []
+            for position in range(store.slots.head, min(store.slots.tail, store.slots.head + UNANSWERED_MOST)):
+                slot = slots_at(&store.slots, position)
+                if at + slot.size > min(store.kept, <size_t>UNANSWERED_BYTES):
+                    break
+                parts.append(buf_ptr(&store.outbuf)[at:at + slot.size])
+                at += slot.size
+                if slot.kind < SLOT_PART:
+                    session = self.asked_by(request_of(slot))
+                    found += [(part, session, now_ns - slot.queued_ns) for part in parts]
+                    parts = []
+        return found
+
+    cdef object asked_by(self, const Request* request):
+        if request != NULL and request.parent != NULL:
+            request = request.parent
+        if request == NULL or request.state != REQUEST_WAITING or request.client == NULL or request.shard:
+            return None
+        source = <object>request.client
+        if isinstance(source, Asker):
+            return (<Asker>source).asking
+        return self.session_of(source) if isinstance(source, ClientConn) and (<ClientConn>source).fd >= 0 else None
+
+    @property
+    def reads_elsewhere(self):
+        return self.staleness.reads_elsewhere
 
     def is_whole(self):
         return self.owners.node_state == NodeState.NORMAL and not (

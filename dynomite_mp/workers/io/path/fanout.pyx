@@ -253,6 +253,7 @@ cdef class Fanout:
         cdef int taken, rack
         while self.staleness.may_read_on(request):
             rack = (self.owners.table.my_rack + request.read_from + request.racks_tried) % self.owners.table.racks
+            self.staleness.reads_elsewhere += rack != self.owners.table.my_rack
             taken = self.to_node(request, rack, row, p, n, is_first)
             if taken == HOLD:
                 return HOLD

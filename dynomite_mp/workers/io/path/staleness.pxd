@@ -45,6 +45,7 @@ cdef class Staleness:
     cdef bint was_away              # is_catching_up was MISSING_EVERYTHING: what clients know may be missing here
     cdef set detours                # nodes of this rack that are read last
     cdef uint64_t detours_until_ns
+    cdef uint64_t reads_elsewhere   # how often another rack was asked in the place of this one
 
     cdef int note_lacked(self, Request* request, uint64_t racks) except -1
     cdef int take_detour(self, Request* request) except -1

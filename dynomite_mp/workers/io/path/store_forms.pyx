@@ -19,6 +19,7 @@ from dynomite_mp.cluster.replicas.write_table cimport key_hash
 from dynomite_mp.cluster.route cimport PLAN_LEAD
 from dynomite_mp.ipc.message_codec cimport COPY_DISORDERED
 from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.proto.command_lookup cimport ROUTING_LOCAL_NODE
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport REASON_DOUBT
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PART, SLOT_SELECT
@@ -97,7 +98,7 @@ cdef class StoreForms:
             self.protocol.next_request(p, n, &scan)
             recast.plan = self.execution.plan(row.id, self.protocol.arguments(p, &scan), database, 2 + request.group,
                                               recast.is_led or not self.stamps.is_stamping)
-        if database != conn.database:
+        if database != conn.database and row.routing != ROUTING_LOCAL_NODE:     # those are about the whole datastore
             buf_clear(&self.select)
             self.protocol.put_select(&self.select, database)
             enqueue_part(conn, buf_ptr(&self.select), buf_len(&self.select)).kind = SLOT_SELECT
@@ -156,7 +157,8 @@ cdef class StoreForms:
     cdef bytes take_effect(self, Request* request, const char* p, size_t n):
         """What the other replicas are sent; empty: nothing. This node knows it by the same keys as they will."""
         cdef list declared = self.keys_of(p, n)
-        cdef bytes key
+        cdef RequestScan scan
+        cdef bytes key, effect
         done, self.done = self.done, None
         keys = dict.fromkeys(declared[:1] + self.written if done.writes else ())    # the first one says the way
         if done.messages:
@@ -167,10 +169,17 @@ cdef class StoreForms:
         for key in keys.keys() - declared if request.stamp else ():
             self.has_undeclared = True
             take_in(self.stamps.recent, self.stamps.begin_write(key, len(key), True), &request.id, request.stamp)
-        return done.effect(list(keys)) if done.writes else b""
+        if not done.writes:
+            return b""
+        effect = done.effect(list(keys))
+        request_scan_reset(&scan)
+        if self.protocol.next_request(effect, len(effect), &scan) == FRAME_OK:
+            return effect
+        self.give_up()                              # more writes, or larger ones, than a request may have
+        return b""
 
     cdef int give_up(self) except -1:
-        """It has written too late for the others to be told."""
+        """The others cannot be told what it has written, as when that is too late: they get its keys."""
         cdef uint32_t token = 0
         cdef bytes key
         self.done = None

@@ -1,0 +1,72 @@
+"""SCRIPT KILL, FUNCTION KILL and FUNCTION STATS. In a cluster the datastore takes a function that writes for a script
+(proto.redis.function_scripts); which it is knows the io worker that waits for it.
+
+Invariant: one of the two commands ends whatever runs, also where scripts and functions wait behind each other.
+"""
+
+from typing import Final
+
+from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
+from dynomite_mp.proto.redis.replies import Reply, encode_reply
+from dynomite_mp.proto.redis.script_notes import as_called
+from dynomite_mp.proto.redis.units import words_of
+from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.functions import Functions
+from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+
+BUSY_WITH_FUNCTION: Final = (
+    b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.\r\n"
+)
+SCRIPTS: Final = (b"eval", b"eval_ro")
+
+Running = tuple[list[bytes], int]
+"""The FCALL, empty for a script, and for how many milliseconds it is owed."""
+
+
+class RunningScripts:
+    """Of one io worker."""
+
+    def __init__(self, reach: Reach, functions: Functions) -> None:
+        self._reach = reach
+        self._functions = functions
+        reach.hearing.handlers["running_scripts"] = self._own
+        self.handlers: Handlers = {
+            "script|kill": lambda *_: Later(self._kill_script()),
+            "function|kill": lambda *_: Later(self._kill_function()),
+        }
+
+    async def refusal(self, said: bytes) -> bytes:
+        """For the BUSY of the own datastore: one that names the command which helps."""
+        return BUSY_WITH_FUNCTION if _are_functions(await self._running(OWN_NODE)) else said
+
+    async def stats(self, session: Session) -> bytes:
+        """Empty unless a function keeps the own datastore busy as a script."""
+        running = await self._running(OWN_NODE)
+        if not _are_functions(running):
+            return b""
+        (words, owed_ms), (libraries, functions) = running[0], self._functions.counts()
+        script: Reply = {"name": words[1], "command": words, "duration_ms": owed_ms}
+        engines: Reply = {"LUA": {"libraries_count": libraries, "functions_count": functions}}
+        return encode_reply({"running_script": script, "engines": engines}, session.protocol)
+
+    async def _kill_script(self) -> bytes:
+        if _are_functions(await self._running(ALL_NODES)):
+            return BUSY_WITH_FUNCTION
+        return await self._reach.ask_all("end_script", 2, 0, [])
+
+    async def _kill_function(self) -> bytes:
+        is_script = any(words for words, _ in await self._running(ALL_NODES))
+        return await self._reach.ask_all("end_script", 2, 0, [] if is_script else [b"function"])
+
+    async def _running(self, whom: str) -> list[Running]:
+        return [one for own in await self._reach.hearing.ask(whom, "running_scripts") for one in own]
+
+    def _own(self) -> list[Running]:
+        conversations = self._reach.conversations
+        owed = conversations.unanswered() if conversations.is_store_slow() else []
+        asked = ((words_of(one), owed_ns) for one, _, owed_ns in owed if one.startswith(b"*"))
+        return [(as_called(words), owed_ns // 1_000_000) for words, owed_ns in asked if words[0].lower() in SCRIPTS]
+
+
+def _are_functions(running: list[Running]) -> bool:
+    return bool(running) and all(words for words, _ in running)
