@@ -167,9 +167,12 @@ dyn_o_mite:
   #hash: murmur
 
   # Two characters; only what stands between them in a key is hashed, so "{}" keeps {user1}:a and {user1}:b
-  # together. As in Dynomite, a key with nothing between them stays at the asked node, without a replica. Default:
-  # none, the whole key is hashed.
+  # together. See replicate_empty_tags. Default: none, the whole key is hashed.
   #hash_tag: "{}"
+
+  # Keys with an empty tag, such as f({}), have one owner in each rack. Without it they stay at the asked node, with
+  # no replica, as in Dynomite. For new clusters without C nodes; the same at all nodes.
+  #replicate_empty_tags: false
 
   # How many replicas answer a read before the client is answered: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or
   # DC_EACH_SAFE_QUORUM.

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 DIRECTORY = click.Path(file_okay=False, path_type=Path)
 UP_COLUMNS = ("node", "clients", "http", "pid")
 STATUS_COLUMNS = ("node", "state", "pid", "processes", "clients", "requests", "address", "note")
+OF_NEW_CLUSTERS = {"hash_tag": "{}", "replicate_empty_tags": "true"}
 COUNT = click.IntRange(1, 254)
 directory_option = click.option(
     "--directory", type=DIRECTORY, metavar="DIR", help="Where the cluster is; by default beside the data of nodes."
@@ -56,7 +57,7 @@ def cluster() -> None:
 @click.option("--nodes", type=COUNT, metavar="N", help="Nodes of each rack.  [default: 1]")
 @click.option("--layout", "layouts", multiple=True, metavar="DC=N,N,...", help="A datacenter: nodes of each rack.")
 @click.option("--config", "settings", multiple=True, metavar="KEY=VALUE", help="A setting of every node.")
-@click.option("--hash-tag", metavar="XY", help="The setting hash_tag, for example {}.")
+@click.option("--hash-tag", metavar="XY", help="The setting hash_tag.  [default: {}]")
 @click.option("--consistency", metavar="LEVEL", help="The settings read_consistency and write_consistency.")
 @click.option("--io-workers", type=click.IntRange(1, 64), metavar="N", help="The setting io_workers.")
 def up(directory: Path | None, settings: tuple[str, ...], **options: Any) -> None:
@@ -84,8 +85,10 @@ def prepare(directory: Path, layout: "Layout | None", settings: dict[str, str]) 
     from dynomite_mp.local_cluster.layout import Layout
 
     if not LocalCluster.exists(directory):
-        return LocalCluster.create(layout or Layout.even(1, 3, 1), directory, settings)
+        return LocalCluster.create(layout or Layout.even(1, 3, 1), directory, OF_NEW_CLUSTERS | settings)
     former = LocalCluster.open(directory)
+    if settings and "replicate_empty_tags" in former.config:  # its keys stay where they are
+        settings = {name: former.config[name] for name in OF_NEW_CLUSTERS.keys() & former.config} | settings
     if (layout is None or layout.racks == former.layout.racks) and settings in ({}, former.config):
         return former
     return LocalCluster.create(layout or former.layout, directory, settings or former.config)

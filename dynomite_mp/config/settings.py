@@ -289,8 +289,12 @@ class Config:
     hash_tag: bytes = c_setting(
         "consistency", read.read_hash_tag, None,
         'Two characters; only what stands between them in a key is hashed, so "{}" keeps {user1}:a and {user1}:b'
-        " together. As in Dynomite, a key with nothing between them stays at the asked node, without a replica.",
+        " together. See replicate_empty_tags.",
         default_doc="none, the whole key is hashed", example='"{}"', absent=b"")
+    replicate_empty_tags: bool = setting(
+        "consistency", read.read_bool, "false",
+        "Keys with an empty tag, such as f({}), have one owner in each rack. Without it they stay at the asked node,"
+        " with no replica, as in Dynomite. For new clusters without C nodes; the same at all nodes.")
     read_consistency: Consistency = c_setting(
         "consistency", read.starts_with(CONSISTENCIES, ignore_case=True), "DC_ONE",
         "How many replicas answer a read before the client is answered: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or"

@@ -15,10 +15,10 @@ from tests.load.disk_store import Engines
 
 
 @contextlib.contextmanager
-def racks(*names, layout=disk_07_mixed.ONE_EACH):
+def racks(*names, layout=disk_07_mixed.ONE_EACH, **settings):
     with (
         contextlib.closing(Engines()) as engines,
-        running_cluster(layout, prepare=engines.giving(names)) as cluster,
+        running_cluster(layout, prepare=engines.giving(names), **settings) as cluster,
     ):
         yield cluster, engines
         assert not any("Traceback" in node.log() for node in cluster.nodes)
@@ -26,7 +26,7 @@ def racks(*names, layout=disk_07_mixed.ONE_EACH):
 
 @pytest.mark.parametrize("layout", [disk_07_mixed.ONE_EACH, {"dc1": {"a": "o"}, "dc2": {"a": "o"}}], ids=["3", "2x1"])
 def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
-    with racks("lmdb", layout=layout) as (cluster, _):
+    with racks("lmdb", layout=layout, peer_silence_ms=5000) as (cluster, _):  # a silent one is sent nothing
         first, *_, victim = cluster.nodes
         pid, before = victim.pid_of("datastore"), figures(victim)["write_requests"]
         os.kill(pid, signal.SIGSTOP)

@@ -175,6 +175,10 @@ def test_the_life_of_a_cluster_on_the_command_line(tmp_path):
             assert node["state"] == "running" and node["listen"] in up.stdout and node["stats_url"] in up.stdout
             assert {row["state"] for row in node["status"]["processes"]} == {"running"}
 
+        with Resp(found["a-rack1-1"]["listen"].split(":")[0]) as near, Resp(node["listen"].split(":")[0]) as far:
+            assert near.call("SET", "f({})", 1) == b"OK" and b'"{}"' in near.call("DYNO", "TOPOLOGY")
+            wait_for(lambda: far.call("GET", "f({})"), 30, "a key with an empty tag to be replicated")
+
         assert cluster_command(directory, "kill", "a-rack1-1").returncode == ExitCode.OK
         assert cluster_command(directory, "stop", "b-rack1-1").returncode == ExitCode.OK
         assert [node["state"] for node in status(directory, ExitCode.NOT_RUNNING)] == ["killed", "stopped"]

@@ -199,7 +199,7 @@ class IoWorker(Worker):
         self._path.configure(
             hash_name=config.hash,
             hash_tag=config.hash_tag,
-            owns_empty_tags=config.cluster_mode is ClusterMode.SLOTS,
+            owns_empty_tags=config.replicate_empty_tags or config.cluster_mode is ClusterMode.SLOTS,
             timeout_ms=config.timeout * self._timeout_factor,
             peer_timeout_ms=config.peer_timeout_ms(same_datacenter=True, write=True) * self._timeout_factor,
             peer_silence_ms=config.peer_silence_ms,
