@@ -1,16 +1,15 @@
 """SLOWLOG: that of the own datastore, which knows how long a command has run, with the clients, which it does not know.
 
-    the datastore stands still --> who waits for what --> its newest entries, behind these: whose they are
+    the datastore stands still --> who waits for what is noted --> an entry of these words and that time is theirs
 
 A threshold of 0 asks for all that clients send. The datastore sees other commands than these, so the node keeps that
 log itself, with the time that each has taken here.
 Invariant: the node's entries are older than the datastore's, whose log is emptied when the node ends its own.
 """
 
-import asyncio
 import itertools
 import time
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
@@ -24,12 +23,14 @@ from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
 THRESHOLD, LENGTH = b"slowlog-log-slower-than", b"slowlog-max-len"
-LOOKED_AT: Final = 16  # entries, after one standstill
-SENDERS_MOST: Final = 4096
+STANDSTILL_S: Final = 0.04  # a shorter one is never noticed
+WAITED_MOST: Final = 16_384
 SHOWN: Final = 10  # unless the client says how many
 
 Sender = tuple[bytes, bytes]
 """Address and name."""
+Logged = tuple[bytes, int, float]
+"""By the datastore: words, the second in which it ended, seconds that it took."""
 Entry = list[Any]
 """Nanoseconds since 1970, microseconds that it took, words, address, name."""
 
@@ -41,8 +42,8 @@ class SlowLog:
         self.logs_all = False
         self._reach = reach
         self._follow = follow
-        self._look: asyncio.Task[None] | None = None
-        self._senders: OrderedDict[bytes, Sender] = OrderedDict()  # by number and time of the datastore's entry
+        self._slow_s = 0.0
+        self._waited: deque[tuple[int, float, Sender]] = deque(maxlen=WAITED_MOST)  # hash of the words, and when
         self._entries: deque[Entry] = deque(maxlen=128)
         reach.hearing.handlers |= {"slow_log": self._own, "empty_slow_log": lambda: self._entries.clear()}
         self.handlers: Handlers = {
@@ -54,22 +55,27 @@ class SlowLog:
     # ---- whose the datastore's entries are
 
     def on_slow(self) -> None:
-        if self._look is None or self._look.done():
-            owed = self._reach.conversations.unanswered()
-            asked = [(one, _sender(session)) for one, session, _ in owed if session and one.startswith(b"*")]
-            self._look = self._reach.spawn(self._find_senders(asked, int(time.time())))
+        """Every few milliseconds, for as long as the datastore stands still."""
+        before_s, self._slow_s = self._slow_s, self._reach.loop.time()
+        if self._slow_s - before_s > STANDSTILL_S:
+            for asked, session, _ in self._reach.conversations.unanswered():
+                if session and asked.startswith(b"*"):
+                    self._waited.append((hash(request(*shortened(words_of(asked)))), time.time(), _sender(session)))
 
-    async def _find_senders(self, asked: list[tuple[bytes, Sender]], since_s: int) -> None:
-        reply = await self._reach.send(None, request(b"SLOWLOG", b"GET", LOOKED_AT))
-        waiting: dict[bytes, list[Sender]] = {}
-        for one, sender in asked:
-            waiting.setdefault(request(*shortened(words_of(one))), []).append(sender)
-        for entry in () if is_error(reply) else elements_of(reply):
-            number, ended, _, words, *_ = elements_of(entry)
-            if int(ended[1:]) >= since_s and number + ended not in self._senders and waiting.get(words):
-                self._senders[number + ended] = waiting[words].pop()
-        while len(self._senders) > SENDERS_MOST:
-            self._senders.popitem(last=False)
+    def _senders(self, logged: list[Logged]) -> list[Sender | None]:
+        """Of entries, the newest first. The datastore tells the time in whole seconds."""
+        waited: dict[int, list[tuple[float, Sender]]] = {hash(words): [] for words, _, _ in logged}
+        for name, at_s, sender in self._waited:
+            if name in waited:
+                waited[name].append((at_s, sender))
+        found: list[Sender | None] = []
+        for words, ended_s, took_s in logged:
+            same = waited[hash(words)]
+            while same and same[-1][0] > ended_s + 1:
+                same.pop()
+            is_seen = same and took_s >= STANDSTILL_S and same[-1][0] >= ended_s - took_s
+            found.append(same.pop()[1] if is_seen else None)
+        return found
 
     # ---- all that clients send
 
@@ -109,20 +115,19 @@ class SlowLog:
 
     # ---- what clients ask
 
-    def _own(self) -> tuple[dict[bytes, Sender], list[Entry]]:
-        return dict(self._senders), list(self._entries)
+    def _own(self, logged: list[Logged]) -> tuple[list[Sender | None], list[Entry]]:
+        return self._senders(logged), list(self._entries)
 
     async def _all(self, newest: bytes) -> list[bytes]:
         """The entries of the node, the newest first, with those that its datastore has given."""
-        if self._look is not None:
-            await asyncio.shield(self._look)
-        workers = await self._reach.hearing.ask(OWN_NODE, "slow_log")
-        senders = {name: sender for own, _ in workers for name, sender in own.items()}
-        found = []
-        for parts in map(elements_of, [] if self.logs_all else elements_of(newest)):
-            if sender := senders.get(parts[0] + parts[1]):
-                parts[4:6] = (encode_reply(word, 2) for word in sender)
-            found.append(array_of(parts))
+        entries = [] if self.logs_all else [elements_of(entry) for entry in elements_of(newest)]
+        logged = [(words, int(ended[1:]), int(took[1:]) / 1e6) for _, ended, took, words, *_ in entries]
+        workers = await self._reach.hearing.ask(OWN_NODE, "slow_log", logged)
+        for senders, _ in workers:
+            for parts, sender in zip(entries, senders, strict=True):
+                if sender:
+                    parts[4:6] = (encode_reply(word, 2) for word in sender)
+        found = [array_of(parts) for parts in entries]
         own = sorted(itertools.chain.from_iterable(entries for _, entries in workers), reverse=True)
         room = max((self._entries.maxlen or 0) - len(found), 0)
         return found + [encode_reply([at_ns // 1000, at_ns // 10**9, *rest], 2) for at_ns, *rest in own[:room]]
@@ -138,7 +143,7 @@ class SlowLog:
         reply = await self._reach.ask(session, *words)
         if is_error(reply):
             return reply
-        own = sum(len(entries) for _, entries in await self._reach.hearing.ask(OWN_NODE, "slow_log"))
+        own = sum(len(entries) for _, entries in await self._reach.hearing.ask(OWN_NODE, "slow_log", []))
         count = 0 if self.logs_all else int(reply[1:])
         return b":%d\r\n" % max(count, min(count + own, self._entries.maxlen or 0))
 

@@ -52,9 +52,11 @@ def test_own_writes_are_bounded():
 
 @pytest.mark.asyncio
 async def test_news_of_all_racks_are_passed_on_behind_the_last_or_without_it():
-    places, hearing = ("dc/a/1", "dc/b/1", "dc/b/2"), SimpleNamespace(handlers={})
+    places, hearing = ("dc/a/1", "dc/b/1", "dc/b/2"), SimpleNamespace(handlers={}, place="dc/a/1")
     reach, told, each = SimpleNamespace(hearing=hearing, loop=asyncio.get_running_loop(), near=[]), asyncio.Queue(), []
-    changes = changed_keys.ChangedKeys(reach, None, each.append, lambda keys: keys and told.put_nowait(keys))
+    changes = changed_keys.ChangedKeys(
+        reach, None, lambda keys, _: each.append(keys), lambda keys: keys and told.put_nowait(keys)
+    )
     changes.gathers = True
     changes._check(dict.fromkeys(places, 1))
     hearing.handlers["changes"](places[0], 2, [b"both", b"one"])
