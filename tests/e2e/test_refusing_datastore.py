@@ -162,7 +162,8 @@ def test_values_larger_than_it_takes(cluster: Cluster) -> None:
         assert store.call("CONFIG", "SET", "proto-max-bulk-len", 1 << 20) == b"OK"
         assert clients[0].call("SET", "size:first", os.urandom(2 << 20)) == b"OK"  # which teaches it
         wait_for(lambda: "that of b'size:first'" in small.log_path.read_text(), 20, "the refusal to be said")
-        connections = figure(store, "total_connections_received")
+        errors = figure(store, "total_error_replies")
+        assert errors > 0
         for place, client in enumerate(clients):
             assert client.call("SET", f"size:text:{place}", os.urandom(2 << 20)) == b"OK"
             for part in range(6):
@@ -172,7 +173,7 @@ def test_values_larger_than_it_takes(cluster: Cluster) -> None:
         cluster.wait_quiet()
         copied = [f"size:copy:{place}" for place in range(len(clients))]
         wait_for(lambda: [store.call("SCARD", key) for key in copied] == [60_000] * 3, 20, "the sets to come in parts")
-        assert figure(store, "total_connections_received") - connections < 10
+        assert figure(store, "total_error_replies") == errors
         for place in range(len(clients)):
             assert [len(client.call("GET", f"size:text:{place}")) for client in clients[1:]] == [2 << 20] * 2
         store.call("CONFIG", "SET", "proto-max-bulk-len", 512 << 20)
