@@ -1,7 +1,7 @@
 """Frameworks as their users run them, told nothing but a URL with database 1: each job once, and equal replicas.
 
 A producer at one node, workers at others (programs_as_written). They come from PyPI and npm, into .venv/programs;
-Sidekiq is Debian's ruby-sidekiq.
+the others are Debian's ruby-sidekiq, ruby-activesupport, php-cli, php-redis, php-predis and php-laravel-framework.
 
 With --kills the node that leads database 1 is killed every KILL_S, and starts again empty. A program that ends over an
 error is started again; the job that a producer was sending then may be done or not.
@@ -13,6 +13,7 @@ import argparse
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -34,15 +35,22 @@ TITLE = "Celery, RQ, BullMQ and others do each job once"
 ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / ".venv" / "programs"
 FROM_PYPI = "celery packaging redis rq huey dramatiq django-redis cachelib pottery channels_redis"
-FROM_PYPI += " aiocache python-socketio"
+FROM_PYPI += " aiocache python-socketio flask-caching flask-session flask-limiter walrus python-redis-lock valkey"
 FROM_NPM = "bullmq bull ioredis socket.io @socket.io/redis-adapter redis connect-redis express-session redlock@4"
-RUNNERS = {".py": (str(FOLDER / "bin" / "python"),) * 2, ".js": ("node", "npm"), ".rb": ("ruby", "sidekiq")}
+FROM_NPM += " rate-limit-redis express"
+RUNNERS = {
+    ".py": (str(FOLDER / "bin" / "python"),) * 2,
+    ".js": ("node", "npm"),
+    ".rb": ("ruby", "sidekiq"),
+    ".php": ("php", "php"),
+}
 """What runs a program, and what has to be installed for it."""
 RACKS = {"r1": "oo", "r2": "oo", "r3": "oo"}
 LAYOUTS = {"1": {"dc1": {"r1": "o"}}, "3x2": {"dc1": RACKS}, "2x3x2": {"dc1": RACKS, "dc2": RACKS}}
 JOB_S, START_S = 0.1, 60
 FIRST_KILL_S, KILL_S = 1, 20
 ENDS_MOST = 6  # of processes, for each kill
+WRONG_RESULT = re.compile(r"AssertionError|wrong result")  # an end over that is not one over an error of a node
 QUIET_S = 75  # without a job done; programs take up stalled ones within a minute
 
 
@@ -52,6 +60,7 @@ class Program(NamedTuple):
     workers: int
     may_lose: int = 0
     may_double: int = 0
+    may_hold: int = 0
 
 
 PROGRAMS = {
@@ -60,12 +69,13 @@ PROGRAMS = {
     "huey": Program(2, 4),
     "sidekiq": Program(2, 20),
     "arq": Program(2, 0, 20),
-    "dramatiq": Program(2, 0, 32),
+    "dramatiq": Program(2, 0, 32, 32),
     "bullmq": Program(2, 0, 16),
     "bull": Program(2, 0, 16),
     "channels": Program(1, 1, 1),
-    **dict.fromkeys(("socketio", "python_socketio"), Program(1)),
-    **dict.fromkeys(("caches", "aiocache", "sessions"), Program(0)),
+    "laravel": Program(2, 0, 2),
+    **dict.fromkeys(("socketio", "python_socketio", "locks"), Program(1)),
+    **dict.fromkeys(("caches", "aiocache", "sessions", "flask", "rails", "php", "clients", "node_clients"), Program(0)),
 }
 THROUGH_DYNO = {"dyno_celery": PROGRAMS["celery"], "dyno_django": Program(0)}
 
@@ -148,11 +158,15 @@ def run(cluster: Cluster, name: str, jobs: int, folder: Path, with_kills: bool) 
     lost, doubled = len(missing - held), len(done) - len(set(done))
     line = f"{len(set(done))} jobs in {took_s:.0f} s, {killer.kills} kills, {ends} ends, {lost} lost, {doubled} doubled"
     line += f", {len(held)} held until their worker ends" * bool(held)
+    wrong = [one for one in (folder / "log").read_text().splitlines() if WRONG_RESULT.search(one)]
+    if wrong:
+        return False, f"{line}; {len(wrong)} wrong results: {wrong[0]}\n{(folder / 'log').read_text()[-1500:]}"
     try:
         cluster.wait_equal(database=1)
     except AssertionError as problem:
         return False, f"{line}; {problem}"
     is_allowed = lost <= program.may_lose * killer.kills and doubled <= program.may_double * killer.kills
+    is_allowed &= len(held) <= program.may_hold * killer.kills
     return is_allowed, f"{line}, replicas equal" + ("" if is_allowed else f"\n{(folder / 'log').read_text()[-1500:]}")
 
 
