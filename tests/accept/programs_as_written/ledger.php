@@ -4,6 +4,8 @@
 define("HOST", parse_url(getenv("REDIS_URL"), PHP_URL_HOST));
 define("PORT", parse_url(getenv("REDIS_URL"), PHP_URL_PORT));
 define("DATABASE", (int) substr(parse_url(getenv("REDIS_URL"), PHP_URL_PATH), 1));
+// phpredis 5 takes any error for EXEC as the head of its replies, and waits for these.
+ini_set("default_socket_timeout", "5");
 
 function done(int $number): void
 {

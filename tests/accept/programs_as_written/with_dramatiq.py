@@ -9,7 +9,7 @@ from dramatiq.results.backends import RedisBackend
 from ledger import IS_WORKER, URL, done, numbers
 
 broker = RedisBroker(url=URL)
-broker.add_middleware(Results(backend=RedisBackend(url=URL)))
+broker.add_middleware(Results(backend=RedisBackend(url=URL), result_ttl=24 * 3600 * 1000))  # they are read last
 dramatiq.set_broker(broker)
 job = dramatiq.actor(store_results=True)(done)
 
