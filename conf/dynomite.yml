@@ -145,6 +145,10 @@ dyn_o_mite:
   # scripts with the same first key find them, and they are not compared or copied.
   #stray_script_keys: false
 
+  # Errors that no Redis would give, such as "outcome unknown", begin with DYNO instead of ERR, and EXEC has them in
+  # the place of each reply. Set it for phpredis, which throws no exception otherwise.
+  #distinct_errors: false
+
   # For tests: CONFIG SET, DEBUG, SAVE and their like are passed on to datastores.
   #admin_commands: false
 

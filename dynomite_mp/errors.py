@@ -65,6 +65,8 @@ class Fate(IntFlag):
 
 
 NOT_YET = Fate.OPEN | Fate.UNDONE
+DISTINCT = "DYNO"
+"""With `distinct_errors` clients get this in place of ERR, where no Redis would give the error."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ from typing import Any, Final
 
 import redis
 
-from dynomite_mp.errors import WIRE_ERRORS, Fate
+from dynomite_mp.errors import DISTINCT, WIRE_ERRORS, Fate
 
 TRANSPORT: Final = (redis.ConnectionError, redis.TimeoutError)
 LOGIN: Final = (redis.AuthenticationError, redis.exceptions.AuthorizationError)
@@ -70,7 +70,8 @@ class DynoUnsupportedError(DynoError, NotImplementedError):
 def fate_of(reply: Exception) -> Fate:
     """Only a node's own errors have one; what a datastore says is the answer."""
     said = reply.args[0] if reply.args else ""
-    return _FATES.get(said.decode("latin-1") if isinstance(said, bytes) else str(said), Fate.ANSWERED)
+    text = said.decode("latin-1") if isinstance(said, bytes) else str(said)
+    return _FATES.get(text.removeprefix(f"{DISTINCT} "), Fate.ANSWERED)
 
 
 def as_unknown(problem: BaseException, address: str) -> UnknownOutcomeError:

@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 from dynomite_mp.config.engine_misfits import misfits
 from dynomite_mp.config.other_nodes import other_nodes
-from dynomite_mp.config.settings import CONSISTENCIES, DEFAULT_POOL, SECURE_OPTIONS, SETTINGS, Config, Setting
+from dynomite_mp.config.setting_row import Setting
+from dynomite_mp.config.settings import CONSISTENCIES, DEFAULT_POOL, SECURE_OPTIONS, SETTINGS, Config
 from dynomite_mp.config.settings_text import describe
 from dynomite_mp.config.slips import EMPTY, find_slip, foreign_byte
 from dynomite_mp.config.values import (

@@ -10,12 +10,13 @@ never changes, a reload makes another one.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, fields
 from enum import Enum
 from pathlib import Path
 from typing import Any
 
 from dynomite_mp.config import values as read
+from dynomite_mp.config.setting_row import Setting, c_number, c_setting, setting
 from dynomite_mp.config.values import Address, DatastorePersistence, LogFormat, Seed, SeedProvider, Server
 from dynomite_mp.enums import ClusterMode, Consistency, DataStore, SecureServerOption, Transactions, WarmUpMode
 
@@ -63,35 +64,6 @@ def read_hash(text: str) -> str:
     return text
 
 
-@dataclass(frozen=True, slots=True)
-class Setting:
-    """One row of the table."""
-
-    read: Callable[[str], Any]
-    default: str | None
-    doc: str
-    section: str
-    unit: str = ""
-    shape: str = "scalar"  # scalar | list | commas (one scalar with commas, or a list)
-    default_doc: str = ""  # what holds when there is no default text
-    example: str = ""  # shown where there is no default text
-    since_c: bool = False
-    zero_is_default: bool = False  # C cannot tell 0 from absent
-    differs: str = ""  # said at start when the key is given a value of its own: where C ignores or breaks it
-    pending: bool = False  # read and checked, but nothing in this version acts on it yet
-    ignored: bool = False  # kept so that old files load
-    deprecated: bool = False  # in C too
-    secret: bool = False
-    live: str = ""  # whom a new value reaches while the node runs: "workers" are told, the "supervisor" looks it up
-
-    absent: Any = None  # the value when there is neither text nor default text
-
-    def default_value(self) -> Any:
-        if self.default is None:
-            return () if self.shape == "list" else self.absent
-        return self.read(self.default)
-
-
 SECTIONS = {
     "addresses": "addresses",
     "place": "place in the cluster",
@@ -105,22 +77,6 @@ SECTIONS = {
     "logs": "logs, statistics and administration",
     "old": "old keys, read so that old files load",
 }
-
-
-def setting(section: str, reader: Callable[[str], Any], default: str | None, doc: str, **columns: Any) -> Any:
-    """A row of ours."""
-    row = Setting(reader, default, doc, section, **columns)
-    return field(default=row.default_value(), repr=not row.secret, metadata={"setting": row})
-
-
-def c_setting(section: str, reader: Callable[[str], Any], default: str | None, doc: str, **columns: Any) -> Any:
-    """A row that C Dynomite has too, with its name, meaning and default."""
-    return setting(section, reader, default, doc, since_c=True, **columns)
-
-
-def c_number(section: str, default: str, doc: str, **columns: Any) -> Any:
-    """A number of C's: 0 means "not set" there, and here."""
-    return c_setting(section, read.number(), default, doc, zero_is_default=True, **columns)
 
 
 def milliseconds(low: int = 1, high: int = DAY_MS) -> Callable[[str], int]:
@@ -265,6 +221,10 @@ class Config:
         "clients", read.read_bool, "false",
         "Whether a script may write, without an error, keys that it has not declared and that another node owns. Only"
         " scripts with the same first key find them, and they are not compared or copied.", live="workers")
+    distinct_errors: bool = setting(
+        "clients", read.read_bool, "false",
+        'Errors that no Redis would give, such as "outcome unknown", begin with DYNO instead of ERR, and EXEC has'
+        " them in the place of each reply. Set it for phpredis, which throws no exception otherwise.", live="workers")
     admin_commands: bool = setting(
         "clients", read.read_bool, "false",
         "For tests: CONFIG SET, DEBUG, SAVE and their like are passed on to datastores.", live="workers")

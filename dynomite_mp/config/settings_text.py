@@ -2,7 +2,8 @@
 
 import textwrap
 
-from dynomite_mp.config.settings import DEFAULT_POOL, SECTIONS, SETTINGS, Setting
+from dynomite_mp.config.setting_row import Setting
+from dynomite_mp.config.settings import DEFAULT_POOL, SECTIONS, SETTINGS
 
 FILE_HEAD = """\
 Every setting of dynomite-mp, with its meaning and default. The file as it is starts one node with a datastore of its

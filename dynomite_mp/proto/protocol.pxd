@@ -51,6 +51,8 @@ cdef struct Protocol:
     bint (*says)(const char* p, size_t n, uint16_t code) noexcept nogil
     # Of a reply that begins with "-": so many bytes of it are for nodes only
     size_t (*quote_of)(const char* p, size_t n) noexcept nogil
+    # A reply as clients get it with `distinct_errors`, where they speak as nodes do
+    int (*append_distinct)(Buf* out, const char* p, size_t n) except -1
 
     # Other replies: when two are equal; one of an older protocol as the client's; a number, and back
     uint64_t (*digest_of)(const CommandRow* row, const char* p, size_t n) noexcept nogil

@@ -26,7 +26,7 @@ from dynomite_mp.proto.redis.framer cimport array_args
 from dynomite_mp.proto.redis.moves cimport moves_apart
 from dynomite_mp.proto.redis.peek cimport peek_key
 from dynomite_mp.proto.redis.plain_values cimport fit_value, has_larger, unfit_version
-from dynomite_mp.proto.redis.refusals cimport fate_of, is_error, quote_of, says
+from dynomite_mp.proto.redis.refusals cimport append_distinct, fate_of, is_error, quote_of, says
 from dynomite_mp.proto.redis.reply_digest cimport digest_of
 from dynomite_mp.proto.redis.reply_leaves cimport is_nothing
 from dynomite_mp.proto.redis.request_writer cimport put_key_request
@@ -92,6 +92,7 @@ REDIS.error_closes = error_closes
 REDIS.is_error = is_error
 REDIS.fate_of = fate_of
 REDIS.quote_of = quote_of
+REDIS.append_distinct = append_distinct
 REDIS.says = says
 REDIS.digest_of = digest_of
 REDIS.reshape = reshape_redis

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import re
@@ -77,6 +78,7 @@ PROGRAMS = {
     **dict.fromkeys(("socketio", "python_socketio", "locks"), Program(1)),
     **dict.fromkeys(("caches", "aiocache", "sessions", "flask", "rails", "php", "clients", "node_clients"), Program(0)),
 }
+ON_PHPREDIS = ("laravel", "php")
 THROUGH_DYNO = {"dyno_celery": PROGRAMS["celery"], "dyno_django": Program(0)}
 
 
@@ -194,9 +196,11 @@ def main(argv: Sequence[str]) -> int:
     options = parser.parse_args(argv)
     install()
     findings, jobs = Findings(), 200 if options.short else options.jobs
-    for layout in options.layout:
-        with running_cluster(LAYOUTS[layout]) as cluster:
-            for name in options.only:
+    for layout, is_php in itertools.product(options.layout, (False, True)):
+        if not (names := [name for name in options.only if (name in ON_PHPREDIS) == is_php]):
+            continue
+        with running_cluster(LAYOUTS[layout], distinct_errors=str(is_php).lower()) as cluster:
+            for name in names:
                 with cluster.nodes[0].connect(120) as client, tempfile.TemporaryDirectory() as folder:
                     assert client.call("FLUSHALL") == b"OK"
                     is_good, line = run(cluster, name, jobs, Path(folder), options.kills and layout != "1")

@@ -11,3 +11,5 @@ cdef int without_database(const char* p, size_t n, Buf* out) except -1
 cdef int put_select(Buf* out, int database) except -1
 # One argument: a key of a database; as it is, for NO_DATABASE.
 cdef int put_key(Buf* out, int database, const char* key, size_t n) noexcept nogil
+# The row of the whole request at p, which is framed into `s`; NULL if it is none.
+cdef const CommandRow* framed_row(const char* p, size_t n, RequestScan* s) noexcept nogil

@@ -7,3 +7,4 @@ QUOTED: bytes
 
 def fate(reply: bytes) -> int:
     """Bits of errors.Fate."""
+def distinct(reply: bytes) -> bytes: ...

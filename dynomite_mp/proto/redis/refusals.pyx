@@ -4,6 +4,7 @@
     says(p, n, code) whether it is this row of errors.WIRE_ERRORS
     quote_of(p, n)   a script may return any error as its result. One that nodes would take for a refusal travels behind
                      QUOTED, which the client's node takes off
+    distinct(reply)  an error of a node that no Redis would give with errors.DISTINCT for ERR; other replies as they are
 
 This is the one place that judges by the text of an error. Texts of nodes are rows of errors.WIRE_ERRORS, with their
 fate; those of datastores, and the beginnings that all texts of C nodes share, stand here.
@@ -12,10 +13,11 @@ fate; those of datastores, and the beginnings that all texts of C nodes share, s
 from libc.stdint cimport uint16_t
 from libc.string cimport memcmp
 
+from dynomite_mp.proto.buffer cimport Buf, buf_append
 from dynomite_mp.proto.redis.wire_errors cimport error_text
 from dynomite_mp.proto.verdicts cimport FATE_UNDONE
 
-from dynomite_mp.errors import NOT_YET, WIRE_ERRORS_BY_CODE, Fate
+from dynomite_mp.errors import DISTINCT, NOT_YET, WIRE_ERRORS_BY_CODE, Fate
 
 cdef extern from "<string.h>" nogil:
     void* memmem(const void* p, size_t n, const void* wanted, size_t wanted_n)
@@ -36,6 +38,8 @@ cdef struct Beginning:
 
 BECAUSE = b"-EXECABORT Transaction discarded because of: "
 QUOTED = QUOTE[:QUOTE_LEN]
+_PLAIN, _DISTINCT = b"-ERR ", f"-{DISTINCT} ".encode()
+_OF_NODES = tuple(_PLAIN + who for who in (b"dynomite-mp: ", b"Dynomite: ", b"Storage: ", b"Peer: ", b"unknown: "))
 _AWAY = NOT_YET | Fate.AWAY
 _BEGINNINGS = (
     # a datastore that loads its data, or copies another one's
@@ -90,6 +94,19 @@ cdef bint says(const char* p, size_t n, uint16_t code) noexcept nogil:
 
 cdef size_t quote_of(const char* p, size_t n) noexcept nogil:
     return QUOTE_LEN if n > QUOTE_LEN and p[QUOTE_LEN] == c"-" and memcmp(p, QUOTE, QUOTE_LEN) == 0 else 0
+
+
+cdef int append_distinct(Buf* out, const char* p, size_t n) except -1:
+    cdef bytes said
+    if is_error(p, n):
+        said = distinct(p[:n])
+        p, n = said, len(said)
+    buf_append(out, p, n)
+    return 0
+
+
+def distinct(bytes reply):
+    return _DISTINCT + reply.removeprefix(_PLAIN) if reply.startswith(_OF_NODES) else reply
 
 
 def fate(bytes reply):

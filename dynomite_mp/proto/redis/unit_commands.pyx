@@ -16,23 +16,16 @@ from dynomite_mp.proto.command_lookup cimport (
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.proto.key_names cimport NAME_HEAD, write_name_head
+from dynomite_mp.proto.redis.databases cimport framed_row
 from dynomite_mp.proto.redis.effects cimport effect_of
 from dynomite_mp.proto.redis.expiry cimport absolute_expiry
 from dynomite_mp.proto.redis.moves cimport moves_apart
 from dynomite_mp.proto.redis.request_writer cimport put_array, put_bulk
 from dynomite_mp.proto.redis.resp cimport next_request, request_refusal, walk_args, walk_key, walk_keys, walk_next
-from dynomite_mp.proto.redis.wire_errors cimport row_of
 from dynomite_mp.proto.verdicts cimport EFFECT_FAILED, EFFECT_SAME, EFFECT_WRITTEN, EXPIRY_ABSOLUTE
 
 cdef unsigned int UNIT_MSET = command_lookup(b"mset", 4)
 cdef unsigned int UNIT_PFADD = command_lookup(b"pfadd", 5)
-
-
-cdef const CommandRow* row_within(bytes asked, RequestScan* s) noexcept:
-    request_scan_reset(s)
-    if next_request(asked, len(asked), s) != FRAME_OK or s.argc == 0 or s.is_inline:
-        return NULL
-    return row_of(asked, s, NULL)
 
 
 cdef list keys_within(bytes asked, RequestScan* s, const CommandRow* row):
@@ -89,7 +82,7 @@ def packed(list commands, int64_t now_ms):
     cdef list requests = []
     for _, words in commands:
         asked = request_made_of(words, &room.buf)
-        row = row_within(asked, &s)
+        row = framed_row(asked, len(asked), &s)
         if row == NULL or not row.is_plain or row.access == ACCESS_NONE:
             return None
         own = keys_within(asked, &s, row)
@@ -103,7 +96,7 @@ def packed(list commands, int64_t now_ms):
 
 def note_write(done, int database, bytes asked, bytes reply, int64_t now_ms):
     cdef RequestScan s
-    cdef const CommandRow* row = row_within(asked, &s)
+    cdef const CommandRow* row = framed_row(asked, len(asked), &s)
     if row != NULL and row.access == ACCESS_WRITE:
         add_write(done, database, asked, reply, now_ms, ByteBuffer())
     return row != NULL
@@ -119,7 +112,7 @@ def note_calls(done, calls, reply_of, int64_t now_ms):
         value = next(calls)
         reply = b":%d\r\n" % value if type(value) is int else reply_of(value)
         asked = request_made_of(words, &room.buf)
-        row = row_within(asked, &s)
+        row = framed_row(asked, len(asked), &s)
         if row != NULL and row.is_plain and row.access == ACCESS_WRITE:
             add_write(done, database, asked, reply, now_ms, room)
         else:
@@ -130,11 +123,11 @@ def note_calls(done, calls, reply_of, int64_t now_ms):
 cdef int add_write(done, int database, bytes asked, bytes reply, int64_t now_ms, ByteBuffer room) except -1:
     cdef char[NAME_HEAD] head
     cdef RequestScan s
-    cdef const CommandRow* row = row_within(asked, &s)
+    cdef const CommandRow* row = framed_row(asked, len(asked), &s)
     cdef int made = EFFECT_SAME
     if row.effect == EFFECT_EXPIRE_AT:
         asked = with_absolute_expiry(asked, &s, row, now_ms, &room.buf)
-        row = row_within(asked, &s)
+        row = framed_row(asked, len(asked), &s)
     buf_clear(&room.buf)
     if row.routing != ROUTING_NORMAL or row.effect == EFFECT_KEYS or row.id == UNIT_MSET or row.id == UNIT_PFADD:
         done.is_plain = False                       # as it is: from equal keys it makes equal ones

@@ -210,6 +210,7 @@ class IoWorker(Worker):
             process_bytes=config.process_budget_bytes,
             exact_counts=config.exact_counts,
             max_value_bytes=config.max_value_bytes,
+            distinct_errors=config.distinct_errors,
         )
 
     def _shard_link(self, sender: Endpoint, inbound: SpscRing) -> ShardLink:

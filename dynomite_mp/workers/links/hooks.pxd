@@ -47,6 +47,7 @@ cdef class DataPath(PollSet):
     cdef uint64_t remote_wait_ns    # how long a write may wait for other datacenters
     cdef size_t client_soft_bytes
     cdef size_t client_hard_bytes
+    cdef bint has_distinct_errors
     cdef size_t datastore_bytes
     cdef size_t process_bytes
 

@@ -30,7 +30,4 @@ foreach (numbers() as $number) {
     $cache->putMany(["a" => $number, "b" => [$number]], 1000);
     check($cache->many(["a", "b"]), ["a" => $number, "b" => [$number]]);
     $number % 2 ? $queue->push(Job::class, $number) : $queue->bulk([Job::class], $number);
-    if ($error = $redis->client()->getLastError()) { // phpredis returns false for it, at which Laravel does not look
-        throw new RedisException($error);
-    }
 }

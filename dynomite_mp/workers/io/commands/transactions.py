@@ -20,6 +20,7 @@ from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import anchor, named
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.key_specs import Described
+from dynomite_mp.proto.redis.refusals import distinct
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.unit_commands import packed
@@ -162,6 +163,8 @@ class Transactions:
         reach, conversations = self._reach, self._reach.conversations
         if session.is_watching or session.tracking or conversations.attends_all or conversations.has_older_nodes:
             return None
+        if reach.config.distinct_errors:  # the reply has to be looked at
+            return None
         keys, requests = packed(queued.commands, 0 if reach.is_alone else int(time.time() * 1000)) or ((), ())
         if len(keys) != 1 and len({conversations.group_of(named(session.database, key)) for key in keys}) != 1:
             return None
@@ -174,17 +177,20 @@ class Transactions:
         replies: dict[Place, bytes] = {}
         refusal = await self._share_out(session, queued, parts) or await self._send_all(session, parts, replies)
         self._let_go(session, parts)
+        is_distinct = self._reach.config.distinct_errors
+        if is_distinct and queued.commands and distinct(refusal) != refusal:
+            # In a pipeline phpredis passes over an error for EXEC; it throws for those among its replies.
+            return array_of([distinct(refusal)] * len(queued.commands))
         if refusal:
             return no_array(session.protocol) if refusal in NULLS else units.aborted(refusal)
         pieces: dict[int, list[bytes]] = {}
         for (place, _), reply in sorted(replies.items()):
             pieces.setdefault(place, []).append(reply)
-        return array_of(
-            [
-                units.joined(row, pieces[place]) if place in pieces else await self._reply_to(session, row, words)
-                for place, (row, words) in enumerate(queued.commands)
-            ]
-        )
+        each = [
+            units.joined(row, pieces[place]) if place in pieces else await self._reply_to(session, row, words)
+            for place, (row, words) in enumerate(queued.commands)
+        ]
+        return array_of(list(map(distinct, each)) if is_distinct else each)
 
     async def _share_out(self, session: Session, queued: Queued, parts: dict[Owner, Part]) -> bytes:
         """Each command for a datastore to its owner's part; why that cannot be, or nothing."""

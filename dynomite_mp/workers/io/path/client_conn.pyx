@@ -101,10 +101,12 @@ cdef class ClientConn(SourceConn):
         return taken
 
     cdef int emit(self, Request* request, const char* p, size_t n) except -1:
-        if self.path.protocol.for_client == NULL:
-            buf_append(&self.outbuf, p, n)
-            return 0
-        return self.path.protocol.for_client(&self.notes, p, n, &self.outbuf)
+        if self.path.protocol.for_client != NULL:
+            return self.path.protocol.for_client(&self.notes, p, n, &self.outbuf)
+        if self.path.has_distinct_errors:
+            return self.path.protocol.append_distinct(&self.outbuf, p, n)
+        buf_append(&self.outbuf, p, n)
+        return 0
 
     @property
     def unread_bytes(self):

@@ -94,6 +94,7 @@ class RequestPath(DataPath):
         exact_counts: bool = True,
         max_value_bytes: int = 512 << 20,
         owns_empty_tags: bool = False,
+        distinct_errors: bool = False,
     ) -> None:
         """hash_tag is empty or has two bytes."""
     def set_gossip_text(self, on_gossip_text: Callable[[str, bytes], object] | None) -> None:

@@ -297,7 +297,7 @@ cdef class RequestPath(DataPath):
 
     def configure(self, *, hash_name, hash_tag, timeout_ms, peer_timeout_ms, peer_silence_ms, client_soft_bytes,
                   client_hard_bytes, datastore_bytes, peer_bytes, process_bytes, exact_counts=True,
-                  max_value_bytes=512 << 20, owns_empty_tags=False):
+                  max_value_bytes=512 << 20, owns_empty_tags=False, distinct_errors=False):
         """Settings that may change while the worker runs."""
         self.owners.hash_kind = hash_kind(hash_name)
         self.owners.has_tag, self.owners.owns_empty_tags = bool(hash_tag), owns_empty_tags
@@ -315,6 +315,7 @@ cdef class RequestPath(DataPath):
         self.owners.peer_bytes = peer_bytes
         self.process_bytes = process_bytes
         self.placing.is_exact = exact_counts
+        self.has_distinct_errors = distinct_errors
         self.protocol.limit_values(max_value_bytes)
 
     @cython.final
