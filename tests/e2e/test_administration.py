@@ -115,3 +115,17 @@ def test_a_threshold_of_0_logs_what_clients_send_without_their_secrets(cluster):
             *(b"ECHO " + b"e" * 128 + b"... (2 more bytes)", b"MULTI", b"GET k"),
         ]
         assert many(client, [("SLOWLOG", "LEN"), ("SLOWLOG", "RESET"), ("SLOWLOG", "LEN")]) == [7, b"OK", 0]
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_figures_of_a_database_s_commands_are_counted_and_reset_through_any_node(cluster, protocol):
+    for node in cluster.nodes:
+        with node.connect() as client:
+            client.call("HELLO", protocol)
+            client.call("SELECT", 1)
+            assert client.call("CONFIG", "RESETSTAT") == b"OK"
+            assert "MINE" in str(client.call("EVAL", "return redis.error_reply('MINE own')", 0))
+            text = client.call("INFO", "ErrorStats", "commandstats")
+            assert b"errorstat_MINE:count=1\r\n" in text and b"# Commandstats" in text, node
+            assert client.call("CONFIG", "RESETSTAT") == b"OK"
+            assert b"MINE" not in client.call("INFO", "errorstats"), node

@@ -1,4 +1,8 @@
-"""INFO: that of the own datastore, with this node's clients in the place of its processes, and the keys of a rack."""
+"""INFO: that of the own datastore, with this node's clients in the place of its processes, and the keys of a rack.
+
+Figures of commands that a client of a database from 1 up asks for by name are those of the datastore that leads it: its
+commands run there, and CONFIG RESETSTAT goes there.
+"""
 
 import asyncio
 import re
@@ -8,10 +12,12 @@ from typing import Final
 from dynomite_mp.enums import ClusterMode
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.replies import elements_of, is_error, plain_text, text_of
+from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
 
 KEYSPACE: Final = re.compile(rb"(?<=# Keyspace\r\n)(db.*\r\n)*")
+OF_COMMANDS: Final = frozenset({b"commandstats", b"errorstats", b"latencystats"})
 RACK_S: Final = 0.5  # clients ask for INFO when they connect: a node that is away must not keep them out
 
 
@@ -24,6 +30,9 @@ class Info:
 
     async def _info(self, session: Session, words: list[bytes]) -> bytes:
         reach = self._reach
+        if session.database and not reach.is_alone and words[1:] and OF_COMMANDS >= set(map(bytes.lower, words[1:])):
+            asked = request(*words)
+            return await reach.read_at_lead(session, reach.keys_of(session, asked), asked)
         reply = await reach.ask(session, *words)
         if is_error(reply):
             return reply
