@@ -30,7 +30,7 @@ class Info:
 
     async def _info(self, session: Session, words: list[bytes]) -> bytes:
         reach = self._reach
-        if session.database and not reach.is_alone and words[1:] and OF_COMMANDS >= set(map(bytes.lower, words[1:])):
+        if session.database and not reach.is_alone and words[1:] and set(map(bytes.lower, words[1:])) <= OF_COMMANDS:
             asked = request(*words)
             return await reach.read_at_lead(session, reach.keys_of(session, asked), asked)
         reply = await reach.ask(session, *words)
