@@ -30,6 +30,7 @@ cdef class PollSet:
     cdef size_t dirty_count
     cdef size_t dirty_room
     cdef list ready                 # connections with whole requests left in their buffer
+    cdef list postponed             # connections whose output waits for the next turn
     cdef list graveyard             # closed in this turn, freed at its end
     cdef dict conns                 # fd -> Conn: the one strong reference
     cdef uint64_t now_ns            # CLOCK_MONOTONIC, read once a turn
@@ -54,10 +55,13 @@ cdef class PollSet:
     cdef uint64_t sent_on           # frames that went to peers for them
     cdef bint hears_pieces          # the datastore sends the replies to a batch a few at a time
     cdef uint64_t rest_ns           # before a turn that lingers; 0: none
+    cdef uint64_t crowd             # the sources of the last window
+    cdef uint64_t all_wait_until_ns  # nearly all of them wait for one reply: a rest would bring no request
 
     cdef int add(self, Conn conn, uint32_t events) except -1
     cdef void mark_dirty(self, Conn conn) noexcept
     cdef int mark_ready(self, Conn conn) except -1
+    cdef int postpone(self, Conn conn) except -1
     cdef int end_turn(self) except -1
     cdef uint64_t read_clock(self) noexcept nogil
     cdef int stalled(self, uint64_t since_ns) except -1

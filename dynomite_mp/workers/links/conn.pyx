@@ -8,7 +8,7 @@ two methods, `feed` and `flush`, from a uvloop transport.
 
     uvloop -- add_reader(PollSet.fd) --> turn(), and again while replies are awaited, up to LINGER_NS:
         rest      when many sources ask, each for little at a time
-        epoll_wait; timeout 0 at first, none when lingering
+        epoll_wait; timeout 0 at first and while output is postponed, else none
         ready     feed() of connections that stopped at the request limit
         readable  recv <= 64 KB into inbuf -> feed()     (<= 512 requests)
         writable  flush()
@@ -18,8 +18,8 @@ two methods, `feed` and `flush`, from a uvloop transport.
 
 Invariants:
 - one or two `epoll_wait` a turn; one `recv` and one `send` per connection and `epoll_wait`;
-- a connection on which output was put is on the dirty list or has EPOLLOUT armed; outside a turn `mark_dirty`
-  schedules one;
+- a connection on which output was put is on the dirty list, is postponed or has EPOLLOUT armed; outside a turn
+  `mark_dirty` schedules one;
 - edge-triggered connections (clients) are read again without a new event when a read has filled its room, or the end
   of the input has come with it: see look_once_more();
 - a Conn pointer held by epoll or by the dirty list stays valid until the end of the turn: closed connections
@@ -113,6 +113,7 @@ cdef class PollSet:
         if self.events == NULL or self.dirty == NULL:
             raise MemoryError
         self.ready = []
+        self.postponed = []
         self.graveyard = []
         self.conns = {}
         self.read_clock()
@@ -168,6 +169,10 @@ cdef class PollSet:
             if not self.in_turn:
                 self.want_turn()
 
+    cdef int postpone(self, Conn conn) except -1:
+        """For its flush(): that is called again in the next turn, which comes after a rest, events or not."""
+        self.postponed.append(conn)
+
     def want_turn(self):
         """Run a turn soon although epoll may not fire."""
         if not self.turn_scheduled:
@@ -184,9 +189,13 @@ cdef class PollSet:
         until = self.now_ns + LINGER_NS
         while self.awaits_events() and self.lingers and not self.turn_scheduled and not self.must_leave and (
                 self.now_ns < until):
-            if self.rest_ns:
+            if self.postponed:
+                rest(min(2 * self.rest_ns, <uint64_t>(2 * REST_NS)))
+            elif self.rest_ns and self.now_ns >= self.all_wait_until_ns:
                 rest(self.rest_ns)
-            self.one_turn(-1)
+            self.one_turn(0 if self.postponed else -1)
+        if self.postponed:
+            self.want_turn()
 
     cdef bint awaits_events(self) noexcept:
         """For the orchestrator: whether something will come soon, and a timer in this set ends the waiting else."""
@@ -208,6 +217,7 @@ cdef class PollSet:
         if self.hears_pieces and self.rest_ns == 0:
             self.rest_ns = rest_for_pieces(self.now_ns - self.window, self.sources, self.reads, self.requests)
         self.window = self.now_ns
+        self.crowd = self.sources
         self.sources = self.reads = self.requests = self.sent_on = 0
 
     def linger(self, doorbell_fd):
@@ -234,6 +244,10 @@ cdef class PollSet:
             self.serve_events(count)
         if count > 1 and self.dirty_count > 1:
             self.look_again()
+        if self.postponed:
+            for conn in self.postponed:
+                self.mark_dirty(<Conn>conn)
+            self.postponed = []
         try:
             self.before_flush()
             self.end_turn()
@@ -367,6 +381,7 @@ cdef class PollSet:
         self.dirty_count = 0
         self.graveyard = []
         self.ready = []
+        self.postponed = []
 
 
 cpdef uint64_t rest_after(uint64_t window_ns, uint64_t sources, uint64_t reads, uint64_t requests,

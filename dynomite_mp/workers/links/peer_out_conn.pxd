@@ -42,6 +42,9 @@ cdef class PeerOutConn(TargetConn):
     cdef uint64_t batch_stamp
     cdef uint8_t batch_group        # what its writes have in common besides
     cdef uint8_t batch_marks
+    cdef size_t company             # requests that a lead had been asked, or was to be, when it last replied
+    cdef uint64_t company_until_ns  # so long as many are waited for again
+    cdef size_t company_seen        # of them at the last flush(), and one more; 0: there was none
     cdef object cipher              # dnode_crypto.LinkCipher, None on a plain link
     cdef bint key_sent
     cdef Buf wire                   # encrypted bytes on their way; outbuf keeps the plain ones
@@ -58,6 +61,8 @@ cdef class PeerOutConn(TargetConn):
     cdef bint may_join(self, Request* request, size_t n) noexcept
     cdef void seal(self) noexcept
     cdef bint gathers(self) noexcept
+    cdef bint awaits_company(self) noexcept
+    cdef void lead_replied(self, size_t asked) noexcept
     cdef Slot* enqueue_secret(self, int type, const char* data, size_t data_len, const char* p, size_t n)
     cdef int read_extension(self) except -1
     cdef int match(self, const char* p, size_t n) except -1

@@ -44,6 +44,8 @@ cdef enum:
     HEAD_ROOM = 512 + TOLD_ROOM
     AWAY_NS = 1000000000            # one that leads would have to stop for less
     GATHER_NS = 3000000             # a lead that owes a reply for longer gets each request at once
+    COMPANY_NS = 800000             # requests for a lead wait at most so long for the next ones of who got its replies
+    COMPANY_LEAST = 16              # fewer are not worth it
     BATCH_MOST = 262144             # bytes of a batch; and of a write in it:
     BATCHED_MOST = 16384            # what a header more costs is nothing beside it
     SEVEN_DIGITS = 9999999          # of a payload length that is not known yet
@@ -188,8 +190,13 @@ cdef class PeerOutConn(TargetConn):
             self.batch_bytes = 0
 
     cdef int flush(self) except -1:
-        if self.is_for_leads and self.gathers():
-            return 0
+        if self.is_for_leads:
+            if self.gathers():
+                return 0
+            if self.awaits_company():
+                return self.poll.postpone(self)
+            if self.kept == 0 and self.poll.rest_ns and 4 * slots_len(&self.slots) >= 3 * self.poll.crowd:
+                self.poll.all_wait_until_ns = self.poll.now_ns + GATHER_NS
         self.seal()
         TargetConn.flush(self)
 
@@ -199,6 +206,25 @@ cdef class PeerOutConn(TargetConn):
         return (self.poll.rest_ns > 0 and self.kept > 0 and self.cipher is None and not self.send_blocked
                 and buf_len(&self.outbuf) - self.kept < self.path.gather_bytes
                 and self.poll.now_ns < slots_at(&self.slots, self.slots.head).queued_ns + GATHER_NS)
+
+    cdef bint awaits_company(self) noexcept:
+        """Whether what was gathered waits one more turn for the next requests of those who have just been answered.
+        Without that a crowd splits into halves, each of which waits while the other is on its way."""
+        cdef size_t queued = slots_len(&self.slots)
+        if (self.poll.now_ns < self.company_until_ns and self.poll.rest_ns and self.kept == 0
+                and self.company_seen <= queued and 8 * queued < 7 * self.company
+                and buf_len(&self.outbuf) < self.path.gather_bytes):
+            self.company_seen = queued + 1
+            return True
+        self.company_until_ns = 0
+        return False
+
+    cdef void lead_replied(self, size_t asked) noexcept:
+        self.poll.all_wait_until_ns = 0
+        if asked >= COMPANY_LEAST and self.poll.lingers and self.cipher is None:
+            self.company, self.company_seen, self.company_until_ns = asked, 0, self.poll.now_ns + COMPANY_NS
+        if buf_len(&self.outbuf) > self.kept:
+            self.poll.mark_dirty(self)          # what was gathered meanwhile
 
     # ---- encrypted links
 
@@ -225,6 +251,7 @@ cdef class PeerOutConn(TargetConn):
         cdef const char* p
         cdef size_t n
         cdef int framed
+        cdef size_t asked = slots_len(&self.slots)
         self.heard()
         while buf_len(&self.inbuf):
             if not self.has_head:
@@ -259,8 +286,8 @@ cdef class PeerOutConn(TargetConn):
             dnode_scan_reset(&self.head)
             reply_scan_reset(&self.scan)
             self.has_head = False
-        if self.is_for_leads and buf_len(&self.outbuf) > self.kept:
-            self.poll.mark_dirty(self)          # what was gathered meanwhile
+        if self.is_for_leads:
+            self.lead_replied(asked)
         if self.inbuf.cap > KEEP_BYTES:
             buf_shrink_idle(&self.inbuf, 0)
         return 0
