@@ -4,7 +4,8 @@
     due(now, most)          those whose time has come: each is asked for now
     unasked(key)            or could not be, as its lead is out of sight
     lacks(key)              whether this node has lost writes of it: then it must not publish it, should it lead it now
-    copied(key, now)        it has them again
+    copying(key)            another replica's value goes to the datastore, before the writes that have waited for it
+    copied(key, now)        it has them again, unless one of these was found lacking too
     compared(key, now)      with its replicas: what this node has is right, if it is nothing, too
     shared(key)             the racks here have it; the last word of another datacenter is still to come
     done(key, now, size)    it was published; a conflict from now on is another one
@@ -90,6 +91,7 @@ cdef class KeyMends:
             mend.since_ns = now_ns
         mend.in_vain += is_refused
         mend.is_lacking = mend.is_lacking or is_lacking
+        mend.is_copying = mend.is_copying and not is_lacking
         return is_new
 
     def wanted(self):
@@ -177,11 +179,17 @@ cdef class KeyMends:
         cdef Mend mend = self.find(key)
         return mend is not None and mend.is_lacking and not mend.is_compared
 
-    cpdef int copied(self, bytes key, int64_t now_ns) except -1:
-        """This node has what the others have. If it lacked that, it was due in vain until now."""
+    cpdef int copying(self, bytes key) except -1:
         cdef Mend mend = self.find(key)
-        if mend is not None and mend.is_lacking:
-            mend.is_lacking = False
+        if mend is not None:
+            mend.is_copying = True
+        return 0
+
+    cpdef int copied(self, bytes key, int64_t now_ns) except -1:
+        """This node has what the others had. If it lacked no more than that, it was due in vain until now."""
+        cdef Mend mend = self.find(key)
+        if mend is not None and mend.is_lacking and mend.is_copying:
+            mend.is_lacking = mend.is_copying = False
             mend.in_vain, mend.rest_ns = 0, FIRST_REST
             self.look_at(mend, now_ns)
         return 0

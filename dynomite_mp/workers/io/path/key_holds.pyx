@@ -272,6 +272,7 @@ cdef class KeyHolds:
         if known and known[0] and self.stamps.recent is not None:
             stamp, origin, flags, ids, overwrite, *rest = known
             self.stamps.recent.put(key, stamp, origin, flags, ids, *overwrite, *rest)
+        self.unsure.mends.copying(key)
         hold.commands = list(commands)
         hold.awaited = len(hold.commands)
         self.draining.append(hold)

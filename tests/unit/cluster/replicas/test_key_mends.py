@@ -2,6 +2,8 @@
 
 import itertools
 
+import pytest
+
 from dynomite_mp.cluster.replicas.key_mends import (
     LATE_NS,
     MS,
@@ -122,9 +124,23 @@ def test_what_a_node_lacks_it_copies_before_it_publishes_it() -> None:
     mends.want(b"k", 7, 0, is_lacking=True)
     mends.want(b"k", 7, 0)
     assert mends.lacks(b"k")
+    mends.copying(b"k")
     mends.copied(b"k", 0)
     assert not mends.lacks(b"k")
     assert mends.is_wanted(b"k")
+
+
+@pytest.mark.parametrize("lacked_before", [False, True])
+def test_a_copy_does_not_bring_a_write_that_was_skipped_behind_it(lacked_before: bool) -> None:
+    mends = KeyMends()
+    mends.want(b"k", 7, 0, is_lacking=lacked_before)
+    mends.copying(b"k")
+    mends.want(b"k", 7, 0, is_lacking=True)
+    mends.copied(b"k", 0)
+    assert mends.lacks(b"k")
+    mends.copying(b"k")
+    mends.copied(b"k", 0)
+    assert not mends.lacks(b"k")
 
 
 def test_what_nobody_has_is_not_waited_for() -> None:
@@ -227,6 +243,7 @@ def test_a_key_that_was_lacking_for_long_is_due_as_soon_as_it_is_copied() -> Non
     mends = KeyMends()
     mends.want(b"k", 7, 1_000 * MS, is_lacking=True)
     assert times_due_ms(mends, 0, 20_000)[-1] < 19_000
+    mends.copying(b"k")
     mends.copied(b"k", 20_000 * MS)
     assert mends.due(20_000 * MS, 10) == [(b"k", 7)]
     assert not mends.is_vain(b"k")
