@@ -30,6 +30,13 @@ def test_scenario_of_nodes(scenario):
         assert report.answered > 100 if clients else any(" answered " in line for line in report.lines)
 
 
+@pytest.mark.parametrize("seed", [3, 6, 8])
+def test_a_lead_that_has_just_started_does_not_publish_what_old_writes_make_of_a_key(seed):
+    """3 and 8: writes that wait behind the key's copy are skipped. 6: an overwrite comes behind newer ones."""
+    report = SCENARIOS["old-writes-meet-a-new-start"](seed)
+    assert not report.complaints, str(report)
+
+
 def test_a_seed_is_a_run():
     first, second = (SCENARIOS["storm"](11) for _ in range(2))
     assert first.cluster is not None and second.cluster is not None

@@ -39,6 +39,7 @@ cdef class Admission:
     cdef int has_copy(self, uint64_t contained_ms, uint64_t until_ms) except -1
     cdef bint was_slow(self, Request* request, uint64_t newer) noexcept
     cdef int note(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
+    cdef bint may_wipe(self, Request* request, int klass) except -1
     cdef bint is_built_on(self, Request* request, uint64_t hash, int coming) noexcept
     cdef bint is_key_by_key(self, const CommandRow* row, const char* p, RequestScan* scan, int keys) except -1
     cdef int compare_before(self, Request* request, const char* p, size_t n) except -1

@@ -115,7 +115,7 @@ cdef class Admission:
         if (verdict == NOTE_APPLY_AND_COPY or verdict == NOTE_SKIP_AND_COPY) and request.is_forwarded:
             self.path.slab.add(self.path.cells.remote_conflicts, 1)
         if verdict == NOTE_APPLY_AND_COPY:
-            self.unsure.copy_keys(request, p, n, COPY_DISORDERED)
+            self.unsure.copy_keys(request, p, n, COPY_BEHIND if self.may_wipe(request, klass) else COPY_DISORDERED)
         elif verdict == NOTE_SKIP_AND_COPY and klass == WRITE_WHOLE and request.mode == PLAN_LEAD and (
                 request.is_foreign):
             return self.put_off_value(request, p, n)
@@ -133,6 +133,12 @@ cdef class Admission:
                 self.stamps.recent.was_given(request.key_hash, has_told(request))
             self.unsure.note_published(request, p, n)
         return verdict
+
+    cdef bint may_wipe(self, Request* request, int klass) except -1:
+        """Whether this node leads the key of an overwrite that is older than its table. Newer writes may have come
+        before that, which other replicas remember: what it has now is not to be published."""
+        return klass == WRITE_OVERWRITE and request.stamp <= self.stamps.recent.kept.first_floor and (
+            self.leads.may_lead(request.token))
 
     cdef bint is_built_on(self, Request* request, uint64_t hash, int coming) noexcept:
         """Whether newer writes that came before this overwrite may have been made of what it had left: in the other
@@ -277,6 +283,8 @@ cdef class Admission:
             elif verdict == NOTE_SKIP_AND_COPY and klass == WRITE_OVERWRITE and not coming and (
                     request.is_foreign and self.unsure.takes_late(request)):
                 verdict = NOTE_APPLY
+            elif verdict == NOTE_APPLY_AND_COPY and self.may_wipe(request, klass):
+                behind.add(key.off)
             is_old.append(verdict > NOTE_APPLY_AND_COPY)
             applied += verdict <= NOTE_APPLY_AND_COPY
         if not applied and is_old:
