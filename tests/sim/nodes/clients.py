@@ -66,9 +66,11 @@ class Client:
         complain: Callable[[str], Any],
         on_ask: Callable[[], Any],
         told: Told,
+        only_counters: Sequence[bytes] = (),
     ) -> None:
         self.name = f"client {number}"
-        self.ledger = Ledger(b"c%d-" % number, KEYS, VALUE_BYTES, shared=SHARED, delete_share=0.1)
+        self.ledger = Ledger(b"c%d-" % number, KEYS, VALUE_BYTES, shared=only_counters or SHARED, delete_share=0.1)
+        self._only_counters = only_counters
         self.answered = self.failed = 0
         self.errors: dict[str, int] = {}
         self._host = host
@@ -133,6 +135,9 @@ class Client:
         self._world.after(PATIENCE_S, lambda: self._give_up(operation))
 
     def _choose(self) -> Operation:
+        if self._only_counters:
+            key = self._rng.choice(self._only_counters)
+            return self._sent(Operation("SHARED", key, (b"INCR", key)))
         dice = self._rng.random()
         if dice < MELEE_SHARE:
             return melee(self._rng, MELEE)
@@ -142,7 +147,9 @@ class Client:
             return Operation("LOOK", key, (b"GET", key))
         if self.ledger.can_reset and self._rng.random() < RESET_SHARE:
             return Operation("RESET", self.ledger.counter, (b"DEL", self.ledger.counter))
-        operation = self.ledger.choose(self._rng, 0.25, 0.45)
+        return self._sent(self.ledger.choose(self._rng, 0.25, 0.45))
+
+    def _sent(self, operation: Operation) -> Operation:
         self.ledger.sent(operation)
         self._told.sent(operation)
         return operation

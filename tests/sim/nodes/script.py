@@ -4,6 +4,8 @@
         nodes    dc1: a b c              racks by datacenter; `a*2` has two nodes; datacenters are parted by `;`
         clients  6 for 4 s               each asks one thing after the other
         tellers  4                       clients that send transactions, as long; they need hash_tag
+        counters 40                      the clients do nothing but increment so many keys, all the same
+        remember 128 writes              each node; by default as many as a real one
         with     read_consistency=DC_QUORUM
         clocks   2000 ms                 apart at most
         at 1..2  kill node any for 0.5..3 s
@@ -64,6 +66,8 @@ class Scenario:
     layout: dict[str, dict[str, int]] = field(default_factory=dict)
     clients: int = 6
     tellers: int = 0
+    counters: int = 0
+    remembered: int = 0
     lasts_s: float = 4.0
     settings: dict[str, str] = field(default_factory=dict)
     clocks_apart_ms: int = 0
@@ -118,6 +122,8 @@ _READERS: dict[str, Callable[[Scenario, str], None]] = {
     "nodes": _read_nodes,
     "clients": _read_clients,
     "tellers": lambda scenario, text: setattr(scenario, "tellers", int(text)),
+    "counters": lambda scenario, text: setattr(scenario, "counters", int(text)),
+    "remember": lambda scenario, text: setattr(scenario, "remembered", int(text.split()[0])),
     "with": lambda scenario, text: scenario.settings.update(one.split("=") for one in text.split()),
     "clocks": lambda scenario, text: setattr(scenario, "clocks_apart_ms", int(text.split()[0])),
     "at": _read_event,
@@ -140,12 +146,12 @@ def _play(scenario: Scenario, seed: int) -> Report:
     report = Report(scenario.name, seed)
     layout: Layout = scenario.layout
     rng = Random(f"{scenario.name}/{seed}")
-    with Stage(layout, rng, scenario.settings, scenario.clocks_apart_ms) as stage:
+    with Stage(layout, rng, scenario.settings, scenario.clocks_apart_ms, scenario.remembered) as stage:
         stage.boot()
         stage.world.run(BOOT_S)
         for event in scenario.events:
             stage.world.after(rng.uniform(*event.at_s), partial(begin, stage, event, rng))
-        stage.add_clients(scenario.clients, PAUSE_S)
+        stage.add_clients(scenario.clients, PAUSE_S, scenario.counters)
         stage.add_tellers(scenario.tellers, PAUSE_S)
         stage.world.run(scenario.lasts_s)
         for client in (*stage.clients, *stage.tellers):

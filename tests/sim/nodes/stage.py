@@ -22,7 +22,7 @@ from tests.load.replies import Frame
 from .clients import SHARED, Client
 from .logs import kept
 from .node import CLIENTS, Place, SimNode
-from .stand_ins import played_by
+from .stand_ins import played_by, remembering
 from .tellers import ACCOUNTS, Bank, Teller
 from .told import Told
 from .wires import Wires
@@ -53,7 +53,9 @@ def places_of(layout: Layout) -> list[Place]:
 class Stage:
     """`with Stage(...) as stage:` everything between runs in simulated time, and leaves nothing behind."""
 
-    def __init__(self, layout: Layout, rng: Random, settings: Mapping[str, str], clocks_apart_ms: int = 0) -> None:
+    def __init__(
+        self, layout: Layout, rng: Random, settings: Mapping[str, str], clocks_apart_ms: int = 0, remembered: int = 0
+    ) -> None:
         self.rng = rng
         self.complaints: list[str] = []
         self.history: list[str] = []
@@ -74,6 +76,8 @@ class Stage:
         self.nodes: list[SimNode] = []
         self._settings = settings
         self._clocks_apart_ms = clocks_apart_ms
+        self._remembered = remembered
+        self._shared: Sequence[bytes] = SHARED
         is_quorum = settings.get("read_consistency") == settings.get("write_consistency") == QUORUM
         self._told = Told(0) if is_quorum else Told()
         self._around = ExitStack()
@@ -82,6 +86,8 @@ class Stage:
         base = SHARED_MEMORY if SHARED_MEMORY.is_dir() else None
         self._folder = Path(tempfile.mkdtemp(prefix=f"dmp-sim-{os.getpid()}-", dir=base))
         self._around.enter_context(played_by(self.world))
+        if self._remembered:
+            self._around.enter_context(remembering(self._remembered))
         self._around.enter_context(kept(self._note_log, self.complain))
         for place in self.places:
             others = [other for other in self.places if other is not place]
@@ -132,10 +138,14 @@ class Stage:
         for node in self.nodes:
             node.boot()
 
-    def add_clients(self, count: int, pause_s: float) -> None:
+    def add_clients(self, count: int, pause_s: float, counters: int = 0) -> None:
+        only = tuple(b"shared-%d" % number for number in range(counters))
+        self._shared = only or SHARED
         for number in range(count):
             host, addresses = self._seat(number)
-            client = Client(number, host, self.wires, addresses, self.rng, self.note_wrong, self._on_ask, self._told)
+            client = Client(
+                number, host, self.wires, addresses, self.rng, self.note_wrong, self._on_ask, self._told, only
+            )
             self.clients.append(client)
             client.start(pause_s)
 
@@ -235,7 +245,7 @@ class Stage:
                 for node in self.owners(key):
                     if problem := ledger.final_problem(key, frame_of(node.store.keys.get(key))):
                         yield f"{node.place.name}: {problem}"
-        for key in SHARED:
+        for key in self._shared:
             entries = [client.ledger.entries[key] for client in self.clients]
             least = sum(entry.acknowledged for entry in entries)
             most = least + sum(entry.maybe_more for entry in entries)

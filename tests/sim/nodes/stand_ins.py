@@ -19,8 +19,11 @@ import struct
 import termios
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
+from unittest import mock
 
+from dynomite_mp.cluster.replicas.write_table import memory_bytes
 from dynomite_mp.config.values import Address
+from dynomite_mp.supervisor import shared_memory
 from dynomite_mp.workers import base
 from dynomite_mp.workers.io import timer
 from dynomite_mp.workers.io import worker as io_worker
@@ -69,6 +72,11 @@ def is_stuck(fd: int) -> bool:
 
 def exit_process(code: int) -> NoReturn:
     raise SystemExit(code)
+
+
+def remembering(writes: int) -> contextlib.AbstractContextManager[Any]:
+    """Nodes that start in here have room for so few: they forget in a second what real ones do in a minute of load."""
+    return mock.patch.object(shared_memory, "memory_bytes", lambda: memory_bytes(writes))
 
 
 @contextlib.contextmanager

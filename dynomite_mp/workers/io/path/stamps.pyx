@@ -31,10 +31,20 @@ from dynomite_mp.workers.links.request cimport Request, contained, request_is_st
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 from dynomite_mp.workers.links.value_writes cimport TOLD_FIELD, TOLD_ROOM, has_told, keep_told, tell_writes
 
+from dynomite_mp.cluster.replicas.write_table import memory_bytes
+
 cdef enum:
     BUCKETS = 8192
     BUCKETS_MOST = 65536            # of seven keys each: what was overwritten on both sides of a cut is decided by them
     BEHIND = 131072                 # 2 ms: a coordinator this far behind is told the time with the reply
+
+
+cdef uint64_t recents_in(memory) except 0:
+    """Who gives the memory says by its size how many writes are remembered."""
+    cdef uint64_t recents = RECENTS
+    while memory is not None and recents > 1 and memory_bytes(recents) > len(memory):
+        recents //= 2
+    return recents
 
 
 cdef str address_of(Conn conn):
@@ -67,7 +77,8 @@ cdef class Stamps:
             if self.knows_floor:
                 self.clock.pass_over(newest[0])
             self.recent = WriteTable(newest[0] if self.knows_floor else self.clock.now(unix_ns()),
-                                     buckets=BUCKETS, buckets_most=BUCKETS_MOST, recents=RECENTS, memory=memory)
+                                     buckets=BUCKETS, buckets_most=BUCKETS_MOST, recents=recents_in(memory),
+                                     memory=memory)
             restore(self.recent)
             if keeps_newest:
                 self.recent.keep_highest(newest)
