@@ -271,6 +271,8 @@ class Judgement:
     is_restless: bool = False
     evicted: frozenset[str] = frozenset()
     """Those that have dropped the key themselves: nobody copies it from them."""
+    is_apart: bool = False
+    """Each datacenter is judged by itself: nobody copies the key from another one."""
 
 
 def judge(replicas: Mapping[str, KeyState], lacking: Container[str] = ()) -> tuple[str, ...]:
@@ -328,6 +330,21 @@ def judgement(
         frozenset(name for name in stale if not _is_told(replicas) or lost & (replicas[name].writes or {}).keys()),
         is_restless,
         frozenset(name for name, state in replicas.items() if state.expires_ms == EVICTED_MS),
+    )
+
+
+def judgement_apart(
+    datacenters: Iterable[Mapping[str, KeyState]], lacking: Container[str] = (), *, is_restless: bool = False
+) -> Judgement:
+    """The same while writes are on their way between datacenters. Each may have some that the other is still to get,
+    and have forgotten which: to take the other's value would lose them, or count the other's twice when they come."""
+    each = [judgement(replicas, lacking, is_restless=is_restless) for replicas in datacenters]
+    return Judgement(
+        tuple(name for one in each for name in one.stale),
+        frozenset(name for one in each for name in one.gives_up),
+        is_restless,
+        frozenset(name for one in each for name in one.evicted),
+        is_apart=True,
     )
 
 

@@ -92,6 +92,7 @@ cdef class KeyMends:
         mend.in_vain += is_refused
         mend.is_lacking = mend.is_lacking or is_lacking
         mend.is_copying = mend.is_copying and not is_lacking
+        mend.is_compared = mend.is_compared and not is_lacking
         return is_new
 
     def wanted(self):

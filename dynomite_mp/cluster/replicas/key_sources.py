@@ -23,6 +23,7 @@ from dynomite_mp.cluster.topology import Node, Rack, Topology
 BUSY: Final = 1  # a write of the key is on its way to the datastore
 DISORDERED: Final = 2  # writes of the key were applied in another order than their stamps'
 LACKING: Final = 4  # a write of the key was skipped that may be missing: only a copy can bring it
+PASSING: Final = 8  # the key is held at its lead, of which the other racks are still to get old writes
 
 KEEP: Final = ""
 
@@ -55,6 +56,10 @@ class Known:
     @property
     def is_lacking(self) -> bool:
         return bool(self.flags & LACKING)
+
+    @property
+    def is_passing(self) -> bool:
+        return bool(self.flags & PASSING)
 
     def lacking(self) -> Self:
         """The same of a key that lacks a write, where the write table has forgotten that."""
@@ -114,6 +119,11 @@ def is_contained(mine: Known, theirs: Known) -> bool:
         return True
     stamps = dict(zip(mine.in_order, mine.stamps, strict=False))
     return all(0 < stamps.get(one, 0) < theirs.overwrite[0] for one in missing)
+
+
+def awaits_overwrite(mine: Known, theirs: Known) -> bool:
+    """Whether they have not got an overwrite that was skipped here: an old one is not among the recent writes."""
+    return mine.is_lacking and theirs.stamp > 0 and mine.overwrite[0] > max(theirs.overwrite[0], theirs.horizon)
 
 
 def all_disordered(mine: Known, offers: Iterable[tuple[str, Known]]) -> bool:
@@ -180,7 +190,7 @@ def choose(
     for _place, (address, theirs) in ranked:
         if is_older(theirs) and not is_lost:
             break  # old writes that came late are not among the recent ones, but newer than theirs all the same
-        if is_contained(mine, theirs):
+        if is_contained(mine, theirs) and (is_last or not awaits_overwrite(mine, theirs)):
             return address if is_last or is_common or not theirs.is_disordered else None
     address, newest = ranked[0][1]
     if not is_last or (is_whole and not is_older(newest)) or (mine.is_lacking and not newest.is_lacking):

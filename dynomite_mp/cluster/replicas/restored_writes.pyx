@@ -102,6 +102,7 @@ cdef void restore_one(WriteTable table, uint64_t place, bint is_sure) noexcept n
     entry.flags = recent.flags
     if not is_write:
         entry.flags |= ENTRY_COPIED
+        bucket.boundary = max(bucket.boundary, recent.stamp)
     elif recent.is_over and table.is_less(entry.over_stamp, entry.over_writer, recent.stamp, recent.writer):
         entry.over_stamp, entry.over_writer = recent.stamp, recent.writer
 

@@ -67,7 +67,9 @@ cdef struct Entry:                  # half a cache line
 cdef struct Bucket:                 # a cache line, and its entries behind it
     uint64_t floor                  # stamps up to this one may have been forgotten
     uint64_t[WAYS] hashes           # 0: free
-    Entry[WAYS + 1] entries         # one is not used: two share a cache line
+    Entry[WAYS] entries             # two share a cache line
+    uint64_t boundary               # the highest of a key that was copied: it outlasts the recent writes
+    uint64_t[3] unused
 
 
 cdef struct Recent:
@@ -179,7 +181,7 @@ cdef class WriteTable:
     cdef void was_shipped(self, uint64_t hash, const WriteId* id, uint64_t stamp, bint is_over,
                           bint is_further) noexcept nogil
     cdef bint is_above_writes(self, const Entry* entry, uint64_t stamp, uint16_t writer) noexcept nogil
-    cdef uint64_t boundary_of(self, const Entry* entry) noexcept nogil
+    cdef uint64_t boundary_of(self, const Bucket* bucket, const Entry* entry) noexcept nogil
     cdef uint64_t newest_of(self, uint64_t hash, uint32_t dc_mark, bint is_own, uint64_t most) noexcept nogil
     cdef const Recent* before(self, uint64_t* at, uint64_t* reached, uint64_t* horizon) noexcept nogil
     cdef uint64_t newest_gone(self, uint64_t reached) noexcept nogil

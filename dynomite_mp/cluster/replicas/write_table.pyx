@@ -146,6 +146,7 @@ cdef class WriteTable:
             return
         for i in range(count * 2):
             self.buckets[i].floor = buckets[i & (count - 1)].floor
+            self.buckets[i].boundary = buckets[i & (count - 1)].boundary
         for i in range(count):
             for way in range(WAYS):
                 if buckets[i].hashes[way] == 0:
@@ -208,7 +209,7 @@ cdef class WriteTable:
             return self.note_whole(entry, writer, stamp)
         if klass == WRITE_OVERWRITE:
             return self.note_late(entry, writer, id.sequence, stamp)
-        if coming and (is_below and coming == COMES_AGAIN or stamp <= self.boundary_of(entry)):
+        if coming and (is_below and coming == COMES_AGAIN or stamp <= self.boundary_of(bucket, entry)):
             return NOTE_SKIP_AND_COPY               # it may be in the value without being known
         if klass != WRITE_COMMUTE or (entry.family != FAMILY_NONE and entry.family != family):
             family = FAMILY_MIXED
@@ -289,8 +290,8 @@ cdef class WriteTable:
             return stamp > reach_of(recent)
         return not self.is_less(stamp, writer, recent.stamp, recent.writer)
 
-    cdef uint64_t boundary_of(self, const Entry* entry) noexcept nogil:
-        """Up to this stamp a copied value may have writes that were not told with it; 0 where that is forgotten."""
+    cdef uint64_t boundary_of(self, const Bucket* bucket, const Entry* entry) noexcept nogil:
+        """Up to this stamp a copied value may have writes that were not told with it."""
         cdef uint64_t at = entry.recent if entry.flags & ENTRY_COPIED else 0
         cdef Recent* recent
         while at and at + self.recent_mask >= self.kept.recent_count:
@@ -298,7 +299,7 @@ cdef class WriteTable:
             if recent.writer == BOUNDARY:
                 return recent.stamp
             at = 0 if recent.back in (0, GONE) else at - recent.back
-        return 0
+        return bucket.boundary if entry.flags & ENTRY_COPIED else 0
 
     cdef uint64_t newest_of(self, uint64_t hash, uint32_t dc_mark, bint is_own, uint64_t most) noexcept nogil:
         """The highest stamp, at most so high, of a key's writes of this datacenter, or of the others. Where some are
@@ -719,6 +720,7 @@ cdef class WriteTable:
         entry.recent = 0
         if horizon:
             self.remember(entry, BOUNDARY, 0, horizon)
+            bucket.boundary = max(bucket.boundary, horizon)
         self.remember_all(entry, others, other_stamps if len(other_stamps) == len(others) else [0] * len(others))
         self.remember_all(entry, ids, stamps if len(stamps) == len(ids) else [stamp] * len(ids))
 

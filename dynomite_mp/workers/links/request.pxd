@@ -83,7 +83,7 @@ cdef struct Request:              # four cache lines, in the order in which they
     uint8_t is_forwarded            # asked by another datacenter: no copies to others
     uint8_t is_forced               # a read that a replica has to take, whatever it lacks
     uint8_t is_lead_asked           # by a peer: execute it as the key's lead
-    uint8_t is_lead_open            # executed here and not finished: counted under lead_epoch
+    uint8_t is_lead_open            # executed here and not finished: counted under lead_epoch; see PASSED_ON
     uint8_t lead_epoch
     uint8_t is_patient              # waits for silent racks: what the others have may be old
     # the replies of other racks to a write here;

@@ -128,7 +128,7 @@ class ReplicationWorker(Worker):
         self._meet_all_nodes()
         self._place = KnownPlace(self.calls, has_gossip=config.enable_gossip, most_ms=config.catch_up_max_ms)
         self.returning = self._way_back()
-        self.repairs = Repairs(context, self.calls, self.copies, self.hints, self.warm_up.is_whole)
+        self.repairs = Repairs(context, self.calls, self.copies, self.hints, self.warm_up.is_whole, self._lagging)
         journals = context.port.journals
         self._unfinished = UnfinishedKeys(journals, lambda: chain(self.copies.left(), self.repairs.doubted))
         self._answers: set[asyncio.Task[None]] = set()
@@ -349,6 +349,10 @@ class ReplicationWorker(Worker):
         reached = {link.node.dc for link in self._mesh.links if link.is_up}
         oldest_ms = max((lag[2] for dc, lag in self._path.lags().items() if dc in reached), default=0)
         return oldest_ms if oldest_ms > LAG_MS else 0
+
+    def _lagging(self) -> list[str]:
+        """The datacenters for which a write has waited for longer than is usual, whether they answer or not."""
+        return [dc for dc, lag in self._path.lags().items() if lag[2] > LAG_MS]
 
     def _tell_compared(self, keys: list[bytes]) -> None:
         for worker in range(self.config.io_workers):

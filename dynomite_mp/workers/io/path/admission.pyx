@@ -224,6 +224,8 @@ cdef class Admission:
         cdef int verdict
         if request.marks & EXTENSION_FIRST and request.key_hash:
             self.compare_before(request, p, n)
+        if request.is_lead_open and request.is_foreign:
+            self.unsure.note_passing(request)
         verdict = self.note(request, row, p, n)
         if verdict <= NOTE_APPLY_AND_COPY:
             return NOTE_APPLY

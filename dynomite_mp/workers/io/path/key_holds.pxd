@@ -68,6 +68,7 @@ cdef class KeyHolds:
     cdef KeyHold last_hold          # in which the last write came to wait,
     cdef Request* last_held         # and that one; not counted
 
+    cdef int passing_flag(self, bytes key) except -1
     cdef bint is_busy(self, bytes key) noexcept
     cdef bint is_mine(self, bytes key) noexcept
     cdef told(self, bytes key, found)

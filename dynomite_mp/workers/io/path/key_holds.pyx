@@ -49,6 +49,7 @@ from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, TAKEN, Da
 from dynomite_mp.workers.links.request cimport REQUEST_ANSWERED, Request, Slot, request_new, request_release
 from dynomite_mp.workers.links.target_conn cimport oldest_asked
 
+from dynomite_mp.cluster.replicas.key_sources import PASSING
 from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
@@ -95,7 +96,7 @@ cdef class KeyHolds:
         self.staleness = staleness
         self.outcomes = outcomes
         self.fanout = fanout
-        self.holds = {}
+        self.holds = unsure.held
         self.draining = []
         self.applying = {}
 
@@ -247,7 +248,12 @@ cdef class KeyHolds:
         if found is None:
             return None
         stamp, origin, flags, ids, over_stamp, over_origin, *rest = found
-        return stamp, origin, flags | self.is_busy(key), ids, (over_stamp, over_origin), *rest
+        return stamp, origin, flags | self.is_busy(key) | self.passing_flag(key), ids, (over_stamp, over_origin), *rest
+
+    cdef int passing_flag(self, bytes key) except -1:
+        """Of a held key: PASSING while old writes from before the hold may be on their way to the other racks."""
+        cdef KeyHold hold = self.holds.get(key)
+        return PASSING if hold is not None and self.unsure.passing[order_bucket(hold.token)] else 0
 
     cdef bint is_busy(self, bytes key) noexcept:
         """Whether a write of the key is on its way to the datastore by other connections than a copy's reads take."""

@@ -306,8 +306,8 @@ cdef class LeaderCommands:
         cdef int taken
         cdef int count = 0
         cdef bint is_probed = row.effect == EFFECT_KEYS or row.access != ACCESS_WRITE  # a read: it is published
-        if row.access != ACCESS_WRITE and self.unsure.mends.lacks(key_of(self.protocol, p, n)):
-            self.answers.fail(request, E_NOT_LEAD)  # it leads since another one was asked; it is due again when copied
+        if row.access != ACCESS_WRITE and self.unsure.awaits_copy(key_of(self.protocol, p, n)):
+            self.answers.fail(request, E_NOT_LEAD)  # it is due again
             return TAKEN
         if row.effect == EFFECT_EXPIRE_AT or is_probed:
             request_scan_reset(&scan)

@@ -65,6 +65,7 @@ cdef class Shipping:
     cdef void close_lead(self, Request* request) noexcept:
         """It has left nothing undone here."""
         if request.is_lead_open:
+            self.unsure.note_passed(request)
             request.is_lead_open = False
             self.open_leads[request.lead_epoch] -= 1
 

@@ -9,8 +9,13 @@ from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.stamps cimport Stamps
+from dynomite_mp.workers.io.path.write_order cimport ORDER_BUCKETS
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
+
+
+cdef enum:
+    PASSED_ON = 2                   # Request.is_lead_open: it is counted in `passing` too
 
 
 @cython.final
@@ -22,6 +27,8 @@ cdef class UnsureKeys:
     cdef Leads leads
     cdef KeyJournal wanted          # keys that their leads are to publish
     cdef KeyMends mends
+    cdef dict held                  # keys that wait for a copy (key_holds)
+    cdef uint32_t[ORDER_BUCKETS] passing    # late writes of other datacenters that this lead has, and other racks not
     cdef int noted                  # keys in the journal of those that are wanted
     cdef bint mending               # keys may be due
     cdef uint64_t refused_ns        # when the datastore last took no value
@@ -37,10 +44,13 @@ cdef class UnsureKeys:
     cdef int mend_keys(self, const CommandRow* row, Request* request, const char* p, size_t n, int reason) except -1
     cdef int mend_key(self, uint32_t token, bytes key, int reason, Request* request=*) except -1
     cdef bint publishes(self, uint32_t token, bytes key, int reason, Request* request=*) except -1
+    cdef void note_passing(self, Request* request) noexcept
+    cdef void note_passed(self, const Request* request) noexcept
     cdef bint has_crossed(self, Request* request, int reason) noexcept
     cdef int now_wanted(self, bytes key, bint is_new) except -1
     cdef int publish_copied(self, uint32_t token, bytes key) except -1
     cdef bint publishes_to(self, Request* request, bytes node, const char* p, size_t n) except -1
+    cdef bint awaits_copy(self, bytes key) except -1
     cdef bint takes_late(self, Request* request) except -1
     cdef bint is_fresh(self, Request* request) noexcept
     cdef bint keeps_own(self, Request* request, const char* p, size_t n) except -1

@@ -32,6 +32,7 @@ from dynomite_mp.workers.io.path.codes cimport ALL_RACKS, REASON_DOUBT
 from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.stamps cimport Stamps
+from dynomite_mp.workers.io.path.write_order cimport order_bucket
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport UNFIT_KIND, Request, untold_racks
 
@@ -51,6 +52,7 @@ cdef class UnsureKeys:
         self.stamps = stamps
         self.leads = leads
         self.mends = KeyMends()
+        self.held = {}
 
     cdef int note_late(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         """The keys of a write that leaves now and has waited here: the journal may take them for settled."""
@@ -173,6 +175,17 @@ cdef class UnsureKeys:
             else ALL_RACKS, self.has_crossed(request, reason)))
         return not is_lead_lacking                  # what the lead lacks, the others have
 
+    cdef void note_passing(self, Request* request) noexcept:
+        """This lead is to execute a write of another datacenter. An old one is not among those that a copy has to
+        contain, so no copy is read until the other racks have it."""
+        if request.is_lead_open != PASSED_ON and request.stamp + LATE < self.stamps.clock.last:
+            request.is_lead_open = PASSED_ON
+            self.passing[order_bucket(request.token)] += 1
+
+    cdef void note_passed(self, const Request* request) noexcept:
+        if request.is_lead_open == PASSED_ON:
+            self.passing[order_bucket(request.token)] -= 1
+
     cdef bint has_crossed(self, Request* request, int reason) noexcept:
         """Whether it is a write of another datacenter that has met newer ones here. How late these come is noted."""
         cdef uint32_t mark = request.id.origin_worker >> 16 if request != NULL and request.is_foreign else 0
@@ -213,6 +226,11 @@ cdef class UnsureKeys:
             return False
         self.copy_keys(request, p, n, COPY_REFUSED_THERE)
         return True
+
+    cdef bint awaits_copy(self, bytes key) except -1:
+        """Whether this node is not to publish a key yet. Of one that is held the value would be read before the writes
+        that wait, and would count as published behind them."""
+        return self.mends.lacks(key) or key in self.held
 
     cdef bint takes_late(self, Request* request) except -1:
         """Whether this node leads the key of an overwrite that comes behind newer writes, so that these come first for

@@ -53,6 +53,7 @@ APPLY_BYTES: Final = 65536  # of one KEY_APPLY; a larger value goes alone
 TRY_S: Final = 4.0  # a key that cannot be copied is tried again for so long
 WHOLE_S: Final = 0.5  # the same where a copy may lose nothing: a key that is written all the time is compared again
 RETRY_S: Final = 0.02
+PASS_S: Final = 0.005
 ARRIVE_S: Final = 0.3  # for writes that this node has to reach the others, those of another datacenter too
 TRY_AGAIN_S: Final = (0.5, 1, 2, 4, 8, 16, 32, 64)  # a copy that failed, though nobody waits for it
 REFUSALS_MOST: Final = 3  # of a value by the own datastore, which will not take it later either
@@ -269,7 +270,7 @@ class KeyCopies:
                 tried = failed = left[: self._portion.size]
                 try:
                     failed, why = await self._attempt(tried, is_last=time_s > end_s - try_s / 2)
-                except (CallError, TimeoutError) as problem:
+                except (CallError, UnknownError, TimeoutError) as problem:
                     why = str(problem) or "an io worker does not answer"
                 took_s, has_copied = asyncio.get_running_loop().time() - time_s, len(failed) < len(tried)
                 self._portion.note(took_s, has_copied)
@@ -317,6 +318,7 @@ class KeyCopies:
                 self._io(index).key_hold(copy_id, keys)
             async with asyncio.timeout(HELD_S):
                 await batch.all_held.wait()
+            await self._let_pass(batch)
             values, why = await self._fetch_held(batch, is_last=is_last)
             if values:
                 await self._apply(copy_id, batch, values)
@@ -333,6 +335,16 @@ class KeyCopies:
             del self._batches[copy_id]
             for index in range(self._io_workers):
                 self._io(index).key_release(copy_id)
+
+    async def _let_pass(self, batch: _Batch) -> None:
+        """Until the sources have the old writes that this node has passed on to them; else a key is tried again."""
+        end_s = asyncio.get_running_loop().time() + ARRIVE_S
+        left = [key for key, mine in batch.held.items() if mine.is_passing]
+        while left and asyncio.get_running_loop().time() < end_s:
+            await asyncio.sleep(PASS_S)
+            left = [key for key, mine in (await self.known(left)).items() if mine.is_passing]
+        for key in left:
+            del batch.held[key]
 
     def _note_refusal(self, key: bytes, error: bytes) -> None:
         fate = self._dialect.fate(error)
@@ -369,6 +381,7 @@ class KeyCopies:
         earlier = self.sources.earlier()
         wanted: dict[str, list[bytes]] = {}
         followers: dict[str, list[bytes]] = {}
+        of_whole: set[bytes] = set()  # their source may skip a write before it is read, as this node has
         why = "no source answers"
         for key, mine in held.items():
             terms = self._terms.get(key, PLAIN)
@@ -392,6 +405,8 @@ class KeyCopies:
                 why = "its sources lack recent writes" if offers.get(key) else why
             else:
                 wanted.setdefault(address, []).append(key)
+                if not dict(offers[key])[address].is_lacking:
+                    of_whole.add(key)
         await self._order.tell(followers, held)
         values: dict[bytes, KeyValue] = {}
         found = await asyncio.gather(
@@ -407,7 +422,8 @@ class KeyCopies:
                 values.update(
                     (key, value)
                     for key, value in outcome.items()
-                    if (is_last and not self._loses_nothing(key)) or is_contained(held[key], value.known)
+                    if ((is_last and not self._loses_nothing(key)) or is_contained(held[key], value.known))
+                    and not (value.known.is_lacking and key in of_whole)
                 )
         for key, value in values.items():
             self._order.note(key, held[key], value.known)

@@ -12,10 +12,11 @@ Invariants: a key is only called divergent if two looks, some time apart, saw th
 still; one in doubt (`needs_proof`) is only called equal if two looks saw the same, as replicas are not read at the same
 moment, or if its last write is so old that one tells as much, and if all have had the same writes: one too many and
 one too few look equal; a peer that cannot be asked is left out, named in
-`left_out`, and the others go on.
+`left_out`, and the others go on; no datacenter takes the value of another while a queue between them is long.
 """
 
 import asyncio
+import contextlib
 import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
@@ -33,12 +34,13 @@ from dynomite_mp.cluster.replicas.comparison import (
     are_equal,
     have_settled,
     judgement,
+    judgement_apart,
     may_be_chance,
     stood_still,
     windows,
 )
 from dynomite_mp.errors import DynomiteError
-from dynomite_mp.workers.replication.calls import CNodeError
+from dynomite_mp.workers.replication.calls import CNodeError, UnknownVerbError
 from dynomite_mp.workers.replication.repair.key_trees import BEING_FILLED, KeyTrees, state_of_row
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -98,6 +100,9 @@ class Found:
     settled: list[bytes] = field(default_factory=list)
     """Keys whose replicas all hold the same: found so, with proof where that is needed, or mended."""
 
+    put_off: set[bytes] = field(default_factory=set)
+    """Keys that differ, of which each datacenter was judged by itself."""
+
     @property
     def keys_left(self) -> int:
         return self.keys_differing - self.keys_mended
@@ -123,6 +128,7 @@ class KeyMending:
         self.peers = {peer.address: peer for peer in peers}
         self._local = local
         self._replicas = sorted([local, *peers], key=lambda peer: peer.place)
+        self._datacenter_of = {replica.address: replica.place[0] for replica in self._replicas}
         self._trees = trees
         self._calls = calls
         self._token_of = token_of
@@ -172,6 +178,7 @@ class KeyMending:
 
     async def _judged(self, different: Mapping[bytes, States], *, is_restless: bool = False) -> dict[bytes, Judgement]:
         """Those of them that have stale replicas; what the others are is not proven."""
+        are_apart = await self._are_apart({address for seen in different.values() for address in seen})
         states = await self._states(list(different)) if different else {}
         found = {
             key: judgement(states[key], self.lacking, is_restless=is_restless or not stood_still(seen, states[key]))
@@ -179,7 +186,36 @@ class KeyMending:
         }
         divergent = {key: judged for key, judged in found.items() if judged.stale}
         self.found.unproven += [key for key in different if key not in divergent]
-        return divergent
+        if not are_apart:
+            return divergent
+        self.found.put_off.update(divergent)
+        return {
+            key: judgement_apart(self._by_datacenter(states[key]), self.lacking, is_restless=judged.is_restless)
+            for key, judged in divergent.items()
+        }
+
+    async def _are_apart(self, replicas: Collection[str]) -> bool:
+        """Whether old writes may be on their way between the datacenters of these replicas. Keys in doubt are compared
+        again when a silent replica is back, so for them its queue is waited for as well."""
+        datacenters = {self._datacenter_of[address] for address in replicas}
+        if len(datacenters) < 2:
+            return False
+        told = await asyncio.gather(*(self.attempt(address, self._lagging_at(address)) for address in replicas))
+        awaited = [self._datacenter_of[address] for address in self.found.silent] if self._needs_proof else []
+        return any(not datacenters.isdisjoint(names or ()) for names in (*told, awaited))
+
+    async def _lagging_at(self, address: str) -> Any:
+        if address == self._local.address:
+            return await self._trees.verbs()["lagging"]()
+        with contextlib.suppress(UnknownVerbError):
+            return await self.call(address, "lagging")
+        return ()
+
+    def _by_datacenter(self, states: States) -> list[States]:
+        found: dict[str, States] = {}
+        for address, state in states.items():
+            found.setdefault(self._datacenter_of[address], {})[address] = state
+        return list(found.values())
 
     async def _unlike(self, keys: Mapping[bytes, States], rest: int = SETTLED_STAMPS) -> dict[bytes, States]:
         """Those whose replicas may not have had the same writes; the latest of these, by `rest`, do not count."""
@@ -244,17 +280,18 @@ class KeyMending:
         self, datacenter: str, divergent: Mapping[bytes, Judgement]
     ) -> dict[tuple[str, tuple[str, ...], bool], list[bytes]]:
         """Keys by (stale replica in this datacenter, from where it copies them, whether it loses nothing by that)."""
-        places = {replica.address: replica.place for replica in self._replicas}
         groups: dict[tuple[str, tuple[str, ...], bool], list[bytes]] = {}
         for key, found in divergent.items():
             token = self._token_of(key)
             fresh = tuple(
                 replica.address
                 for replica in self._replicas
-                if replica.address not in found.evicted.union(found.stale) and token in replica.ranges
+                if replica.address not in found.evicted.union(found.stale)
+                and token in replica.ranges
+                and (replica.place[0] == datacenter or not found.is_apart)
             )
             for address in found.stale:
-                if places[address][0] == datacenter:
+                if self._datacenter_of[address] == datacenter:
                     groups.setdefault((address, fresh, address not in found.gives_up), []).append(key)
         return groups
 

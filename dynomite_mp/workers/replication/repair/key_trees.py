@@ -6,6 +6,7 @@
                  --call key_looks(keys)------------> the same of single keys, now, with the stamps of their last writes
                  --call key_states(keys)-----------> the same with the ids of these writes
                  --call key_sums(keys, bounds)-----> sums of these ids
+                 --call lagging()------------------> the datacenters for which writes have waited here for long
 
 What it is not: it compares nothing (comparison.py).
 
@@ -124,6 +125,7 @@ class KeyTrees:
         self._is_whole = is_whole
         self._known: dict[str, KnownTree] = {}
         self.keys_read = 0
+        self.lagging: Callable[[], Iterable[str]] = tuple  # names of datacenters
 
     def verbs(self) -> dict[str, Callable[..., Awaitable[Any]]]:
         """For the table of a PeerCalls."""
@@ -135,7 +137,11 @@ class KeyTrees:
             "key_states": self.key_states,
             "key_sums": self.key_sums,
             "forget_tree": self.forget,
+            "lagging": self._say_lagging,
         }
+
+    async def _say_lagging(self) -> list[str]:
+        return list(self.lagging())
 
     # ---- reading the datastore
 

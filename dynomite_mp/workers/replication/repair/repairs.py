@@ -31,8 +31,9 @@ DOUBT_S, DOUBT_MAX_S = 0.5, 60.0  # until keys in doubt are looked at again
 
 class Repairs:
     """Comparisons on request and in rounds, and read repair; their verbs join the table of `calls`. `is_whole` says by
-    its identity whether the datastore may be compared; `tell_compared` gets keys of which their lead knew nothing,
-    `tell_settled` those that a killed io worker was writing, once all replicas hold the same.
+    its identity whether the datastore may be compared, `lagging` for which datacenters this node's queue is long;
+    `tell_compared` gets keys of which their lead knew nothing, `tell_settled` those that a killed io worker was
+    writing, once all replicas hold the same.
 
     `reads`, `unheard` and `doubted` are single keys that may differ: the replicas of a read answered differently; their
     lead is to publish them and does not know them; a killed io worker was writing them."""
@@ -44,6 +45,7 @@ class Repairs:
         copies: KeyCopies,
         hints: HintLanes,
         is_whole: Callable[[bytes], bool],
+        lagging: Callable[[], Collection[str]],
     ) -> None:
         config = context.config
         tag = config.hash_tag or None
@@ -60,6 +62,7 @@ class Repairs:
         self.tell_settled: Callable[[list[bytes]], None] = lambda _keys: None
         slab = self._slab = context.port.slab
         trees = KeyTrees(lambda: StoreClient(context.datastore, context.dialect), token_of, copies.known, is_whole)
+        trees.lagging = lagging
         calls.handlers.update(trees.verbs())
         settings = RepairSettings(config.anti_entropy_interval_ms, config.repair_rate)
         self.rounds = RepairRounds(settings, slab, trees, calls, token_of, self._mend)
@@ -87,9 +90,10 @@ class Repairs:
         self._slab.count("read_repair_keys_mended", found.keys_mended)
 
     def _let_publish(self, keys: list[bytes], found: Found) -> None:
-        """A replica that has not answered may be the only one that has a key: its lead will ask again."""
+        """A replica that has not answered, or another datacenter, may be the only one that has a key: its lead will ask
+        again."""
         if not found.silent:
-            self.tell_compared(keys)
+            self.tell_compared([key for key in keys if key not in found.put_off])
 
     def _look_again(self, keys: list[bytes], found: Found) -> None:
         """Until all replicas have answered, and are equal."""
