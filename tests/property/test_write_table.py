@@ -314,6 +314,17 @@ def test_what_may_be_in_a_copy_without_being_known_is_not_applied_when_it_comes_
     assert entry is not None and entry[2] == 0
 
 
+def test_that_holds_when_the_recent_writes_of_the_copy_are_forgotten() -> None:
+    source, copy = WriteTable(5), WriteTable(0, recents=64)
+    for sequence, stamp in enumerate((10, 20, 30, 40), 1):
+        source.note_key(b"k", COMMUTE, (1, 2, 3, sequence), stamp)
+    copy.put(b"k", *source.entry(b"k", 1, 0, 1))  # type: ignore[misc]
+    for number in range(200):
+        copy.note_key(b"other", COMMUTE, (2, 1, 0, 1 + number), 100 + number)
+    assert copy.note_key(b"k", COMMUTE, (1, 2, 3, 2), 20, is_resent=True) == NOTE_SKIP_AND_COPY
+    assert copy.note_key(b"k", COMMUTE, (7, 1, 0, 1), 41, is_resent=True) == NOTE_APPLY
+
+
 def test_a_published_value_makes_up_for_any_order_but_not_for_what_is_newer() -> None:
     table = WriteTable(1)
     assert table.note_key(b"k", ORDERED, (1, 1, 0, 1), 100) == NOTE_APPLY

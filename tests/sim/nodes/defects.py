@@ -19,12 +19,15 @@ from dynomite_mp.workers.replication.catch_up.warm_up import WarmUp
 from dynomite_mp.workers.replication.cut_links import CutLinks
 from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.hint_lane import HintLane
+from dynomite_mp.workers.replication.key_copies.copies import KeyCopies
 from dynomite_mp.workers.replication.leader_handover import Leadership
+from dynomite_mp.workers.replication.repair.key_mending import KeyMending
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 from tests.sim.mutants import mutant
 
 BACK = ("node-stopped", "datastore-hurt", "node-killed")
 BROUGHT = ("read-while-writes-are-brought",)
+LAGS = ("far-lags-beyond-memory",)
 KILLED = ("process-killed", "node-killed")
 
 
@@ -136,3 +139,13 @@ def _(right: Any) -> Any:
 @mutant("starting_is_equal", "a replica that starts is not compared", ("doubt-outlasts-start",), Repairs, "_look_again")
 def _(right: Any) -> Any:
     return lambda self, keys, found: right(self, keys, replace(found, unfilled=set()))
+
+
+@mutant("lag_ignored", "a datacenter takes the value of one whose writes still wait", LAGS, KeyMending, "_are_apart")
+def _(right: Any) -> Any:
+    return lambda self, replicas: right(self, ())
+
+
+@mutant("copy_overtakes", "a lead copies before its writes arrive", ("old-writes-pass-a-copy",), KeyCopies, "_let_pass")
+def _(right: Any) -> Any:
+    return lambda self, batch: right(self, replace(batch, held={}))

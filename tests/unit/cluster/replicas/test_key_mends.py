@@ -150,6 +150,15 @@ def test_what_nobody_has_is_not_waited_for() -> None:
     assert not mends.lacks(b"k")
 
 
+def test_a_comparison_says_nothing_of_a_write_that_is_skipped_behind_it() -> None:
+    mends = KeyMends()
+    mends.want(b"k", 7, 0)
+    mends.compared(b"k", 0)
+    mends.want(b"k", 7, 1, is_lacking=True)
+    assert mends.lacks(b"k")
+    assert not mends.is_compared(b"k")
+
+
 def test_a_key_is_due_once_however_often_its_time_has_changed() -> None:
     mends = KeyMends()
     for number in range(3):

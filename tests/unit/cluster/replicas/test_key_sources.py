@@ -210,3 +210,11 @@ def test_a_skipped_write_is_copied_from_who_has_forgotten_the_key() -> None:
     assert choose(mine, offers, is_last=False) is None
     assert choose(mine, offers, is_last=True) == choose(mine, offers, is_last=False, is_judged=True) == "a"
     assert choose(Known(stamp=5, ids=frozenset({1})).lacking(), offers, is_last=True) is None
+
+
+def test_a_source_is_to_get_an_old_overwrite_that_was_skipped_here() -> None:
+    mine = Known(9, flags=LACKING, overwrite=(4, 1))
+    assert choose(mine, [("a", Known(9))], is_last=False) is None
+    assert choose(mine, [("a", Known(9)), ("b", Known(9, overwrite=(4, 1)))], is_last=False) == "b"
+    assert choose(mine, [("a", Known(9, horizon=5))], is_last=False) == "a", "it may have had it"
+    assert choose(mine, [("a", Known(9))], is_last=True) == "a"

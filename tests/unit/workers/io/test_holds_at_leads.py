@@ -7,6 +7,8 @@ import msgpack
 import pytest
 import pytest_asyncio
 
+from dynomite_mp.proto.dnode.frames import ExtensionFields, pack_extension
+from dynomite_mp.proto.dnode.header import EXTENSION_LEAD
 from dynomite_mp.proto.redis.requests import request
 from tests.unit.workers.io.replica_stage import ReplicaStage
 from tests.unit.workers.io.test_published_values import OrderingStage
@@ -77,3 +79,17 @@ async def test_the_value_that_a_held_write_makes_is_read_behind_it(stage):
     await sent(stage, "SUNIONSTORE", "union", "held")
     assert stage.path.holds.apply_key(1, b"held", None, COPY)
     assert await executed(stage, 3) == [b"SET", b"SUNIONSTORE", b"DUMP"]
+
+
+async def test_a_held_key_is_published_behind_its_copy(stage):
+    stage.path.holds.hold_keys(1, [b"held"])
+    asking = await stage.asking_peer()
+    for key in ("held", "other"):
+        asking.send(request("EXISTS", key), pack_extension(ExtensionFields(flags=EXTENSION_LEAD)))
+        assert (await asking.reply()).payload == b":1\r\n"
+    assert (await stage.store.request())[1] == [b"EXISTS", b"other"]
+    assert stage.path.holds.apply_key(1, b"held", None, COPY)
+    while (words := (await stage.store.request())[1]) != [b"SET", b"held", b"7"]:
+        assert b"held" not in words
+    while (await stage.store.request())[1] != [b"EXISTS", b"held"]:
+        pass

@@ -190,6 +190,24 @@ def test_a_datacenter_is_mended_when_those_before_it_are(monkeypatch: pytest.Mon
     assert (found.keys_left, [address for address, _, _ in cluster.mended]) == (0, [near, far])
 
 
+@pytest.mark.parametrize("lagging", [0, 1, 2])
+def test_datacenters_mend_only_their_own_racks_while_writes_wait_between_them(
+    monkeypatch: pytest.MonkeyPatch, lagging: int
+) -> None:
+    cluster = Cluster(monkeypatch, third="dc2")
+    (key,) = own_keys(cluster, 1)
+    own, near, far = holders = cluster.holders(key)
+    own.held[key], near.held[key], far.held[key] = KeyState(1, stamp=5), KeyState(2, stamp=6), KeyState(3, stamp=7)
+    holders[lagging].lagging = lambda: ["dc1" if holders[lagging] is far else "dc2"]
+    found = cluster.run()
+    assert [trees.held[key].digest for trees in holders] == [2, 2, 3]
+    assert (found.put_off, found.keys_left, found.settled) == ({key}, 1, [])
+    holders[lagging].lagging = lambda: ["dc3"]
+    found = cluster.run()
+    assert [trees.held[key].digest for trees in holders] == [3, 3, 3]
+    assert (found.put_off, found.keys_left) == (set(), 0)
+
+
 def test_who_lacks_something_is_known_by_replica_and_by_datacenter() -> None:
     nodes = [
         Node(dc, rack, f"10.{dc[2]}.{rack[1]}.1", 8101, (0,), is_local=(dc, rack) == ("dc1", "r1"))
