@@ -71,6 +71,7 @@ cdef class PollSet:
     cdef void count_source(self, Conn conn, int requests) noexcept
     cdef void end_window(self) noexcept
     cdef int one_turn(self, int wait_ms) except -1
+    cdef void put_first(self, int count) noexcept
     cdef int serve_events(self, int count) except -1
     cdef int serve_ready(self) except -1
     cdef int guarded_feed(self, Conn conn) except -1
@@ -97,6 +98,7 @@ cdef class Conn:
     cdef bint keeps_sent            # sent bytes stay in outbuf until the subclass consumes them
     cdef size_t kept                # of the bytes in outbuf: sent
     cdef size_t withheld            # of those at its end: not to be sent yet
+    cdef bint goes_first            # after a pause it is read before the others: see put_first
     cdef bint reads_much            # the last read filled the room it had: give the next one more
     cdef uint64_t window            # of PollSet, in which it asked for something last
     cdef uint64_t bytes_in

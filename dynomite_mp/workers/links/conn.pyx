@@ -92,6 +92,7 @@ cdef enum:
     STALL_NS = 400000000            # less than what others take for silence
     ASKING_NS = 100000000           # so long after its last request a source is expected to ask again
     WINDOW_NS = 1000000             # so long sources are counted before the next rest is set
+    PAUSE_NS = 5000000              # without a turn: so long that a client may have asked twice meanwhile
     RESTING_SOURCES = 16            # fewer are served as they come
     REST_NS_PER_SOURCE = 1250       # a small part of what one round of all of them takes
     REST_NS_PER_REQUEST = 500
@@ -235,6 +236,8 @@ cdef class PollSet:
         started = self.read_clock()
         self.turns += 1
         if started - self.window >= WINDOW_NS:
+            if started - self.window >= PAUSE_NS:
+                self.put_first(count)
             self.end_window()
         if self.stall_ns and started > self.beat_ns + self.stall_ns:
             self.stalled(self.beat_ns)
@@ -289,6 +292,19 @@ cdef class PollSet:
         self.beat_ns = self.read_clock()
         if self.stall_ns and self.beat_ns > before + self.stall_ns:
             self.stalled(before)
+
+    cdef void put_first(self, int count) noexcept:
+        """Epoll names sockets by their first byte, which says nothing of those behind it. A write that another node has
+        acknowledged meanwhile must not be overtaken by what its client has asked next, here or by way of a third node.
+        """
+        cdef int i, first = 0
+        cdef epoll_event event
+        for i in range(count):
+            if (<Conn>self.events[i].data.ptr).goes_first:
+                event = self.events[first]
+                self.events[first] = self.events[i]
+                self.events[i] = event
+                first += 1
 
     cdef int serve_events(self, int count) except -1:
         cdef int i

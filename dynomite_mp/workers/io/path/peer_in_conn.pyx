@@ -59,6 +59,7 @@ cdef class PeerInConn(SourceConn):
         self.address = address
         self.keys = keys
         self.frames_replies = True
+        self.goes_first = True
         self.version_seen = DNODE_VERSION_C
         dnode_scan_reset(&self.head)
         request_scan_reset(&self.scan)
@@ -213,6 +214,8 @@ cdef class PeerInConn(SourceConn):
                 data, self.head.data_len, &extension):
             self.group = GROUP_TYPED if extension.protocol == 3 else GROUP_BASIC
             self.asks_lead = extension.flags & EXTENSION_LEAD != 0
+            if self.asks_lead:
+                self.goes_first = False             # requests to a lead have a connection of their own
             self.asked_level = extension.flags >> EXTENSION_LEVEL_SHIFT & EXTENSION_LEVEL_MASK
             taken = self.path.handle_peer(self, p, &self.scan, self.head.type == DNODE_REQ_FORWARD, &extension)
             if extension.flags & EXTENSION_LATER and taken != HOLD:
