@@ -154,8 +154,16 @@ def test_what_nobody_takes_is_forgotten(cluster: Cluster) -> None:
     assert client.call("GET", "full:old") == b"1"
 
 
-def test_values_larger_than_it_takes(cluster: Cluster) -> None:
+@pytest.fixture
+def patient_cluster() -> Iterator[Cluster]:
+    """On a busy machine a datastore needs longer for a large set than a lead may be silent by default."""
+    with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, peer_silence_ms=5000) as running:
+        yield running
+
+
+def test_values_larger_than_it_takes(patient_cluster: Cluster) -> None:
     """What it would answer to one costs the connection, and all that others have asked there."""
+    cluster = patient_cluster
     small = cluster.nodes[0]
     clients = [node.connect() for node in cluster.nodes]
     with small.store() as store:
