@@ -20,7 +20,8 @@ Invariants:
   before it has published what it has to;
 - an io worker that has stood still leads only when this has been said of the time since: others may lead meanwhile;
 - a node that does not answer for GRACE_S is taken for dead and not waited for, unless a third one says that it has
-  writes for this one (cut_links);
+  writes for this one (cut_links), or another rack leads all keys of this one: that has what the dead one executed, and
+  this one may not;
 - what was said is said again now and then: a node may have lost the connection for a moment. Those without keys of
   this one hear that in turn, so that it costs the same in any cluster, unless one has asked who leads.
 """
@@ -77,6 +78,7 @@ class Leadership:
         self._others: tuple[str, ...] = ()  # nodes of the other racks of this datacenter
         self._neighbours: tuple[str, ...] = ()  # of its own rack: they ask it, and have nothing to agree to
         self._sharing: tuple[str, ...] = ()  # of the others, those that have keys of this one
+        self._sharing_racks: list[list[str]] = []  # the same, rack by rack
         self._unconcerned: deque[str] = deque()  # the rest of both
         self._is_routine = self._is_asked = False
         self._ready: dict[int, int] = {}  # by io worker: since when it can execute commands; 0: it cannot
@@ -119,7 +121,12 @@ class Leadership:
         own_rack = [rack.name for rack in topology.local_dc.racks].index(topology.local.rack)
         ends = {token for node in table.node_list for token in node.tokens}
         ours = [token for token in ends if table.node_list[table.owner_of(own_rack, token)].is_local]
-        owners = {table.node_list[table.owner_of(rack, token)].address for rack in range(table.racks) for token in ours}
+        self._sharing_racks = [
+            sorted({table.node_list[table.owner_of(rack, token)].address for token in ours})
+            for rack in range(table.racks)
+            if rack != own_rack
+        ]
+        owners = set[str]().union(*self._sharing_racks)
         self._sharing = tuple(address for address in self._others if address in owners)
         self._unconcerned = deque(address for address in (*self._others, *self._neighbours) if address not in owners)
         self._silent_since = {a: since for a, since in self._silent_since.items() if a in self._others}
@@ -334,17 +341,28 @@ class Leadership:
         return self._loop.time() - self._silent_since.setdefault(address, self._loop.time()) >= GRACE_S
 
     async def _has_missed(self) -> bool:
-        """Whether others hold writes for this node, or keys here are still to be copied."""
-        missed = await asyncio.gather(*(self._missed_at(address) for address in self._others))
-        return any(missed) or self._is_lacking()
+        """Whether others hold writes for this node, or may do so, or keys here are still to be copied."""
+        others = self._others
+        missed = await asyncio.gather(*(self._missed_at(address) for address in others))
+        dead = {address for address, has_some in zip(others, missed, strict=True) if has_some is None}
+        return any(missed) or await self._has_stand_in(dead) or self._is_lacking()
 
-    async def _missed_at(self, address: str) -> bool:
+    async def _has_stand_in(self, dead: set[str]) -> bool:
+        """Whether one of these may have led keys of this node, and a rack without any of them leads them all."""
+        if dead.isdisjoint(self._sharing):
+            return False
+        racks = (asyncio.gather(*map(self._leads, nodes)) for nodes in self._sharing_racks if dead.isdisjoint(nodes))
+        return any(map(all, await asyncio.gather(*racks)))
+
+    async def _missed_at(self, address: str) -> bool | None:
         """Whether that node holds writes that this one has missed, or may do so; or leads without some of this one's,
-        which it is to put in order."""
+        which it is to put in order. None: it must be dead."""
         try:
             answer: Any = await self._calls.call(address, "hints", self._local, timeout_ms=CALL_MS)
         except CallError as problem:
-            return "no such verb" not in str(problem) and not self._must_be_dead(address)
+            if "no such verb" in str(problem):
+                return False
+            return None if self._must_be_dead(address) else True
         return bool(answer[0]) or (self._owed(address) > 0 and await self._leads(address))
 
     async def _leads(self, address: str, within_ms: int = CALL_MS) -> bool:

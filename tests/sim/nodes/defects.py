@@ -105,6 +105,15 @@ def _(right: Any) -> Any:
     return all_agree
 
 
+@mutant("stand_in_ignored", "a node takes the lead from a rack that has what a dead node keeps for it",
+        ("restarted-replica-outlives-its-lead",), Leadership, "_has_stand_in")  # fmt: skip
+def _(right: Any) -> Any:
+    async def has_stand_in(self: Leadership, _dead: set[str]) -> bool:
+        return False
+
+    return has_stand_in
+
+
 @mutant("values_without_asking", "a lead is not asked for the keys that a datastore lost", ("datastore-hurt",),
         KeysFromLeads, "fetch")  # fmt: skip
 def _(right: Any) -> Any:
