@@ -381,6 +381,8 @@ def faults_on(layout: str, options: argparse.Namespace, findings: Findings) -> N
             while left:
                 name, through = left.pop(0)
                 if not is_possible(stage, name):
+                    print(f"{layout}: cannot be done here, left out: {name}", flush=True)
+                    left = [line for line in left if line[0] != name]
                     continue
                 asked = stage.cluster.nodes[:1] if through == "one" else stage.cluster.nodes
                 outcome = run(stage, name, victim_of(stage, name, asked, rng), asked, rng, keys=options.keys)
