@@ -56,6 +56,12 @@ def is_normal(node: Node) -> bool:
     return bool(node.status()["node_state"] == "NORMAL")
 
 
+def leads(node: Node) -> bool:
+    """Whether it leads now. On a busy machine a datastore may have paused before, and its node does not for a while."""
+    log = node.log()
+    return log.rfind("this node leads its share of the keys") > log.rfind("this node leads no keys")
+
+
 class Cluster:
     """Running nodes, and what is known of them without asking them."""
 
@@ -89,6 +95,12 @@ class Cluster:
                 node.wait_connected(others, timeout_s)
             else:
                 self._wait_peers(node, group, timeout_s)
+
+    def wait_leading(self) -> None:
+        """Until every node of a datacenter with several racks leads its share: that is a moment after the start."""
+        datacenters = [datacenter for datacenter, _ in self.racks]
+        nodes = [node for node in self.ours if datacenters.count(rack_of(node)[0]) > 1]
+        wait_for(lambda: all(map(leads, nodes)), 30, "all nodes to lead their share")
 
     def _wait_peers(self, node: Node, group: Sequence[Node], timeout_s: float) -> None:
         """Every io worker connects to the nodes of its datacenter, the replication process to all others."""

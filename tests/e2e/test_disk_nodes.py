@@ -27,6 +27,7 @@ def racks(*names, layout=disk_07_mixed.ONE_EACH, **settings):
 @pytest.mark.parametrize("layout", [disk_07_mixed.ONE_EACH, {"dc1": {"a": "o"}, "dc2": {"a": "o"}}], ids=["3", "2x1"])
 def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
     with racks("lmdb", layout=layout, peer_silence_ms=5000) as (cluster, _):  # a silent one is sent nothing
+        cluster.wait_leading()  # one that still asks to lead executes nothing
         first, *_, victim = cluster.nodes
         pid, before = victim.pid_of("datastore"), figures(victim)["write_requests"]
         os.kill(pid, signal.SIGSTOP)

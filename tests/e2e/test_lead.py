@@ -11,7 +11,7 @@ import hiredis
 import pytest
 
 from tests.accept.cluster_03_failover import signal_all
-from tests.accept.cluster_parts import Cluster, figures, lead_first, running_cluster
+from tests.accept.cluster_parts import Cluster, figures, lead_first, leads, running_cluster
 from tests.e2e.harness import Node, wait_for
 from tests.e2e.test_effects import cases, words_of
 
@@ -122,15 +122,9 @@ def test_one_of_those_who_want_a_lock_gets_it(cluster: Cluster) -> None:
     assert not cluster.replica_problems()
 
 
-def leads(node: Node) -> bool:
-    """Whether it leads now. On a busy machine a datastore may have paused before, and its node does not for a while."""
-    log = node.log()
-    return log.rfind("this node leads its share of the keys") > log.rfind("this node leads no keys")
-
-
 def settled_lead_first(cluster: Cluster) -> list[Node]:
     """After a start or a pause one node stands in for another, until that one leads."""
-    wait_for(lambda: all(map(leads, cluster.nodes)), 30, "all nodes to lead their share")
+    cluster.wait_leading()
     return lead_first(cluster.nodes)
 
 

@@ -9,7 +9,7 @@ from tests.e2e.harness import wait_for
 
 def test_a_watch_and_a_read_that_are_on_their_way_to_a_lead_that_ends():
     with running_cluster({"dc1": {"a": "o", "b": "o", "c": "o"}}, peer_silence_ms=5000) as cluster:
-        wait_for(lambda: all("leads its share" in node.log() for node in cluster.nodes))
+        cluster.wait_leading()
         lead, other, _ = lead_first(cluster.nodes)
         with other.connect() as beginning, other.connect() as reading:
             assert [reading.call("INCR", "k"), reading.call("WATCH", "k")] == [1, b"OK"]
