@@ -352,4 +352,9 @@ def running_cluster(
             prepare(made)
         cluster = Cluster(made)
         cluster.start()
-        yield cluster
+        try:
+            yield cluster
+        except AssertionError as error:
+            for node in cluster.ours:
+                error.add_note(node.tail(12))
+            raise

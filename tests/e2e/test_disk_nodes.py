@@ -27,8 +27,10 @@ def racks(*names, layout=disk_07_mixed.ONE_EACH, **settings):
 @pytest.mark.parametrize("layout", [disk_07_mixed.ONE_EACH, {"dc1": {"a": "o"}, "dc2": {"a": "o"}}], ids=["3", "2x1"])
 def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
     with racks("lmdb", layout=layout, peer_silence_ms=5000) as (cluster, _):  # a silent one is sent nothing
-        cluster.wait_leading()  # one that still asks to lead executes nothing
         first, *_, victim = cluster.nodes
+        cluster.wait_leading()
+        assert first.call("INCR", "before") == 1
+        cluster.wait_equal()  # the start is over: writes come to the victim
         pid, before = victim.pid_of("datastore"), figures(victim)["write_requests"]
         os.kill(pid, signal.SIGSTOP)
         with first.connect() as client:
