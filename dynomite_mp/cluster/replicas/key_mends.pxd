@@ -15,6 +15,7 @@ cdef class Mend:
     cdef bint is_wanted
     cdef bint is_compared
     cdef bint is_lacking
+    cdef bint is_overfull           # a write may be in its value twice
     cdef bint is_copying            # a copy has all that it lacks
     cdef int doubts                 # times that it was due while its lead was in doubt of it
 
@@ -39,6 +40,7 @@ cdef class KeyMends:
     cpdef int unasked(self, bytes key) except -1
     cpdef bint doubted(self, bytes key) except -1
     cpdef bint is_vain(self, bytes key) except -1
+    cpdef int overfull(self, bytes key) except -1
     cpdef bint lacks(self, bytes key) except -1
     cpdef int copying(self, bytes key) except -1
     cpdef int copied(self, bytes key, int64_t now_ns) except -1

@@ -3,7 +3,8 @@
     want(key, token, now)   its writes came in different orders, or a replica refused one
     due(now, most)          those whose time has come: each is asked for now
     unasked(key)            or could not be, as its lead is out of sight
-    lacks(key)              whether this node has lost writes of it: then it must not publish it, should it lead it now
+    overfull(key)           this node may have a write of it twice
+    lacks(key)              whether it may, or has lost writes of it: then it must not publish it, should it lead it now
     copying(key)            another replica's value goes to the datastore, before the writes that have waited for it
     copied(key, now)        it has them again, unless one of these was found lacking too
     compared(key, now)      with its replicas: what this node has is right, if it is nothing, too
@@ -176,9 +177,16 @@ cdef class KeyMends:
         cdef Mend mend = self.find(key)
         return mend is not None and mend.in_vain > VAIN
 
+    cpdef int overfull(self, bytes key) except -1:
+        """Of a wanted key."""
+        cdef Mend mend = <Mend>self.mends[key]
+        mend.is_overfull = True
+        mend.is_copying = mend.is_compared = False
+        return 0
+
     cpdef bint lacks(self, bytes key) except -1:
         cdef Mend mend = self.find(key)
-        return mend is not None and mend.is_lacking and not mend.is_compared
+        return mend is not None and (mend.is_lacking or mend.is_overfull) and not mend.is_compared
 
     cpdef int copying(self, bytes key) except -1:
         cdef Mend mend = self.find(key)
@@ -189,8 +197,8 @@ cdef class KeyMends:
     cpdef int copied(self, bytes key, int64_t now_ns) except -1:
         """This node has what the others had. If it lacked no more than that, it was due in vain until now."""
         cdef Mend mend = self.find(key)
-        if mend is not None and mend.is_lacking and mend.is_copying:
-            mend.is_lacking = mend.is_copying = False
+        if mend is not None and (mend.is_lacking or mend.is_overfull) and mend.is_copying:
+            mend.is_lacking = mend.is_overfull = mend.is_copying = False
             mend.in_vain, mend.rest_ns = 0, FIRST_REST
             self.look_at(mend, now_ns)
         return 0
@@ -218,7 +226,7 @@ cdef class KeyMends:
         cdef Mend mend = self.find(key)
         if mend is not None:
             self.wanted_count -= mend.is_wanted
-            mend.is_wanted = mend.is_compared = mend.is_lacking = False
+            mend.is_wanted = mend.is_compared = mend.is_lacking = mend.is_overfull = False
             mend.in_vain = max(0, mend.in_vain - 1)
             if goes_far:
                 mend.far_ns = now_ns

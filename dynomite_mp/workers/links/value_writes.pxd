@@ -21,4 +21,5 @@ cdef size_t value_len(const Protocol* protocol, int conflict, const char* p, siz
 cdef size_t tell_writes(WriteTable table, uint64_t hash, uint64_t until, char* out) noexcept nogil
 cdef bint knows_others(WriteTable table, uint64_t hash, const Buf* told, uint32_t dc_mark,
                        uint64_t arrived) noexcept nogil
+cdef bint is_given(WriteTable table, uint64_t hash) noexcept nogil
 cdef void learn_writes(WriteTable table, uint64_t hash, const Buf* told) noexcept nogil

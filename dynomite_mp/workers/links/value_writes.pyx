@@ -17,7 +17,7 @@ from libc.stdlib cimport calloc
 from libc.string cimport memcpy
 
 from dynomite_mp.cluster.replicas.write_table cimport (
-    ENTRY_UNTOLD, NOTE_APPLY, Bucket, Entry, Recent, WriteId, WriteTable, Writer,
+    ENTRY_GIVEN, ENTRY_UNTOLD, NOTE_APPLY, Bucket, Entry, Recent, WriteId, WriteTable, Writer,
 )
 from dynomite_mp.proto.buffer cimport Buf, buf_append, buf_clear, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport CONFLICT_WHOLE
@@ -179,6 +179,13 @@ cdef bint is_known(WriteTable table, const Entry* entry, const WriteId* id) noex
                 writer.worker == id.origin_worker):
             return True
     return False
+
+
+cdef bint is_given(WriteTable table, uint64_t hash) noexcept nogil:
+    """Whether another node has published the key since its last overwrite: older writes than it told may be in it."""
+    cdef Bucket* bucket = &table.buckets[hash & table.bucket_mask]
+    cdef int way = table.find(bucket, hash)
+    return way >= 0 and bucket.entries[way].flags & ENTRY_GIVEN != 0
 
 
 cdef void learn_writes(WriteTable table, uint64_t hash, const Buf* told) noexcept nogil:

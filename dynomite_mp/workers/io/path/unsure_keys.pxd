@@ -44,6 +44,7 @@ cdef class UnsureKeys:
     cdef int mend_keys(self, const CommandRow* row, Request* request, const char* p, size_t n, int reason) except -1
     cdef int mend_key(self, uint32_t token, bytes key, int reason, Request* request=*) except -1
     cdef bint publishes(self, uint32_t token, bytes key, int reason, Request* request=*) except -1
+    cdef bint may_be_twice(self, const Request* request, bytes key) except -1
     cdef void note_passing(self, Request* request) noexcept
     cdef void note_passed(self, const Request* request) noexcept
     cdef bint has_crossed(self, Request* request, int reason) noexcept

@@ -17,7 +17,7 @@ from dynomite_mp.cluster.replicas.key_mends cimport KeyMends
 from dynomite_mp.cluster.replicas.refused_writes cimport lacks_value, take_back
 from dynomite_mp.cluster.replicas.restored_writes cimport settle_key
 from dynomite_mp.cluster.replicas.write_table cimport key_hash
-from dynomite_mp.cluster.route cimport NO_OWNER
+from dynomite_mp.cluster.route cimport NO_OWNER, PLAN_LOCAL
 from dynomite_mp.ipc.message_codec cimport (
     COPY_BEHIND, COPY_DISORDERED, COPY_FORGOTTEN, COPY_LARGE, COPY_READ, COPY_REFUSED, COPY_REFUSED_THERE,
     COPY_SKIPPED, COPY_WIDE,
@@ -26,6 +26,7 @@ from dynomite_mp.ipc.key_journal cimport LATE_NS
 from dynomite_mp.proto.command_lookup cimport (
     ACCESS_WRITE, CONFLICT_OVERWRITE, CONFLICT_WHOLE, EFFECT_KEYS, CommandRow, command_row,
 )
+from dynomite_mp.proto.dnode.header cimport EXTENSION_RESENT
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.proto.verdicts cimport FATE_LARGE, FATE_OPEN
 from dynomite_mp.workers.io.path.codes cimport ALL_RACKS, REASON_DOUBT
@@ -35,6 +36,7 @@ from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.write_order cimport order_bucket
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport UNFIT_KIND, Request, untold_racks
+from dynomite_mp.workers.links.value_writes cimport is_given
 
 from dynomite_mp.ipc.messages import ANY_KEY
 
@@ -173,7 +175,18 @@ cdef class UnsureKeys:
             key, token, self.path.now_ns, reason in (COPY_REFUSED, COPY_REFUSED_THERE), is_lacking,
             <uint64_t>1 << self.owners.table.my_rack if is_lead_lacking or reason in (COPY_FORGOTTEN, COPY_BEHIND)
             else ALL_RACKS, self.has_crossed(request, reason)))
+        if reason in (COPY_DISORDERED, COPY_WIDE) and self.may_be_twice(request, key) and not (
+                self.leads.may_lead(token)):
+            self.mends.overfull(key)
         return not is_lead_lacking                  # what the lead lacks, the others have
+
+    cdef bint may_be_twice(self, const Request* request, bytes key) except -1:
+        """Whether a write that this replica had missed is applied to a published value, which may have it already. The
+        lead's next value mends that, unless this node leads before it has come."""
+        if request == NULL or request.mode != PLAN_LOCAL or request.conflict == CONFLICT_OVERWRITE:
+            return False
+        return request.marks & EXTENSION_RESENT != 0 and self.stamps.recent is not None and is_given(
+            self.stamps.recent, key_hash(key, len(key)))
 
     cdef void note_passing(self, Request* request) noexcept:
         """This lead is to execute a write of another datacenter. An old one is not among those that a copy has to

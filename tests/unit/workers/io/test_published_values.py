@@ -23,6 +23,7 @@ from dynomite_mp.proto.dnode.header import (
     EXTENSION_CONTAINED,
     EXTENSION_LEAD,
     EXTENSION_ORIGIN,
+    EXTENSION_RESENT,
     EXTENSION_STAMP,
 )
 from tests.unit.workers.io.io_stage import Client
@@ -299,6 +300,36 @@ async def test_who_leads_a_key_while_it_waits_for_its_value_does_not_publish_its
         name, fields = await stage.record()
         assert (name, fields[1:]) == ("key_copy", (b"k", COPY_LACKING))
         assert stage.store.waiting.empty()
+
+
+@pytest.mark.parametrize(("command", "klass"), [(("INCR", "k"), COMMUTE), (("LPUSH", "k", "v"), ORDERED)])
+async def test_who_may_have_a_missed_write_twice_does_not_publish_the_key_when_it_leads(
+    tmp_path: Path, command: tuple[str, ...], klass: int
+) -> None:
+    """A value names only its latest writes, and the log of missed writes brings older ones."""
+    async with OrderingStage.open(tmp_path) as stage:
+        here, missed = b"127.0.0.1:8101", (int(time.time() * 1000) + 1) << 16  # behind the node's start
+        stage.path.turns.set_leading(here, 0)
+        for peer in stage.peers:
+            assert stage.path.turns.set_leading(peer.address.encode(), 1)
+        asking = await stage.asking_peer()
+        while time.time() * SECOND <= missed + 2:  # else its start would move with its clock
+            await asyncio.sleep(0)
+        send_near(asking, RESTORE, missed + 2, WHOLE, 3, reach=missed)
+        assert (await stage.store.request())[1][0] == b"RESTORE"
+        stage.store.reply(b"+OK\r\n")
+        await asking.reply()
+        await applied(stage, asking, *command, data=extension(missed, klass, 1, flags=EXTENSION_RESENT))
+        await stage.until(lambda: any(not peer.waiting.empty() for peer in stage.peers))
+        lead = next(peer for peer in stage.peers if not peer.waiting.empty())
+        asked = await lead.request()
+        for peer in stage.peers:
+            stage.path.turns.set_leading(peer.address.encode(), 0)
+        assert stage.path.turns.set_leading(here, stage.path.turns.can_lead())
+        lead.reply(asked, WIRE_ERRORS["not_lead"].line)
+        records: list[tuple[str, tuple[object, ...]]] = []
+        await stage.until(lambda: records.extend(stage.records()) or records or not stage.store.waiting.empty())
+        assert [(name, fields[1:]) for name, fields in records] == [("key_copy", (b"k", COPY_LACKING))]
 
 
 @pytest.mark.parametrize("is_answered", [True, False])
