@@ -143,6 +143,21 @@ def test_a_copy_does_not_bring_a_write_that_was_skipped_behind_it(lacked_before:
     assert not mends.lacks(b"k")
 
 
+def test_a_write_too_many_is_mended_by_a_later_copy_or_by_the_lead_s_value() -> None:
+    mends = KeyMends()
+    mends.want(b"k", 7, 0)
+    mends.copying(b"k")
+    mends.overfull(b"k")
+    mends.copied(b"k", 0)
+    assert mends.lacks(b"k")
+    mends.copying(b"k")
+    mends.copied(b"k", 0)
+    assert not mends.lacks(b"k")
+    mends.overfull(b"k")
+    mends.done(b"k", 0)
+    assert not mends.lacks(b"k")
+
+
 def test_what_nobody_has_is_not_waited_for() -> None:
     mends = KeyMends()
     mends.want(b"k", 7, 0, is_lacking=True)
