@@ -282,6 +282,17 @@ async def test_of_two_that_ask_to_lead_neither_waits_for_the_other(tmp_path: Pat
         assert stage.path.unsure.lacks_keys() == (other == Lead.YES)
 
 
+async def lead_instead_of_the_asked(stage: ReplicaStage, here: bytes) -> None:
+    """The lead that is asked for a key gives up before it answers."""
+    await stage.until(lambda: any(not peer.waiting.empty() for peer in stage.peers))
+    lead = next(peer for peer in stage.peers if not peer.waiting.empty())
+    asked = await lead.request()
+    for peer in stage.peers:
+        stage.path.turns.set_leading(peer.address.encode(), 0)
+    assert stage.path.turns.set_leading(here, stage.path.turns.can_lead())
+    lead.reply(asked, WIRE_ERRORS["not_lead"].line)
+
+
 async def test_who_leads_a_key_while_it_waits_for_its_value_does_not_publish_its_own(tmp_path: Path) -> None:
     """It lacks a write, so it copies the key first."""
     async with OrderingStage.open(tmp_path) as stage:
@@ -290,13 +301,7 @@ async def test_who_leads_a_key_while_it_waits_for_its_value_does_not_publish_its
         for peer in stage.peers:
             assert stage.path.turns.set_leading(peer.address.encode(), 1)
         assert stage.path.holds.want_keys([b"k"]) == []
-        await stage.until(lambda: any(not peer.waiting.empty() for peer in stage.peers))
-        lead = next(peer for peer in stage.peers if not peer.waiting.empty())
-        asked = await lead.request()
-        for peer in stage.peers:
-            stage.path.turns.set_leading(peer.address.encode(), 0)
-        assert stage.path.turns.set_leading(here, stage.path.turns.can_lead())
-        lead.reply(asked, WIRE_ERRORS["not_lead"].line)
+        await lead_instead_of_the_asked(stage, here)
         name, fields = await stage.record()
         assert (name, fields[1:]) == ("key_copy", (b"k", COPY_LACKING))
         assert stage.store.waiting.empty()
@@ -320,13 +325,7 @@ async def test_who_may_have_a_missed_write_twice_does_not_publish_the_key_when_i
         stage.store.reply(b"+OK\r\n")
         await asking.reply()
         await applied(stage, asking, *command, data=extension(missed, klass, 1, flags=EXTENSION_RESENT))
-        await stage.until(lambda: any(not peer.waiting.empty() for peer in stage.peers))
-        lead = next(peer for peer in stage.peers if not peer.waiting.empty())
-        asked = await lead.request()
-        for peer in stage.peers:
-            stage.path.turns.set_leading(peer.address.encode(), 0)
-        assert stage.path.turns.set_leading(here, stage.path.turns.can_lead())
-        lead.reply(asked, WIRE_ERRORS["not_lead"].line)
+        await lead_instead_of_the_asked(stage, here)
         records: list[tuple[str, tuple[object, ...]]] = []
         await stage.until(lambda: records.extend(stage.records()) or records or not stage.store.waiting.empty())
         assert [(name, fields[1:]) for name, fields in records] == [("key_copy", (b"k", COPY_LACKING))]
