@@ -259,6 +259,19 @@ def test_an_origin_that_made_room_is_not_taken_for_a_new_one() -> None:
     assert table.seen_id((1, 1, 0, 6), True, 51) == NOTE_APPLY
 
 
+def test_a_new_origin_is_not_taken_for_one_that_ended_long_ago() -> None:
+    """After many restarts: what the latest process repeats, as a lead was lost, is older than its first write here."""
+    minute = 60_000 << 16
+    table = WriteTable(0)
+    for boot in range(1, 200):
+        now = boot * minute
+        table.note_key(b"a", ORDERED, (2, 1, 0, boot), now)
+        assert table.seen_id((1, boot, 0, 2), False, now) == NOTE_APPLY
+        assert table.seen_id((1, boot, 0, 1), True, now - 1) == NOTE_APPLY
+    assert table.seen_id((1, 100, 0, 2), True, 100 * minute) == NOTE_SKIP_AND_COPY
+    assert table.seen_id((1, 100, 0, 1), True, 100 * minute + minute // 4) == NOTE_SKIP_AND_COPY  # its lead's stamp
+
+
 def test_numbered_keys_are_spread_over_the_buckets() -> None:
     """Whatever it is of a key that differs, few of them have to go although there is room for all."""
     for pattern in (b"key:%012d", b"user:%d:name", b"%08x", b"session:abcdefgh:%d"):

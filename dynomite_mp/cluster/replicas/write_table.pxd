@@ -98,6 +98,7 @@ cdef struct Origin:                 # window of the sequence numbers of one orig
     uint64_t floor                  # of writes with a stamp up to this one nobody knows whether they were seen
     uint64_t highest
     uint64_t used
+    uint64_t newest                 # the highest stamp of any origin when a write of this one came last
 
 
 cdef struct Kept:                   # of the table, where the next process finds it
@@ -108,7 +109,7 @@ cdef struct Kept:                   # of the table, where the next process finds
     uint64_t first_floor            # of all buckets
     uint64_t born                   # the same when the table was made
     uint64_t contained              # writes up to this stamp that come again are in what the datastore was given
-    uint64_t lost_floor             # the highest stamp when an origin had to make room last
+    uint64_t lost_floor             # no write of an origin that had to make room is newer
     uint64_t marked                 # the number that was marked as seen last, perhaps without its write's coming here
     int marked_origin               # and whose
     int origin_count

@@ -43,6 +43,7 @@ cdef enum:
     WINDOW_WORDS = WINDOW // 64
     HEAD_BYTES = 4096               # sizeof(Kept), and some
     ORIGINS = 64
+    RESTAMPED = 30000 << 16         # stamps of 30 s: a lead gives a write another one, and may send that again
     WRITERS = 4096                  # processes; with one more the table begins anew
     EVICTED_MOST = 16               # keys that had to make room, before there are more buckets
     UNSURE_NS = 5000000000          # in which others send again what a killed process had begun
@@ -486,6 +487,7 @@ cdef class WriteTable:
         cdef Writer writer
         cdef uint8_t what
         self.kept.marked_origin, self.kept.marked = self.latest_origin, id.sequence
+        origin.newest = max(origin.newest, stamp, self.highest[0])
         what = self.mark(origin, id.sequence)
         if what == WAS_SEEN and self.unsure_count:
             writer.node, writer.boot, writer.worker = id.origin_node, id.origin_boot, id.origin_worker
@@ -566,13 +568,16 @@ cdef class WriteTable:
                 self.latest_origin = self.kept.origin_count
                 self.kept.origin_count += 1
             else:
-                self.kept.lost_floor = self.highest[0]
                 origin = &self.origins[oldest]
+                # No higher than need be: all racks would skip a newcomer's first writes when their lead is lost.
+                self.kept.lost_floor = max(self.kept.lost_floor, min(
+                    self.highest[0], min(origin.newest, self.highest[0]) + RESTAMPED))
                 self.latest_origin = oldest
                 memset(self.bits_of(origin), 0, WINDOW // 8)
             origin.node, origin.boot, origin.worker = id.origin_node, id.origin_boot, id.origin_worker
             origin.floor = self.kept.lost_floor     # it may be one of those that had to make room
             origin.highest = id.sequence - 1 if id.sequence else 0
+            origin.newest = 0
         origin.used = self.uses
         return origin
 
