@@ -308,7 +308,7 @@ cdef class WriteTable:
         cdef Bucket* bucket = &self.buckets[hash & self.bucket_mask]
         cdef int way = self.find(bucket, hash)
         cdef uint64_t horizon = 0 if is_own else max(bucket.floor, self.kept.first_floor)
-        cdef Entry* entry = &bucket.entries[way]
+        cdef Entry* entry
         cdef uint64_t found = 0
         cdef uint64_t at
         cdef Recent* recent
@@ -316,6 +316,7 @@ cdef class WriteTable:
         cdef int seen
         if way < 0:
             return horizon
+        entry = &bucket.entries[way]
         at = entry.recent
         is_given = entry.flags & ENTRY_GIVEN and not is_own
         for seen in range(NEWEST_MOST):
