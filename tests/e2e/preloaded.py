@@ -110,11 +110,12 @@ def serve() -> None:
 
 
 if __name__ == "__main__":
-    import setproctitle  # noqa: F401 - it has to see the environment as the process got it
+    import setproctitle
 
     from dynomite_mp import cli
     from dynomite_mp.supervisor import spawner, supervisor  # noqa: F401
 
+    setproctitle.getproctitle()  # its first call finds argv by the environment, which has to be as the process got it
     for role in spawner.ROLES:
         spawner.load(role)
     serve()
