@@ -9,6 +9,7 @@ import select
 import shutil
 import socket
 import statistics
+import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -80,12 +81,13 @@ def _store() -> BareMemcached:
     return BareMemcached().start()
 
 
-def _proxy(name: str, version: str, command: list[str], directory: Path, port: int, store: BareMemcached) -> Peer:
+def _proxy(name: str, version: str, command: list[str], directory: Path, port: int, store: BareMemcached,
+           env: dict[str, str] | None = None) -> Peer:  # fmt: skip
     def answers() -> bool:
         with Text(store.host, port) as client:
             return client.set(b"k", b"v") == b"STORED\r\n"
 
-    peer = Peer(name, version, store.host, port, 0, store, Child(command, directory / f"{name}.log"))
+    peer = Peer(name, version, store.host, port, 0, store, Child(command, directory / f"{name}.log", env=env))
     peer.root_pid = peer.proxy.pid
     try:
         wait_for(answers, 30, name)
@@ -106,20 +108,33 @@ def start_nutcracker(directory: Path, base_port: int) -> Peer:
     return _proxy("nutcracker", first_line([binary, "-V"]), command, directory, port, store)
 
 
-def start_node(directory: Path, base_port: int) -> Peer:
-    command, store = peers.node_command(), _store()
+def _start_ours(name: str, version: str, command: list[str], directory: Path, base_port: int,
+                env: dict[str, str] | None = None) -> Peer:  # fmt: skip
+    store = _store()
     listen, dyn_listen, stats = (f"{store.host}:{free_port(store.host, base_port + n)}" for n in (1, 2, 3))
-    conf = directory / "node.yml"
+    conf = directory / f"{name}.yml"
     conf.write_text(
         f"dyn_o_mite:\n  listen: {listen}\n  dyn_listen: {dyn_listen}\n  stats_listen: {stats}\n  data_store: 1\n"
-        f"  data_dir: {directory}/data\n  runtime_dir: {directory}/run\n  servers:\n  - {store.server}\n"
+        f"  data_dir: {directory / name}\n  runtime_dir: {directory / name}-run\n  servers:\n  - {store.server}\n"
     )
-    version, port = first_line([*command, "version"]), int(listen.rpartition(":")[2])
-    return _proxy("dynomite-mp", version, [*command, "start", "--conf", str(conf)], directory, port, store)
+    port = int(listen.rpartition(":")[2])
+    return _proxy(name, version, [*command, "start", "--conf", str(conf)], directory, port, store, env)
+
+
+def start_node(directory: Path, base_port: int) -> Peer:
+    command = peers.node_command()
+    return _start_ours("dynomite-mp", first_line([*command, "version"]), command, directory, base_port)
+
+
+def start_other_tree(directory: Path, base_port: int) -> Peer:
+    tree, command = peers.other_tree(), [sys.executable, "-m", "dynomite_mp"]
+    env = {**os.environ, **peers.environ_of_tree(tree)}
+    return _start_ours(peers.OTHER_TREE, str(tree), command, directory, base_port, env)
 
 
 STARTERS: dict[str, Callable[[Path, int], Peer]] = {
     "dynomite-mp": start_node,
+    peers.OTHER_TREE: start_other_tree,
     "nutcracker": start_nutcracker,
     "memcached": start_memcached,
 }
