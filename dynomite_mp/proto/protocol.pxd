@@ -24,6 +24,13 @@ cdef struct Protocol:
     bint refuses_early
     # It sends the replies to a batch of requests a few at a time
     bint answers_in_pieces
+    # Requests for it that may leave as one; one is joined to that which ends where it begins. The reply to any but the
+    # last of them is cut out of that to all, FRAME_*, in place; mend_share undoes that, and says how many bytes were
+    # its own. NULL where each leaves by itself
+    bint (*may_join)(const char* p, size_t n) noexcept nogil
+    void (*join)(char* second) noexcept nogil
+    int (*cut_share)(const char* asked, size_t asked_len, char* p, size_t n, ReplyScan* s) noexcept nogil
+    size_t (*mend_share)(char* p, const ReplyScan* s) noexcept nogil
 
     # Of a whole request: its row, or NULL and the error in `out`; what its arguments ask for in vain, a code; its keys
     CommandRow* (*row_of)(const char* p, const RequestScan* s, Buf* out) noexcept nogil

@@ -14,6 +14,7 @@ from dynomite_mp.proto.memcache.client_text cimport limit_data, next_text, text_
 from dynomite_mp.proto.memcache.forms cimport (
     conflict_of_effect, id_of, own_row, put_about_key, with_absolute_expiry, write_text,
 )
+from dynomite_mp.proto.memcache.joined_gets cimport cut_share, is_plain_get, join_gets, mend_share
 from dynomite_mp.proto.memcache.replies cimport answer_digest, is_refusal, next_answer
 from dynomite_mp.proto.memcache.retrievals cimport Retrievals
 from dynomite_mp.proto.redis.databases cimport in_database, put_select, without_database
@@ -159,6 +160,8 @@ MEMCACHE.note = note_request
 MEMCACHE.for_client = as_noted
 MEMCACHE.for_store = write_text
 MEMCACHE.refuses_early = MEMCACHE.answers_in_pieces = True
+MEMCACHE.may_join, MEMCACHE.join = is_plain_get, join_gets
+MEMCACHE.cut_share, MEMCACHE.mend_share = cut_share, mend_share
 MEMCACHE.next_reply = next_answer
 MEMCACHE.row_of = own_row
 MEMCACHE.limit_values = limit_data

@@ -1,5 +1,6 @@
 """memcached's clients at one node and at a cluster of two datacenters, each node with a memcached of its own."""
 
+import contextlib
 import os
 import shutil
 import signal
@@ -94,6 +95,26 @@ def test_a_misshapen_packet_is_the_last_of_its_connection(alone, last, status):
     with Packets(alone.nodes[0].host) as client:
         client.sock.sendall(bytes(Packet(GET, b"absent")) + last)
         assert [client.packet().status, client.packet().status, client.file.read()] == [1, status, b""]
+
+
+@pytest.mark.parametrize("goes_on", [True, False], ids=["answered", "lost"])
+def test_gets_of_many_clients_that_wait_together_are_each_answered_their_own(alone, goes_on):
+    node, items = alone.nodes[0], {key: key * (1 if place % 9 else 9000) for place, key in enumerate(KEYS[::2])}
+    asked = [KEYS[first : first + 1 + first % 4] for first in range(len(KEYS))] * 8
+    with contextlib.ExitStack() as stack:
+        first, *clients = (stack.enter_context(Text(node.host)) for _ in range(7))
+        wait_for(lambda: {first.set(key, value) for key, value in items.items()} == {b"STORED\r\n"}, 30)
+        wanted = [first.call(b"get " + b" ".join(keys)) if goes_on else b"END\r\n" for keys in asked]
+        all_read = node.status()["memcached_requests"].get("get", 0) + len(clients) * len(asked)
+        os.kill(store := node.pid_of("datastore"), signal.SIGSTOP)
+        try:
+            for client in clients:
+                client.sock.sendall(b"".join(b"get %b\r\n" % b" ".join(keys) for keys in asked))
+            wait_for(lambda: node.status()["memcached_requests"].get("get", 0) >= all_read, 30)
+        finally:
+            os.kill(store, signal.SIGCONT if goes_on else signal.SIGKILL)
+        assert all([client.reply() for _ in asked] == wanted for client in clients)
+        wait_for(lambda: {first.set(key, b"") for key in KEYS[::2]} == {b"STORED\r\n"}, 30)
 
 
 def test_an_id_of_before_a_restart_of_memcached_matches_nothing(alone):

@@ -141,8 +141,9 @@ cdef enum SlotKind:
     SLOT_REQUEST = 0
     SLOT_HANDSHAKE = 1              # our own AUTH, HELLO, PING: the reply goes to the connection's owner
     SLOT_PROBE = 2                  # asks a silent target whether it lives; any reply will do
-    SLOT_PART = 3                   # goes before a request, to the datastore: only a refusal matters
-    SLOT_SELECT = 4                 # the same, and what follows a refusal would be of another database
+    SLOT_JOINED = 3                 # a request that the datastore takes for one with the next
+    SLOT_PART = 4                   # goes before a request, to the datastore: only a refusal matters
+    SLOT_SELECT = 5                 # the same, and what follows a refusal would be of another database
 
 
 cdef struct Slot:

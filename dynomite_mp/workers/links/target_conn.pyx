@@ -28,7 +28,8 @@ from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.proto.buffer cimport buf_clear, buf_consume, buf_len, buf_ptr, buf_reserve
 from dynomite_mp.workers.links.conn cimport EPOLLIN, EPOLLOUT, Conn, socket_error
 from dynomite_mp.workers.links.request cimport (
-    SLOT_HANDSHAKE, SLOT_REQUEST, Slot, request_fetch, slots_at, slots_free, slots_init, slots_len, slots_push,
+    SLOT_HANDSHAKE, SLOT_JOINED, SLOT_REQUEST, Slot, request_fetch, slots_at, slots_free, slots_init, slots_len,
+    slots_push,
 )
 
 cdef extern from "<sys/ioctl.h>" nogil:
@@ -277,7 +278,7 @@ cdef class TargetConn(Conn):
             self.path.in_flight -= 1
             slot.is_unsent = slot.size > left
             left -= min(left, slot.size)
-            if slot.kind == SLOT_REQUEST:
+            if slot.kind == SLOT_REQUEST or slot.kind == SLOT_JOINED:
                 self.path.target_lost(self, &slot, buf_ptr(&self.outbuf), slot.size)
             Py_XDECREF(<PyObject*>slot.recast)
             buf_consume(&self.outbuf, slot.size)

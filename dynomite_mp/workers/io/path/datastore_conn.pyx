@@ -10,6 +10,7 @@ Invariants:
 - while the path holds writes back, what is queued stays here, but for a request of which a part has left;
 - while a reply is awaited, what is queued is gathered, up to gather_bytes; it leaves at the end of the turn in which a
   reply has come;
+- requests that are joined have one reply, of which each gets its share;
 - nothing behind a gate is sent until all before it is answered, and who has shut it has opened it.
 """
 
@@ -22,10 +23,15 @@ from dynomite_mp.proto.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
 from dynomite_mp.workers.links.conn cimport KEEP_BYTES
 from dynomite_mp.workers.links.hooks cimport DataPath
-from dynomite_mp.workers.links.request cimport SLOT_HANDSHAKE, SLOT_PART, SLOT_SELECT, Slot, slots_at, slots_len
+from dynomite_mp.workers.links.request cimport (
+    SLOT_HANDSHAKE, SLOT_JOINED, SLOT_PART, SLOT_SELECT, Slot, slots_at, slots_len,
+)
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 log = logging.getLogger("dynomite_mp.io")
+
+cdef enum:
+    JOINED_BYTES = 8192             # at most: the datastore answers none of these before it has found all their keys
 
 
 cdef class DatastoreConn(TargetConn):
@@ -47,6 +53,19 @@ cdef class DatastoreConn(TargetConn):
         if self.is_early and self.fd >= 0 and slots_at(&self.slots, self.slots.head).size <= self.kept:
             self.is_early = False
             self.poll.mark_ready(self)
+
+    cdef void join(self) noexcept:
+        """What was queued last may be joined: it is, if the request before it may too and none of that has left."""
+        cdef size_t size = slots_at(&self.slots, self.slots.tail - 1).size
+        cdef Slot* before = slots_at(&self.slots, self.slots.tail - 2)
+        if (self.joined_tail + 1 == self.slots.tail and 0 < self.joined_bytes <= JOINED_BYTES - <ssize_t>size
+                and slots_len(&self.slots) > 1 and buf_len(&self.outbuf) - self.kept >= before.size + size):
+            before.kind = SLOT_JOINED
+            self.path.protocol.join(self.outbuf.data + self.outbuf.tail - size)
+            self.joined_bytes += size
+        else:
+            self.joined_bytes = size
+        self.joined_tail = self.slots.tail
 
     cdef int shut_gate(self, ask) except -1:
         """Before what is queued next, and behind something; ask(open_gate) when that is answered."""
@@ -87,8 +106,9 @@ cdef class DatastoreConn(TargetConn):
         self.poll.mark_dirty(self)
 
     cdef int feed(self) except -1:
-        cdef const char* p
+        cdef char* p
         cdef int framed
+        cdef bint is_share
         cdef Slot slot
         if self.has_paused(self.path.pause_ns):
             self.path.stalled_ns = self.poll.now_ns
@@ -97,7 +117,14 @@ cdef class DatastoreConn(TargetConn):
         self.is_early = False
         while buf_len(&self.inbuf):
             p = buf_ptr(&self.inbuf)
-            framed = self.path.protocol.next_reply(p, buf_len(&self.inbuf), &self.scan)
+            is_share = self.joined_bytes and slots_len(&self.slots) and (
+                slots_at(&self.slots, self.slots.head).kind == SLOT_JOINED)
+            if is_share:
+                framed = self.path.protocol.cut_share(
+                    buf_ptr(&self.outbuf), slots_at(&self.slots, self.slots.head).size, p, buf_len(&self.inbuf),
+                    &self.scan)
+            else:
+                framed = self.path.protocol.next_reply(p, buf_len(&self.inbuf), &self.scan)
             if framed == FRAME_MORE:
                 break
             if framed == FRAME_ERROR:
@@ -119,7 +146,7 @@ cdef class DatastoreConn(TargetConn):
                 self.let_go(&slot)
                 if self.fd < 0:
                     return 0
-            buf_consume(&self.inbuf, self.scan.pos)
+            buf_consume(&self.inbuf, self.path.protocol.mend_share(p, &self.scan) if is_share else self.scan.pos)
             reply_scan_reset(&self.scan)
         if self.gates and not self.is_asking and self.gates[0][0] == self.slots.head:
             self.is_asking = True

@@ -19,7 +19,7 @@ from dynomite_mp.cluster.replicas.write_table cimport key_hash
 from dynomite_mp.cluster.route cimport PLAN_LEAD
 from dynomite_mp.ipc.message_codec cimport COPY_DISORDERED
 from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport ROUTING_LOCAL_NODE
+from dynomite_mp.proto.command_lookup cimport ROUTING_LOCAL_NODE, SPLIT_NONE
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport REASON_DOUBT
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PART, SLOT_SELECT
@@ -73,10 +73,12 @@ cdef class StoreForms:
             recast.plan, text = self.ids.answered, self.ids.asked(p[:n])
             p, n = text, len(text)
         slot = conn.enqueue(NULL, 0, p, n)
-        buf_forget(&self.bare)
         if slot != NULL:
             Py_INCREF(recast)
             slot.recast = <void*>recast
+            if row.split != SPLIT_NONE and self.protocol.may_join(p, n):
+                conn.join()
+        buf_forget(&self.bare)
         return slot
 
     cdef Slot* recast(self, DatastoreConn conn, Request* request, const CommandRow* row,

@@ -1,0 +1,153 @@
+"""Gets that wait side by side for a datastore leave as one line, and its reply is dealt out to them.
+
+memcached sends the reply to each get by itself, which costs it and the node more than finding the keys does.
+
+    get a | get b c            -->  get a     b c                    in place, by blanks: each keeps its size
+    VALUE a .. VALUE c .. END  -->  VALUE a .. END | VALUE c .. END  the last one's reply is what the others leave
+
+Invariant: a get is given only values of its own keys, in their order. A value goes to the first place at which its key
+may be meant: of a key that is asked twice and written in between, the earlier get may have the later one's value.
+"""
+
+from libc.stdint cimport int64_t
+from libc.string cimport memcmp, memcpy, memset
+
+from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, ReplyScan, Span, reply_scan_reset
+from dynomite_mp.proto.memcache.replies cimport next_answer
+from dynomite_mp.proto.memcache.words cimport blank_behind, next_word
+
+from dynomite_mp.errors import ProtocolError
+
+cdef enum:
+    GET_BYTES = 3
+    END_BYTES = 5
+    KEY_AT = 6                      # in a VALUE line
+    VALUE_LINE_MOST = 300
+    SIZE_DIGITS_MOST = 10
+
+    # ReplyScan.kind of a share; .pos is behind its values so far, .bulk_left behind the last key that has one
+    ENDED_HERE = 1                  # .number has the bytes that its END covers
+    REFUSED_ALL = 2                 # .number is the size of its values; the error behind them is that of the others too
+
+
+cdef bint is_plain_get(const char* p, size_t n) noexcept nogil:
+    return n > GET_BYTES + 3 and memcmp(p, b"get ", 4) == 0 and p[n - 2] == c"\r"
+
+
+cdef void join_gets(char* second) noexcept nogil:
+    memset(second - 2, c" ", 2 + GET_BYTES)
+
+
+cdef inline bint is_same_word(const char* p, const char* q, size_t n) noexcept nogil:
+    if 16 <= n <= 32:
+        return memcmp(p, q, 16) == 0 and memcmp(p + n - 16, q + n - 16, 16) == 0
+    if 8 <= n < 16:
+        return memcmp(p, q, 8) == 0 and memcmp(p + n - 8, q + n - 8, 8) == 0
+    return memcmp(p, q, n) == 0
+
+
+cdef inline size_t behind_key(const char* asked, size_t at, size_t end, const char* key, size_t n) noexcept nogil:
+    """Behind the first place of a key in asked[at:end]; 0: it has none. There are blanks at `at`, at `end` and behind
+    the key."""
+    cdef Span word
+    if at + 1 + n <= end and is_same_word(asked + at + 1, key, n + 1):
+        return at + 1 + n
+    while next_word(asked, end, &at, &word):
+        if word.len == n and memcmp(asked + word.off, key, n) == 0:
+            return at
+    return 0
+
+
+cdef inline int64_t behind_data(const char* p, size_t at, size_t n) noexcept nogil:
+    """From the flags of a VALUE line; 0: the line has not come whole, -1: it is none."""
+    cdef size_t first, size = 0
+    while at < n and c"0" <= p[at] <= c"9":
+        at += 1
+    if at >= n:
+        return 0
+    if p[at] != c" ":
+        return -1
+    first = at = at + 1
+    while at < n and c"0" <= p[at] <= c"9":
+        size = 10 * size + (p[at] - c"0")
+        at += 1
+    if at + 2 > n:
+        return 0
+    return at + 2 + size + 2 if first < at <= first + SIZE_DIGITS_MOST and p[at] == c"\r" else -1
+
+
+cdef int cut_share(const char* asked, size_t asked_len, char* p, size_t n, ReplyScan* s) noexcept nogil:
+    cdef size_t at = s.pos, place = s.bulk_left or GET_BYTES, end = asked_len - 2, blank, found
+    cdef int64_t behind
+    cdef int framed
+    while at + END_BYTES <= n and place < end and p[at] == c"V":
+        blank = blank_behind(p, at + KEY_AT, n) if at + KEY_AT < n else n
+        behind = behind_data(p, blank + 1, n)
+        if behind <= 0:
+            s.pos, s.bulk_left = at, place
+            return FRAME_ERROR if behind < 0 or n - at > VALUE_LINE_MOST else FRAME_MORE
+        found = behind_key(asked, place, end, p + at + KEY_AT, blank - at - KEY_AT)
+        if found == 0:
+            break
+        at, place = behind, found
+    s.pos, s.bulk_left = at, place
+    if at + END_BYTES > n:
+        return FRAME_MORE
+    if place < end and p[at] != c"V" and memcmp(p + at, b"END\r\n", END_BYTES) != 0:
+        framed = next_answer(p, n, s)
+        s.kind, s.number = REFUSED_ALL, at
+        return framed
+    s.kind, s.pos = ENDED_HERE, at + END_BYTES
+    memcpy(&s.number, p + at, END_BYTES)
+    memcpy(p + at, b"END\r\n", END_BYTES)
+    return FRAME_OK
+
+
+cdef size_t mend_share(char* p, const ReplyScan* s) noexcept nogil:
+    if s.kind == REFUSED_ALL:
+        return s.number
+    memcpy(p + s.pos - END_BYTES, &s.number, END_BYTES)
+    return s.pos - END_BYTES
+
+
+def as_one_line(list gets):
+    cdef bytearray line = bytearray(b"".join(gets))
+    cdef size_t at = 0
+    places = []
+    for get in gets:
+        if not is_plain_get(get, len(get)):
+            raise ProtocolError("no get that may be joined")
+        if at:
+            join_gets(<char*>line + at)
+        places.append(slice(at, at + len(get)))
+        at += len(get)
+    return [bytes(line[place]) for place in places]
+
+
+def shares_of(list gets, bytes reply, size_t step=0):
+    cdef bytearray data = bytearray(reply)
+    cdef char* p = data
+    cdef size_t at = 0, size = len(reply), come = min(step, size) if step else size
+    cdef ReplyScan scan
+    cdef int framed
+    cdef bytes asked
+    left, found = as_one_line(gets), []
+    reply_scan_reset(&scan)
+    while left:
+        asked = left[0]
+        if len(left) > 1:
+            framed = cut_share(asked, len(asked), p + at, come - at, &scan)
+        else:
+            framed = next_answer(p + at, come - at, &scan)
+        if framed == FRAME_ERROR:
+            raise ProtocolError("no reply of memcached")
+        if framed == FRAME_OK:
+            found.append(p[at:at + scan.pos])
+            del left[0]
+            at += mend_share(p + at, &scan) if left else 0
+            reply_scan_reset(&scan)
+        elif come == size:
+            break
+        else:
+            come = min(come + step, size)
+    return found
