@@ -7,10 +7,11 @@ from dynomite_mp.proto.frames cimport KeyWalk, ReplyScan, RequestScan, Span
 
 
 cdef struct Protocol:
-    # Where a request or reply ends, FRAME_*; `line`: one typed by hand, as a request like others; 0: no memory
+    # Where a request or reply ends, FRAME_*; `line`: one typed by hand, as a request like others; 0: no memory.
+    # It frames that in `whole`, or leaves this as it is
     int (*next_request)(const char* p, size_t n, RequestScan* s) noexcept nogil
     int (*next_reply)(const char* p, size_t n, ReplyScan* s) noexcept nogil
-    size_t (*line)(const char* p, const RequestScan* s, Buf* out) noexcept nogil
+    size_t (*line)(const char* p, const RequestScan* s, Buf* out, RequestScan* whole) noexcept nogil
     bint (*peek_key)(const char* p, size_t n, Span* key) noexcept nogil
 
     # Where clients and datastores speak otherwise than nodes: a client's request, which `line` makes one of nodes; what

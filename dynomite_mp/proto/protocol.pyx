@@ -45,6 +45,10 @@ from dynomite_mp.proto.memcache import effects as memcache_effects
 from dynomite_mp.proto.redis.resp3_shape import reshape_frame
 
 
+cdef size_t line_redis(const char* p, const RequestScan* s, Buf* out, RequestScan* whole) noexcept nogil:
+    return inline_to_array(p, s, out)
+
+
 cdef object split_redis():
     return Fragments()
 
@@ -74,7 +78,7 @@ cdef int probed_redis(const CommandRow* row, const char* p, RequestScan* s, cons
 cdef Protocol REDIS
 REDIS.next_request = REDIS.next_of_client = next_request
 REDIS.next_reply = next_reply
-REDIS.line = inline_to_array
+REDIS.line = line_redis
 REDIS.peek_key = peek_key
 REDIS.row_of = row_of
 REDIS.refusal = request_refusal

@@ -6,5 +6,5 @@ from dynomite_mp.proto.frames cimport RequestScan
 
 
 cdef int next_text(const char* p, size_t n, RequestScan* s) noexcept nogil
-cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out) noexcept nogil
+cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out, RequestScan* whole) noexcept nogil
 cdef void limit_data(int64_t size_bytes) noexcept nogil

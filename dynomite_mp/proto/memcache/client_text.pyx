@@ -14,14 +14,16 @@ from dynomite_mp.proto.buffer cimport (
     Buf, buf_append, buf_clear, buf_free, buf_init, buf_len, buf_produce, buf_ptr, buf_reserve, buf_tail,
 )
 from dynomite_mp.proto.command_lookup cimport CommandRow, command_lookup, command_row
-from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, RequestScan, Span, request_scan_reset
+from dynomite_mp.proto.frames cimport (
+    FRAME_ERROR, FRAME_MORE, FRAME_OK, SCAN_ARGS, RequestScan, Span, request_scan_reset,
+)
 from dynomite_mp.proto.memcache.forms cimport id_of
 from dynomite_mp.proto.memcache.replies cimport (
     BINARY, BINARY_TOO_LARGE, DELETING, META, NO_OP, PACKET_HEADER, QUIET_MISS, QUIET_SUCCESS, SILENT, STORING, VALUES,
     packet_body,
 )
 from dynomite_mp.proto.memcache.words cimport WORD_ROOM, next_word, number_in, write_count, write_word
-from dynomite_mp.proto.redis.resp cimport set_max_bulk
+from dynomite_mp.proto.redis.resp cimport next_request, set_max_bulk
 
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.proto.memcache import binary, command_lines
@@ -217,6 +219,14 @@ cdef int next_text(const char* p, size_t n, RequestScan* s) noexcept nogil:
 
 # ---- as an array
 
+cdef inline char* note_word(RequestScan* whole, const char* array, char* behind, size_t size) noexcept nogil:
+    """One of this size has been written; as next_request would find it."""
+    if whole.argc < SCAN_ARGS:
+        whole.args[whole.argc] = Span(behind - 2 - size - array, size)
+    whole.argc += 1
+    return behind
+
+
 cdef char* write_line(char* to, const char* p, const RequestScan* s) noexcept nogil:
     cdef Span hush = s.args[AT_HUSH]
     cdef size_t size = s.args[AT_LINE].len - hush.len
@@ -247,10 +257,11 @@ cdef void write_packet(const char* p, size_t n, Buf* out) noexcept with gil:
     buf_append(out, array, len(array))
 
 
-cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out) noexcept nogil:
+cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out, RequestScan* whole) noexcept nogil:
     cdef size_t before = buf_len(out), at, end
     cdef const Usual* usual
     cdef size_t words
+    cdef char* array
     cdef char* to
     cdef Span key
     if s.manner >= BINARY:
@@ -264,23 +275,35 @@ cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out) noexcep
         2 if usual.form == FORM_REMOVAL else 3 + (s.bulk_left > 0))
     if buf_reserve(out, s.pos + KEY_MOST + (words + 2) * WORD_ROOM) < 0:
         return 0
-    to = write_word(write_count(buf_tail(out), c"*", words), usual.row.name, usual.row.name_len)
+    array, key = buf_tail(out), s.args[AT_KEY]
+    to = write_count(array, c"*", words)
+    to = note_word(whole, array, write_word(to, usual.row.name, usual.row.name_len), usual.row.name_len)
     if words > 1:
-        to = write_word(to, p + s.args[AT_KEY].off, s.args[AT_KEY].len)
+        to = note_word(whole, array, write_word(to, p + key.off, key.len), key.len)
     if usual.form == FORM_KEYS:
-        at, end = s.args[AT_KEY].off + s.args[AT_KEY].len, s.args[AT_LINE].len
+        at, end = key.off + key.len, s.args[AT_LINE].len
         while next_word(p, end, &at, &key):
-            to = write_word(to, p + key.off, key.len)
+            to = note_word(whole, array, write_word(to, p + key.off, key.len), key.len)
     elif words > 2:
-        to = write_line(to, p, s)
+        to = note_word(whole, array, write_line(to, p, s), s.args[AT_LINE].len - s.args[AT_HUSH].len + 2)
         if words > 3:
-            to = write_word(to, p + s.args[AT_DATA].off, s.args[AT_DATA].len)
+            key = s.args[AT_DATA]
+            to = note_word(whole, array, write_word(to, p + key.off, key.len), key.len)
+    whole.argi, whole.pos = whole.argc, to - array
     buf_produce(out, to - buf_tail(out))
     return buf_len(out) - before
 
 
+cdef bint is_as_framed(const Buf* array, const RequestScan* whole) noexcept nogil:
+    cdef RequestScan framed
+    request_scan_reset(&framed)
+    return (next_request(buf_ptr(array), buf_len(array), &framed) == FRAME_OK and framed.pos == whole.pos
+            and framed.argc == whole.argc == whole.argi
+            and memcmp(framed.args, whole.args, min(framed.argc, <int64_t>SCAN_ARGS) * sizeof(Span)) == 0)
+
+
 def requests_in(bytes data, size_t step=0):
-    cdef RequestScan scan
+    cdef RequestScan scan, whole
     cdef Buf out
     cdef const char* p = data
     cdef size_t at = 0, size = len(data), come = min(step, size) if step else size
@@ -292,7 +315,9 @@ def requests_in(bytes data, size_t step=0):
         framed = next_text(p + at, come - at, &scan) if come > at else FRAME_MORE
         if framed == FRAME_OK:
             buf_clear(&out)
-            text_as_array(p + at, &scan, &out)
+            request_scan_reset(&whole)
+            text_as_array(p + at, &scan, &out, &whole)
+            assert whole.argc == 0 or is_as_framed(&out, &whole)
             found.append((buf_ptr(&out)[:buf_len(&out)], scan.manner))
             at += scan.pos
             request_scan_reset(&scan)

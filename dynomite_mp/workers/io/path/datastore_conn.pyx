@@ -31,7 +31,7 @@ from dynomite_mp.workers.links.target_conn cimport TargetConn
 log = logging.getLogger("dynomite_mp.io")
 
 cdef enum:
-    JOINED_BYTES = 8192             # at most: the datastore answers none of these before it has found all their keys
+    JOINED_BYTES = 16384            # at most: the datastore answers none of these before it has found all their keys
 
 
 cdef class DatastoreConn(TargetConn):

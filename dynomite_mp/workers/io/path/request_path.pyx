@@ -545,10 +545,11 @@ cdef class RequestPath(DataPath):
         """A line as typed by hand, or any request of memcached: handled as the array it stands for."""
         cdef RequestScan whole
         buf_clear(&self.inline_array)
-        if self.protocol.line(p, scan, &self.inline_array) == 0:
-            return self.answers.refuse(client, E_NO_MEMORY)
         request_scan_reset(&whole)
-        if self.protocol.next_request(buf_ptr(&self.inline_array), buf_len(&self.inline_array), &whole) != FRAME_OK:
+        if self.protocol.line(p, scan, &self.inline_array, &whole) == 0:
+            return self.answers.refuse(client, E_NO_MEMORY)
+        if whole.argc == 0 and self.protocol.next_request(
+                buf_ptr(&self.inline_array), buf_len(&self.inline_array), &whole) != FRAME_OK:
             return self.protocol_error(client, whole.error_code)
         self.forms.typed = Typed(buf_ptr(&self.inline_array), &whole, p, scan.pos if scan.is_verbatim else 0)
         try:
