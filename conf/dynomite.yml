@@ -299,6 +299,9 @@ dyn_o_mite:
   # Processes that serve clients; the keys are divided between them by hash.
   #io_workers: 1
 
+  # Read and answer many clients in one system call, where the kernel (5.18 and later) allows it.
+  #io_uring: true
+
   # Longest time for requests in flight to finish when the node stops. Milliseconds.
   #drain_timeout_ms: 10000
 

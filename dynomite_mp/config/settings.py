@@ -373,6 +373,9 @@ class Config:
     io_workers: int = setting(
         "processes", read.number(low=1, high=64), "1",
         "Processes that serve clients; the keys are divided between them by hash.")
+    io_uring: bool = setting(
+        "processes", read.read_bool, "true",
+        "Read and answer many clients in one system call, where the kernel (5.18 and later) allows it.")
     drain_timeout_ms: int = setting(
         "processes", milliseconds(0), "10000",
         "Longest time for requests in flight to finish when the node stops.", unit="ms", live="supervisor")

@@ -255,6 +255,11 @@ class IoWorker(Worker):
         else:
             self._open_clients()
         self._timer.start()
+        if self.config.io_uring:
+            try:
+                self._path.share_calls()
+            except OSError as refusal:
+                log.info("io_uring cannot be used (%s): many clients cost a tenth more CPU", refusal.strerror)
         if self.config.io_workers == 1:  # else each request of another shard's would wake it twice
             self._path.linger(self.context.port.doorbell.fd)
 

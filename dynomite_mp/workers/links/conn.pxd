@@ -1,7 +1,9 @@
 # The face of conn.pyx: the epoll set and the connections on it.
+cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.workers.links.socket_calls cimport SocketCalls
 
 cdef extern from "<sys/epoll.h>" nogil:
     enum:
@@ -44,6 +46,7 @@ cdef class PollSet:
     cdef bint in_turn
     cdef bint turn_scheduled
     cdef bint lingers               # see linger()
+    cdef SocketCalls calls          # None: each recv and send is a system call
     cdef bint must_leave            # the event loop has something to do
     cdef uint64_t beat_ns           # when beat() was called last
     cdef uint64_t stall_ns          # a turn later than this after a beat: the process stood still; 0: no care
@@ -68,6 +71,8 @@ cdef class PollSet:
     cpdef int turn(self) except -1
     cdef bint awaits_events(self) noexcept
     cdef int look_again(self) except -1
+    cdef int receive_together(self, int first, int count) except -1
+    cdef size_t send_together(self, size_t first) except? 0
     cdef void count_source(self, Conn conn, int requests) noexcept
     cdef void end_window(self) noexcept
     cdef int one_turn(self, int wait_ms) except -1
@@ -99,6 +104,9 @@ cdef class Conn:
     cdef size_t kept                # of the bytes in outbuf: sent
     cdef size_t withheld            # of those at its end: not to be sent yet
     cdef bint goes_first            # after a pause it is read before the others: see put_first
+    cdef bint shares_calls          # readable() and flush() do no more than those of Conn, and nothing is kept
+    cdef size_t room                # that a recv had whose result, `got`, has not been looked at yet; 0: there is none
+    cdef ssize_t got                # bytes, or -errno
     cdef bint reads_much            # the last read filled the room it had: give the next one more
     cdef uint64_t window            # of PollSet, in which it asked for something last
     cdef uint64_t bytes_in
@@ -106,6 +114,7 @@ cdef class Conn:
 
     cdef int feed(self) except -1
     cdef int readable(self) except -1
+    cdef size_t make_room(self) noexcept
     cdef int writable(self) except -1
     cdef int on_eof(self) except -1
     cdef int on_closed(self, int error) except -1
@@ -119,6 +128,12 @@ cdef class Conn:
     cdef void pause(self) noexcept
     cdef void resume(self) noexcept
     cdef int close_now(self, int error) except -1
+
+    @cython.final
+    cdef int received(self) except -1
+
+    @cython.final
+    cdef int after_send(self, ssize_t sent, size_t n) except -1
 
 
 cpdef uint64_t rest_for_pieces(uint64_t window_ns, uint64_t sources, uint64_t reads, uint64_t requests) noexcept

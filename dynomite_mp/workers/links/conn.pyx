@@ -18,6 +18,8 @@ two methods, `feed` and `flush`, from a uvloop transport.
 
 Invariants:
 - one or two `epoll_wait` a turn; one `recv` and one `send` per connection and `epoll_wait`;
+- after share_calls() those of clients are made several in one system call: a client may have been read before its
+  event is served;
 - a connection on which output was put is on the dirty list, is postponed or has EPOLLOUT armed; outside a turn
   `mark_dirty` schedules one;
 - edge-triggered connections (clients) are read again without a new event when a read has filled its room, or the end
@@ -34,6 +36,7 @@ import logging
 import os
 import socket as socket_module
 
+cimport cython
 from libc.errno cimport EAGAIN, EINTR, EMFILE, ENFILE, ENOBUFS, ENOMEM, errno as c_errno
 from libc.stdlib cimport free, malloc, realloc
 from libc.stdint cimport uint32_t, uint64_t
@@ -43,6 +46,9 @@ from posix.unistd cimport close as c_close, read as c_read
 from dynomite_mp.ipc.clock cimport monotonic_ns
 from dynomite_mp.proto.buffer cimport (
     buf_consume, buf_free, buf_init, buf_len, buf_ptr, buf_reserve, buf_shrink_idle,
+)
+from dynomite_mp.workers.links.socket_calls cimport (
+    CALLS_MOST, MSG_DONTWAIT, MSG_MORE, MSG_NOSIGNAL, SocketCalls, c_recv, c_send,
 )
 
 cdef extern from "<sys/epoll.h>" nogil:
@@ -75,19 +81,12 @@ cdef extern from "<sys/prctl.h>" nogil:
 cdef extern from "<time.h>" nogil:
     int nanosleep(const timespec* wanted, timespec* left)
 
-cdef extern from "<sys/socket.h>" nogil:
-    enum:
-        MSG_NOSIGNAL
-        MSG_DONTWAIT
-        MSG_MORE
-    ssize_t c_recv "recv"(int fd, void* buf, size_t n, int flags)
-    ssize_t c_send "send"(int fd, const void* buf, size_t n, int flags)
-
 log = logging.getLogger("dynomite_mp.io")
 
 cdef enum:
     EVENTS_PER_TURN = 1024
     FIRST_READ_BYTES = 16384
+    CALLS_LEAST = 4                 # fewer sockets are served as cheaply one by one
     LINGER_NS = 5000000             # so long the event loop's own events may have to wait
     STALL_NS = 400000000            # less than what others take for silence
     ASKING_NS = 100000000           # so long after its last request a source is expected to ask again
@@ -227,6 +226,10 @@ cdef class PollSet:
         prctl(PR_SET_TIMERSLACK, TIMER_SLACK_NS)
         self.lingers = True
 
+    def share_calls(self):
+        """From now on one system call reads many clients, or sends to them. OSError: not with this kernel."""
+        self.calls = SocketCalls()
+
     cdef int one_turn(self, int wait_ms) except -1:
         """One turn of the data plane; see the picture above."""
         cdef int count
@@ -268,6 +271,9 @@ cdef class PollSet:
         cdef Conn conn
         while i < self.dirty_count:
             conn = <Conn>self.dirty[i]
+            if conn.shares_calls and self.calls is not None and i + CALLS_LEAST <= self.dirty_count:
+                i += self.send_together(i)
+                continue
             i += 1
             if conn.keeps_sent:
                 self.dirty[left] = <void*>conn
@@ -281,6 +287,57 @@ cdef class PollSet:
         self.read_clock()
         if count > 0:
             self.serve_events(count)
+
+    cdef int receive_together(self, int first, int count) except -1:
+        """The recv of those among so many events whose readable() would begin with one."""
+        cdef void* conns[CALLS_MOST]
+        cdef int i
+        cdef Conn conn
+        for i in range(first, first + count):
+            conn = <Conn>self.events[i].data.ptr
+            if conn.shares_calls and conn.fd >= 0 and (
+                    self.events[i].events & (EPOLLIN | EPOLLERR | EPOLLHUP) == EPOLLIN):
+                conn.room = conn.make_room()
+                if conn.room:
+                    conns[self.calls.count] = <void*>conn
+                    self.calls.recv(conn.fd, conn.inbuf.data + conn.inbuf.tail, conn.room)
+        for i in range(self.calls.run() if self.calls.count else 0):
+            conn = <Conn>conns[i]
+            conn.got = self.calls.results[i]
+            conn.inbuf.tail += <size_t>max(conn.got, 0)
+        return 0
+
+    cdef size_t send_together(self, size_t first) except? 0:
+        """Flushes dirty connections from this one on, as long as they share calls; how many. All know what has left of
+        their output before any acts on it, which may give output to another."""
+        cdef void* conns[CALLS_MOST]
+        cdef size_t sizes[CALLS_MOST]
+        cdef size_t at = first
+        cdef int i, count
+        cdef Conn conn
+        while at < self.dirty_count and self.calls.count < CALLS_MOST:
+            conn = <Conn>self.dirty[at]
+            if not conn.shares_calls or conn.fd < 0 or buf_len(&conn.outbuf) == 0:
+                break
+            at += 1
+            conn.is_dirty = False
+            conns[self.calls.count], sizes[self.calls.count] = <void*>conn, buf_len(&conn.outbuf)
+            self.calls.send(conn.fd, buf_ptr(&conn.outbuf), buf_len(&conn.outbuf))
+        if at == first:
+            conn.is_dirty = False
+            if conn.fd >= 0:
+                conn.flush()
+            return 1
+        count = self.calls.run()
+        for i in range(count):
+            conn = <Conn>conns[i]
+            conn.bytes_out += <uint64_t>max(self.calls.results[i], 0)
+            buf_consume(&conn.outbuf, <size_t>max(self.calls.results[i], 0))
+        for i in range(count):
+            conn = <Conn>conns[i]
+            if conn.fd >= 0:
+                conn.after_send(self.calls.results[i], sizes[i])
+        return count
 
     cdef int stalled(self, uint64_t since_ns) except -1:
         """Hook: the process stood still for a while, and nothing has been handled since."""
@@ -311,6 +368,8 @@ cdef class PollSet:
         cdef uint32_t events
         cdef Conn conn
         for i in range(count):
+            if i % CALLS_MOST == 0 and i + CALLS_LEAST <= count and self.calls is not None:
+                self.receive_together(i, min(count - i, <int>CALLS_MOST))
             conn = <Conn>self.events[i].data.ptr
             if conn.fd < 0:
                 continue            # closed earlier in this turn
@@ -352,6 +411,9 @@ cdef class PollSet:
         cdef Conn conn
         while i < self.dirty_count:
             conn = <Conn>self.dirty[i]
+            if conn.shares_calls and self.calls is not None and i + CALLS_LEAST <= self.dirty_count:
+                i += self.send_together(i)
+                continue
             i += 1
             conn.is_dirty = False
             if conn.fd >= 0:
@@ -483,24 +545,35 @@ cdef class Conn:
         self.close_now(0)
         return 0
 
+    cdef size_t make_room(self) noexcept:
+        """For the next recv; 0: there is no memory."""
+        if buf_reserve(&self.inbuf, READ_CHUNK_BYTES if self.reads_much else FIRST_READ_BYTES) < 0:
+            return 0
+        return min(self.inbuf.cap - self.inbuf.tail, <size_t>READ_CHUNK_BYTES)
+
     cdef int readable(self) except -1:
-        cdef size_t want = READ_CHUNK_BYTES if self.reads_much else FIRST_READ_BYTES
-        cdef size_t room
-        cdef ssize_t got
-        cdef int error = 0
-        if buf_reserve(&self.inbuf, want) < 0:
+        if self.room:
+            return self.received()
+        self.room = self.make_room()
+        if self.room == 0:
             self.close_now(ENOMEM)
             return 0
-        room = self.inbuf.cap - self.inbuf.tail
-        if room > READ_CHUNK_BYTES:
-            room = READ_CHUNK_BYTES
-        got = c_recv(self.fd, self.inbuf.data + self.inbuf.tail, room, MSG_DONTWAIT)
-        if got < 0:
-            error = c_errno
+        self.got = c_recv(self.fd, self.inbuf.data + self.inbuf.tail, self.room, MSG_DONTWAIT)
+        if self.got < 0:
+            self.got = -c_errno
+        else:
+            self.inbuf.tail += <size_t>self.got
+        return self.received()
+
+    @cython.final
+    cdef int received(self) except -1:
+        """What the last recv has brought stands in inbuf."""
+        cdef ssize_t got = self.got
+        cdef bint is_full = <size_t>got == self.room
+        self.room = 0
         if got > 0:
-            self.reads_much = <size_t>got == room or (self.reads_much and got > FIRST_READ_BYTES)
-            self.inbuf.tail += <size_t>got
-            if self.edge and (<size_t>got == room or self.has_ended):
+            self.reads_much = is_full or (self.reads_much and got > FIRST_READ_BYTES)
+            if self.edge and (is_full or self.has_ended):
                 self.look_once_more()
             self.bytes_in += <uint64_t>got
             self.poll.receives += 1
@@ -509,8 +582,8 @@ cdef class Conn:
             self.is_eof = True
             self.update_mask()
             return self.on_eof()
-        if error != EAGAIN and error != EINTR:
-            self.close_now(error)
+        if got != -EAGAIN and got != -EINTR:
+            self.close_now(<int>-got)
         return 0
 
     cdef int writable(self) except -1:
@@ -523,7 +596,6 @@ cdef class Conn:
         cdef size_t skip = self.kept if keeps else 0
         cdef size_t n = buf_len(self.sendbuf) - skip - self.withheld
         cdef ssize_t sent
-        cdef int error = 0
         if n == 0:
             if self.send_blocked:
                 self.send_blocked = False
@@ -533,19 +605,22 @@ cdef class Conn:
         sent = c_send(self.fd, buf_ptr(self.sendbuf) + skip, n,
                       MSG_NOSIGNAL | MSG_DONTWAIT | (MSG_MORE if self.is_last else 0))
         if sent < 0:
-            error = c_errno
-        if sent < 0:
-            if error != EAGAIN and error != EINTR and error != ENOBUFS:
-                self.on_unsent(error)
-                return 0
-            sent = 0
+            sent = -c_errno
         elif sent > 0:
             self.bytes_out += <uint64_t>sent
             if keeps:
                 self.kept += <size_t>sent
             else:
                 buf_consume(self.sendbuf, <size_t>sent)
-        if <size_t>sent < n:
+        return self.after_send(sent, n)
+
+    @cython.final
+    cdef int after_send(self, ssize_t sent, size_t n) except -1:
+        """So many of n bytes have left; or -errno."""
+        if sent < 0 and sent != -EAGAIN and sent != -EINTR and sent != -ENOBUFS:
+            self.on_unsent(<int>-sent)
+            return 0
+        if sent < <ssize_t>n:
             if not self.send_blocked:
                 self.send_blocked = True
                 self.update_mask()

@@ -36,6 +36,7 @@ cdef class ClientConn(SourceConn):
         self.opened_ns = self.fed_ns = monotonic_ns()
         request_scan_reset(&self.scan)
         self.edge = EPOLLET | EPOLLRDHUP        # spares the kernel a second look at each socket that was ready
+        self.shares_calls = True
         path.add(self, EPOLLIN | self.edge)
         path.clients += 1
         path.slab.put(path.cells.clients, path.clients)
@@ -45,7 +46,7 @@ cdef class ClientConn(SourceConn):
 
     cdef int feed(self) except -1:
         cdef int budget = REQUESTS_PER_TURN
-        cdef int framed
+        cdef int framed, further_keys = 0
         self.fed_ns = self.poll.now_ns
         if self.is_lingering:
             buf_clear(&self.inbuf)
@@ -69,6 +70,8 @@ cdef class ClientConn(SourceConn):
                     self.poll.mark_ready(self)
                     break
                 budget -= 1
+                if self.scan.is_verbatim:       # a get of many keys makes as much work as a pipeline
+                    further_keys += <int>self.scan.argi - 1
                 if (self.path.handle(self, buf_ptr(&self.inbuf), &self.scan) if self.path.protocol.for_client == NULL
                         else self.handle_in_manner()) == HOLD:
                     break
@@ -82,7 +85,7 @@ cdef class ClientConn(SourceConn):
                 break
         if self.pause_bits & PAUSE_AWAITED and buf_len(&self.inbuf) > self.path.client_soft_bytes:
             self.pause()
-        self.poll.count_source(self, REQUESTS_PER_TURN - budget)
+        self.poll.count_source(self, REQUESTS_PER_TURN - budget + further_keys)
         if self.is_finishing:
             self.poll.mark_dirty(self)
         if self.inbuf.cap > KEEP_BYTES:

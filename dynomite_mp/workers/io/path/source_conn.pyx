@@ -132,6 +132,7 @@ cdef class SourceConn(Conn):
     cdef int finish(self) except -1:
         """Read no more; close when everything is answered and sent."""
         self.is_finishing = self.is_parting = True
+        self.shares_calls = False
         self.is_eof = True
         self.update_mask()
         self.poll.mark_dirty(self)
@@ -139,6 +140,7 @@ cdef class SourceConn(Conn):
     cdef void part(self) noexcept:
         """Close behind the next answer: a client that waits for its answers has sent nothing then."""
         self.is_parting = True
+        self.shares_calls = False
         self.parted_at = self.bytes_out
 
     cdef int drain(self) except -1:
