@@ -1,3 +1,6 @@
+from typing import final
+
+@final
 class SocketCalls:
     """OSError where the kernel has no io_uring that would do, or does not allow it."""
 
