@@ -1,5 +1,7 @@
 """A write table in memory that outlives its process: the next one decides as the first one would have."""
 
+import mmap
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -48,7 +50,7 @@ def begun(memory: bytearray, floor: int = 0) -> WriteTable:
 
 @given(writes, writes)
 def test_it_decides_as_the_one_before_it_would_have(before: list[Write], after: list[Write]) -> None:
-    memory = bytearray(memory_bytes(RECENTS))
+    memory = mmap.mmap(-1, memory_bytes(RECENTS))
     first, model = begun(memory), WriteTable(0, buckets=8, recents=RECENTS)
     for number, write in enumerate(before):
         assert noted(first, number, write) == noted(model, number, write)
@@ -63,7 +65,7 @@ def test_it_decides_as_the_one_before_it_would_have(before: list[Write], after: 
 
 
 def test_what_the_datastore_has_refused_stays_refused() -> None:
-    memory = bytearray(memory_bytes(RECENTS))
+    memory = mmap.mmap(-1, memory_bytes(RECENTS))
     first = begun(memory)
     for number in (1, 2):
         noted(first, number, (b"k", WRITE_ORDERED, 1, 0))
@@ -74,7 +76,7 @@ def test_what_the_datastore_has_refused_stays_refused() -> None:
 
 
 def test_a_key_that_is_the_same_everywhere_has_no_unsure_writes() -> None:
-    memory = bytearray(memory_bytes(RECENTS))
+    memory = mmap.mmap(-1, memory_bytes(RECENTS))
     first = begun(memory)
     for number in range(1, 7):
         noted(first, number, (b"kl"[number % 2 :][:1], WRITE_ORDERED, 1, 0))
@@ -89,7 +91,7 @@ def test_a_key_that_is_the_same_everywhere_has_no_unsure_writes() -> None:
 
 
 def test_what_the_datastore_had_not_answered_is_unsure() -> None:
-    memory = bytearray(memory_bytes(RECENTS))
+    memory = mmap.mmap(-1, memory_bytes(RECENTS))
     first = begun(memory)
     for number in range(1, 101):
         noted(first, number, (b"k", WRITE_ORDERED, 1, 0))
@@ -102,7 +104,7 @@ def test_what_the_datastore_had_not_answered_is_unsure() -> None:
 
 
 def test_what_it_has_forgotten_counts_as_such() -> None:
-    memory = bytearray(memory_bytes(RECENTS))
+    memory = mmap.mmap(-1, memory_bytes(RECENTS))
     first = begun(memory)
     for number in range(1, 2 * RECENTS + 1):
         noted(first, number, (b"old" if number < RECENTS // 2 else b"new", WRITE_OVERWRITE, 1, 0))

@@ -253,17 +253,25 @@ def test_an_origin_that_made_room_is_not_taken_for_a_new_one() -> None:
     table = WriteTable(0)
     table.note_key(b"a", ORDERED, (1, 1, 0, 5), 50)
     assert table.seen_id((1, 1, 0, 5), False, 50) == NOTE_APPLY
-    for boot in range(2, 70):
+    for boot in range(2, 520):
         assert table.seen_id((2, boot, 0, 1), False, 60) == NOTE_APPLY
     assert table.seen_id((1, 1, 0, 5), True, 50) == NOTE_SKIP_AND_COPY
     assert table.seen_id((1, 1, 0, 6), True, 51) == NOTE_APPLY
+
+
+def test_in_a_large_cluster_a_repeated_write_of_any_node_is_known_to_be_new_or_not() -> None:
+    table, nodes = WriteTable(0), range(1, 513)
+    assert {table.seen_id((node, 1, 0, 2), False, 50) for node in nodes} == {NOTE_APPLY}
+    table.note_key(b"a", ORDERED, (1, 1, 0, 3), 60)
+    assert {table.seen_id((node, 1, 0, 2), True, 50) for node in nodes} == {NOTE_DUPLICATE}
+    assert {table.seen_id((node, 1, 0, 1), True, 49) for node in nodes} == {NOTE_APPLY}
 
 
 def test_a_new_origin_is_not_taken_for_one_that_ended_long_ago() -> None:
     """After many restarts: what the latest process repeats, as a lead was lost, is older than its first write here."""
     minute = 60_000 << 16
     table = WriteTable(0)
-    for boot in range(1, 200):
+    for boot in range(1, 650):
         now = boot * minute
         table.note_key(b"a", ORDERED, (2, 1, 0, boot), now)
         assert table.seen_id((1, boot, 0, 2), False, now) == NOTE_APPLY

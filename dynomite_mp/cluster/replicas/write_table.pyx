@@ -42,7 +42,7 @@ cdef enum:
     HUGE_BYTES = 2097152            # a page, where the system has such large ones
     WINDOW_WORDS = WINDOW // 64
     HEAD_BYTES = 4096               # sizeof(Kept), and some
-    ORIGINS = 64
+    ORIGINS = 512                   # a window takes memory only as far as it is used
     RESTAMPED = 30000 << 16         # stamps of 30 s: a lead gives a write another one, and may send that again
     WRITERS = 4096                  # processes; with one more the table begins anew
     EVICTED_MOST = 16               # keys that had to make room, before there are more buckets

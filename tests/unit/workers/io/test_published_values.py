@@ -1,6 +1,7 @@
 """Values that leads publish, to their own datacenter and to others: they say which writes they have."""
 
 import asyncio
+import mmap
 import struct
 import time
 from collections.abc import AsyncIterator
@@ -335,7 +336,7 @@ async def test_who_may_have_a_missed_write_twice_does_not_publish_the_key_when_i
 async def test_what_a_killed_process_had_only_begun_keeps_no_value_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_answered: bool
 ) -> None:
-    memory = bytearray(memory_bytes())
+    memory = mmap.mmap(-1, memory_bytes())
     before, pushed = WriteTable(0, recents=262144, memory=memory), (int(time.time() * 1000) << 16) - SECOND
     assert before.seen_id((99, 1, 0, 1)) == before.note_key(b"k", ORDERED, (99, 1, 0, 1), pushed) == NOTE_APPLY
     for at_ns in (1, 2) if is_answered else ():
@@ -357,7 +358,7 @@ async def test_a_lead_that_does_not_know_whether_it_has_a_write_does_not_publish
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A rack to which the write is new would take the value, and then apply the write again."""
-    memory = bytearray(memory_bytes())
+    memory = mmap.mmap(-1, memory_bytes())
     before, pushed = WriteTable(0, recents=262144, memory=memory), (int(time.time() * 1000) << 16) - SECOND
     assert before.seen_id((99, 1, 0, 1)) == before.note_key(b"k", ORDERED, (99, 1, 0, 1), pushed) == NOTE_APPLY
     monkeypatch.setattr(ReplicaStage, "memory", memory)
