@@ -7,7 +7,7 @@
 Invariants: both ways make the same request of a line, but for its blanks; memory grows only with bytes that have come.
 """
 
-from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint16_t
+from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint16_t, uint64_t
 from libc.string cimport memchr, memcmp, memcpy
 
 from dynomite_mp.proto.buffer cimport (
@@ -22,7 +22,7 @@ from dynomite_mp.proto.memcache.replies cimport (
     BINARY, BINARY_TOO_LARGE, DELETING, META, NO_OP, PACKET_HEADER, QUIET_MISS, QUIET_SUCCESS, SILENT, STORING, VALUES,
     packet_body,
 )
-from dynomite_mp.proto.memcache.words cimport WORD_ROOM, next_word, number_in, write_count, write_word
+from dynomite_mp.proto.memcache.words cimport WORD_ROOM, copy_word, next_word, number_in, write_count, write_word
 from dynomite_mp.proto.redis.resp cimport next_request, set_max_bulk
 
 from dynomite_mp.errors import WIRE_ERRORS
@@ -86,11 +86,35 @@ cdef void limit_data(int64_t size_bytes) noexcept nogil:
 
 # ---- the usual forms; each says whether the line is of it
 
+cdef inline size_t count_blanks(const char* p, size_t n) noexcept nogil:
+    cdef size_t count = 0
+    cdef uint8_t some
+    cdef int i
+    while n >= 32:
+        some = 0
+        for i in range(32):                 # of this form compilers make a few vector instructions
+            some += p[i] == c" "
+        count, p, n = count + some, p + 32, n - 32
+    for i in range(<int>n):
+        count += p[i] == c" "
+    return count
+
+
+cdef inline size_t count_even_keys(const char* p, size_t n, size_t size) noexcept nogil:
+    """Where these bytes are only keys of that size, as numbered or hashed ones are, each behind one blank; else 0."""
+    cdef size_t at = 0, keys = 0
+    while at < n and p[at] == c" ":
+        at, keys = at + 1 + size, keys + 1
+    return keys if at == n and count_blanks(p, n) == keys else 0
+
+
 cdef bint read_keys(const char* p, size_t at, RequestScan* s) noexcept nogil:
+    """Their number goes to s.argi; s.digits says that all have the size of the first."""
     cdef Span key
     cdef size_t end = s.args[AT_LINE].len
-    cdef int64_t keys = 1
-    while next_word(p, end, &at, &key):
+    cdef int64_t keys = 1 + count_even_keys(p + at, end - at, s.args[AT_KEY].len)
+    s.digits = keys > 1
+    while not s.digits and next_word(p, end, &at, &key):
         if key.len > KEY_MOST:
             return False
         keys += 1
@@ -227,6 +251,24 @@ cdef inline char* note_word(RequestScan* whole, const char* array, char* behind,
     return behind
 
 
+cdef inline char* write_even_keys(RequestScan* whole, char* to, const char* p, size_t count) noexcept nogil:
+    """Behind the first, and of its size; at p each has a blank before it. There is room for some bytes more."""
+    cdef uint64_t between = 0
+    cdef size_t size = whole.args[1].len, i, _
+    cdef size_t gap = write_count(<char*>&between + 2, c"$", size) - <char*>&between
+    memcpy(&between, b"\r\n", 2)
+    for i in range(1, min(count + 1, <size_t>SCAN_ARGS - 1)):
+        whole.args[1 + i] = Span(whole.args[1].off + i * (gap + size), size)
+    whole.argc += count
+    to -= 2
+    for _ in range(count):
+        memcpy(to, &between, 8)
+        copy_word(to + gap, p + 1, size)
+        to, p = to + gap + size, p + 1 + size
+    memcpy(to, b"\r\n", 2)
+    return to + 2
+
+
 cdef char* write_line(char* to, const char* p, const RequestScan* s) noexcept nogil:
     cdef Span hush = s.args[AT_HUSH]
     cdef size_t size = s.args[AT_LINE].len - hush.len
@@ -282,7 +324,9 @@ cdef size_t text_as_array(const char* p, const RequestScan* s, Buf* out, Request
         to = note_word(whole, array, write_word(to, p + key.off, key.len), key.len)
     if usual.form == FORM_KEYS:
         at, end = key.off + key.len, s.args[AT_LINE].len
-        while next_word(p, end, &at, &key):
+        if s.digits:
+            to = write_even_keys(whole, to, p + at, words - 2)
+        while not s.digits and next_word(p, end, &at, &key):
             to = note_word(whole, array, write_word(to, p + key.off, key.len), key.len)
     elif words > 2:
         to = note_word(whole, array, write_line(to, p, s), s.args[AT_LINE].len - s.args[AT_HUSH].len + 2)

@@ -9,8 +9,8 @@ Invariant: a get is given only values of its own keys, in their order. A value g
 may be meant: of a key that is asked twice and written in between, the earlier get may have the later one's value.
 """
 
-from libc.stdint cimport int64_t
-from libc.string cimport memcmp, memcpy, memset
+from libc.stdint cimport int64_t, uint64_t
+from libc.string cimport memchr, memcmp, memcpy, memset
 
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, ReplyScan, Span, reply_scan_reset
 from dynomite_mp.proto.memcache.replies cimport next_answer
@@ -76,8 +76,34 @@ cdef inline int64_t behind_data(const char* p, size_t at, size_t n) noexcept nog
     return at + 2 + size + 2 if first < at <= first + SIZE_DIGITS_MOST and p[at] == c"\r" else -1
 
 
+cdef inline size_t count_alike(const char* asked, size_t room, const char* p, size_t n, size_t size,
+                               size_t step) noexcept nogil:
+    """The value at p is of the key at `asked`, which has this size, and takes `step` bytes. How many behind it are each
+    of the next key, and like it in flags and sizes: no place has to be sought then, nor any number read.
+
+    No blank can hide in such a key: a line has two behind its key, and they are among what is compared."""
+    cdef uint64_t rest, other, mask
+    cdef const char* line_end = <const char*>memchr(p + KEY_AT + size, c"\n", 8) if KEY_AT + size + 8 <= n else NULL
+    cdef size_t count = 0, most
+    if line_end == NULL or step >= n:
+        return 0
+    p += KEY_AT
+    mask = ~<uint64_t>0 >> 8 * (p + size + 7 - line_end)
+    memcpy(&rest, p + size, 8)
+    most = min(room // (size + 1) - 1, (n - KEY_AT - size - 8) // step)
+    while count < most:
+        asked += size + 1
+        p += step
+        memcpy(&other, p + size, 8)
+        if (other ^ rest) & mask or p[-KEY_AT] != c"V" or asked[size] != c" " or not is_same_word(asked, p, size):
+            break
+        count += 1
+    return count
+
+
 cdef int cut_share(const char* asked, size_t asked_len, char* p, size_t n, ReplyScan* s) noexcept nogil:
-    cdef size_t at = s.pos, place = s.bulk_left or GET_BYTES, end = asked_len - 2, blank, found
+    cdef size_t at = s.pos, place = s.bulk_left or GET_BYTES, end = asked_len - 2, blank, size, found, alike
+    cdef bint may_be_alike = True
     cdef int64_t behind
     cdef int framed
     while at + END_BYTES <= n and place < end and p[at] == c"V":
@@ -86,9 +112,13 @@ cdef int cut_share(const char* asked, size_t asked_len, char* p, size_t n, Reply
         if behind <= 0:
             s.pos, s.bulk_left = at, place
             return FRAME_ERROR if behind < 0 or n - at > VALUE_LINE_MOST else FRAME_MORE
-        found = behind_key(asked, place, end, p + at + KEY_AT, blank - at - KEY_AT)
+        size = blank - at - KEY_AT
+        found = behind_key(asked, place, end, p + at + KEY_AT, size)
         if found == 0:
             break
+        if may_be_alike and found < end:
+            alike = count_alike(asked + found - size, end + 1 + size - found, p + at, n - at, size, behind - at)
+            behind, found, may_be_alike = behind + alike * (behind - at), found + alike * (size + 1), alike > 0
         at, place = behind, found
     s.pos, s.bulk_left = at, place
     if at + END_BYTES > n:

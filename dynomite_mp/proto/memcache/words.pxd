@@ -73,8 +73,7 @@ cdef inline char* write_count(char* to, char kind, size_t count) noexcept nogil:
     return to + 2
 
 
-cdef inline char* write_word(char* to, const char* p, size_t n) noexcept nogil:
-    to = write_count(to, c"$", n)
+cdef inline void copy_word(char* to, const char* p, size_t n) noexcept nogil:
     if 16 <= n <= 32:
         memcpy(to, p, 16)
         memcpy(to + n - 16, p + n - 16, 16)
@@ -83,5 +82,10 @@ cdef inline char* write_word(char* to, const char* p, size_t n) noexcept nogil:
         memcpy(to + n - 8, p + n - 8, 8)
     else:
         memcpy(to, p, n)
+
+
+cdef inline char* write_word(char* to, const char* p, size_t n) noexcept nogil:
+    to = write_count(to, c"$", n)
+    copy_word(to, p, n)
     memcpy(to + n, b"\r\n", 2)
     return to + n + 2

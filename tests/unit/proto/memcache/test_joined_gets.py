@@ -43,6 +43,22 @@ def test_each_is_answered_as_if_it_had_been_asked_alone():
         assert cut == wanted[: len(cut)] and len(cut) < len(gets)
 
 
+def test_keys_and_values_that_are_nearly_all_alike_are_told_apart():
+    rng = random.Random(2)
+    for _ in range(1500):
+        size, value = rng.choice((1, 7, 8, 15, 16, 32, 33, 249)), b"v" * rng.choice((0, 1, 32, 1000, 10_000))
+        keys = [b"%0*d" % (size + (rng.random() < 0.05), number) for number in range(10)]
+        items = {key: value + b"+" * (rng.random() < 0.1) for key in keys if rng.random() < 0.9}
+        gets = [b"get %b\r\n" % b" ".join(rng.choices(keys, k=rng.randrange(1, 12))) for _ in range(3)]
+        reply, wanted = reply_to(b"".join(as_one_line(gets)), items), [reply_to(get, items) for get in gets]
+        assert shares_of(gets, reply) == shares_of(gets, reply, rng.randrange(1, 300)) == wanted
+
+
+def test_keys_that_read_like_the_line_of_a_value_are_not_taken_for_its_key():
+    gets, items = [b"get abcde a 7 1 x\r\n", b"get a\r\n"], {b"abcde": b"1", b"a": b"2"}
+    assert shares_of(gets, reply_to(b"".join(as_one_line(gets)), items)) == [reply_to(get, items) for get in gets]
+
+
 @pytest.mark.parametrize("step", [0, 1])
 def test_a_refusal_is_that_of_all_that_have_not_all_their_values(step):
     gets, a, b = [b"get a\r\n", b"get b c\r\n", b"get d\r\n"], b"VALUE a 0 1\r\n1\r\n", b"VALUE b 0 1\r\n2\r\n"

@@ -1,6 +1,7 @@
 """memcached's requests and replies, without a datastore."""
 
 import itertools
+import random
 
 import pytest
 
@@ -33,6 +34,17 @@ def test_manners_have_the_same_numbers_where_they_are_compiled():
 def test_both_readers_agree_and_the_datastore_gets_one_request():
     for data, step in itertools.islice(fuzz_memcache.inputs(1), 3000):
         assert fuzz_memcache.finding(data, step) is None, data
+
+
+def test_keys_of_one_size_are_read_as_any_others_wherever_a_blank_is_added_or_missing():
+    rng = random.Random(1)
+    for _ in range(3000):
+        size = rng.choice((1, 2, 7, 8, 9, 10, 15, 16, 32, 33, 99, 100, 250, 251))
+        line = bytearray(b"".join(b" %0*d" % (size, rng.randrange(10)) for _ in range(rng.randrange(1, 20))))
+        for _ in range(rng.randrange(3)):
+            line[rng.randrange(1, len(line))] = rng.choice(b"  x")
+        data = rng.choice((b"get", b"gets")) + bytes(line) + b"\r\n"
+        assert fuzz_memcache.finding(data, 7) is None, data
 
 
 @pytest.mark.parametrize(
