@@ -19,6 +19,7 @@ from pathlib import Path
 from dynomite_mp.config.values import Address
 from dynomite_mp.enums import Role
 from dynomite_mp.errors import DynomiteError
+from dynomite_mp.ipc.loopback import spare_pacing
 
 
 class ListenFailed(DynomiteError):
@@ -110,9 +111,10 @@ def _bind_tcp(address: Address, count: int, join: bool) -> list[socket.socket]:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if reuse_port:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-            # These two are for the connections, which Linux accepts with the options of their listener.
+            # These are for the connections, which Linux accepts with the options of their listener.
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            spare_pacing(sock, str(name[0]))
             sock.bind(name)
         except OSError:
             sock.close()

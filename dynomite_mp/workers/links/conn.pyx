@@ -96,7 +96,8 @@ cdef enum:
     REST_NS_PER_SOURCE = 1250       # a small part of what one round of all of them takes
     REST_NS_PER_REQUEST = 500
     REST_NS = 60000                 # at most
-    LONG_REST_NS = 100000           # the same where pipelined requests go to peers, or are answered in pieces
+    LONG_REST_NS = 100000           # the same where pipelined requests go to peers
+    PIECES_REST_NS = 200000         # or are answered in pieces
     TIMER_SLACK_NS = 1000           # how late the kernel may end a rest; its default is as long as a rest
 
 
@@ -482,7 +483,7 @@ cpdef uint64_t rest_for_pieces(uint64_t window_ns, uint64_t sources, uint64_t re
     """The same for pipelines where the datastore answers a batch in small pieces, each of which would make a turn."""
     if window_ns >= 2 * WINDOW_NS or 2 * sources < RESTING_SOURCES or requests < 2 * reads:
         return 0
-    return min(requests * REST_NS_PER_REQUEST, <uint64_t>LONG_REST_NS)
+    return min(requests * REST_NS_PER_REQUEST, <uint64_t>PIECES_REST_NS)
 
 
 cdef void rest(uint64_t rest_ns) noexcept:

@@ -9,6 +9,7 @@ import socket
 from typing import Any, Final
 
 from dynomite_mp.config.values import Address
+from dynomite_mp.ipc.loopback import spare_pacing
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -34,6 +35,7 @@ async def dial(loop: asyncio.AbstractEventLoop, address: Address, bind_host: str
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USER_TIMEOUT_MS)
+            spare_pacing(sock, target[0])
             _bind(sock, bind_host)
         sock.connect(target)
     except BlockingIOError:

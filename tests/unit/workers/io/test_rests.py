@@ -35,7 +35,8 @@ def test_a_rest_is_for_many_sources_that_ask_for_little(
 @pytest.mark.parametrize(
     ("window_ns", "sources", "reads", "requests", "rest_ns"),
     [
-        (MS, 17, 17, 272, 100_000),
+        (MS, 50, 50, 800, 200_000),
+        (MS, 17, 17, 272, 136_000),
         (MS, 8, 40, 80, 40_000),
         (MS, 7, 17, 272, 0),  # few
         (MS, 15, 90, 90, 0),  # no pipelines
