@@ -38,7 +38,7 @@ class Layout:
     racks: tuple[int, ...]
     level: str
     counts_stores: bool = False  # CPU is that of the datastores, too: a bare one is measured beside them
-    settings: tuple[tuple[str, str], ...] = ()  # of this tree's nodes; the others do it this way already
+    settings: tuple[tuple[str, str], ...] = ()  # of the nodes that have them; the others do it this way already
 
 
 class NodeWithStore(Node):
@@ -143,7 +143,9 @@ def start_dynomite_c(directory: Path, layout: Layout) -> ClusterPeer:
 def start_other_tree(directory: Path, layout: Layout) -> ClusterPeer:
     """Nodes of another checkout of this project."""
     tree = other_tree()
-    return ClusterPeer(OTHER_TREE, str(tree), layout, node_of_tree(tree), directory)
+    described = (tree / "conf" / "dynomite.yml").read_text()
+    settings = {name: value for name, value in layout.settings if f"{name}:" in described}
+    return ClusterPeer(OTHER_TREE, str(tree), layout, node_of_tree(tree), directory, **settings)
 
 
 def start_redis(directory: Path, layout: Layout) -> Peer:
