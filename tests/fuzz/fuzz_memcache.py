@@ -35,7 +35,8 @@ def by_python(data: bytes) -> list[Request]:
             packet, at = data[at : at + binary.HEADER.size + size], at + binary.HEADER.size + size
             if at > len(data):
                 break
-            found.append((words_of(binary.request_of(packet)), manner))
+            name, *rest = words_of(binary.request_of(packet))
+            found.append(([name.lower(), *rest], manner))
             continue
         line = data[at:end].removesuffix(b"\r") if end - at > 1 else data[at:end]
         reading, at = command_lines.read(line), end + 1
