@@ -26,6 +26,7 @@ import psutil
 
 from dynomite_mp.config.settings import SETTINGS
 from tests.accept.cluster_parts import Cluster
+from tests.e2e.freezing import await_frozen
 from tests.e2e.harness import Node
 
 WORKERS = ("io[0]", "replication", "gossip", "admin")
@@ -145,9 +146,13 @@ def both_ways(left: Sequence[Node], right: Sequence[Node]) -> list[tuple[str, st
 
 
 def signal_all(processes: Iterable[psutil.Process], number: int) -> None:
+    pids = []
     for process in processes:
         with contextlib.suppress(psutil.NoSuchProcess):
             process.send_signal(number)
+            pids.append(process.pid)
+    if number == signal.SIGSTOP:
+        await_frozen(*pids)
 
 
 def start_again(node: Node, rng: random.Random) -> None:

@@ -23,6 +23,7 @@ from tests.accept import chaos_faults
 from tests.accept.chaos_faults import Cuts, HintDisks, Stage, Strike, signal_all
 from tests.accept.cluster_parts import Cluster, is_normal, running_cluster
 from tests.accept.one_node import Findings
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import Node, wait_for
 from tests.load.memcache_client import BareMemcached, Text
 
@@ -122,7 +123,7 @@ def stop_node(node: Node, _store: BareMemcached) -> Iterator[None]:
 
 
 def stop_memcached(_node: Node, store: BareMemcached) -> Iterator[None]:
-    os.kill(store.pid, signal.SIGSTOP)
+    freeze(store.pid)
     yield
     os.kill(store.pid, signal.SIGCONT)
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from dynomite_mp.enums import ExitCode
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import MINIMAL_NODE, REPO, AddressBlock, Node, Nodes, hear_interrupts, wait_for
 
 
@@ -76,7 +77,7 @@ def test_status_without_conf_lists_the_nodes_of_this_user(shared):
 def test_status_answers_when_every_worker_hangs(running):
     for row in running.status()["processes"]:
         if row["role"] in ("io", "gossip", "replication", "admin"):
-            os.kill(row["pid"], signal.SIGSTOP)
+            freeze(row["pid"])
     # The io worker is not waited for: the supervisor replaces it about when `status` would begin to name it.
     others = {"gossip", "replication", "admin"}
     wait_for(lambda: others <= {line.split()[0] for line in running.status()["problems"]}, 8)

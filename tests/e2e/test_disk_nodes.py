@@ -10,6 +10,7 @@ from tests.accept import disk_05_kills, disk_07_mixed
 from tests.accept.cluster_parts import figures, many, running_cluster
 from tests.accept.lost_08_repair import compare, damage_of, run_all
 from tests.accept.one_node import Findings
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import wait_for
 from tests.load.disk_store import Engines
 
@@ -32,7 +33,7 @@ def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
         assert first.call("INCR", "before") == 1
         cluster.wait_equal()  # the start is over: writes come to the victim
         pid, before = victim.pid_of("datastore"), figures(victim)["write_requests"]
-        os.kill(pid, signal.SIGSTOP)
+        freeze(pid)
         with first.connect() as client:
             client.send_raw(b"".join(b"INCR %d\r\n" % number for number in range(20)))
             wait_for(lambda: figures(victim)["write_requests"] > before)

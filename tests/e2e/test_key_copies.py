@@ -11,6 +11,7 @@ import pytest
 
 from dynomite_mp.workers.replication.calls import CallError, PeerCalls
 from tests.e2e.calls import address_of, with_calls
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import AddressBlock, Node, Nodes, Resp, wait_for
 
 KINDS = {
@@ -127,7 +128,7 @@ def test_without_a_source_the_keys_are_named_and_left_alone(cluster: list[Node])
         assert await calls.call(address_of(node), "copy", [b"alone"], timeout_ms=60000) == [b"alone"]
 
     for pid in stopped:
-        os.kill(pid, signal.SIGSTOP)
+        freeze(pid)
     try:
         with_calls(cluster, body)
     finally:

@@ -8,6 +8,7 @@ from dynomite_mp.workers.replication.calls import PeerCalls
 from tests.accept.cluster_03_failover import signal_all
 from tests.accept.cluster_parts import running_cluster
 from tests.e2e.calls import address_of, with_calls
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import Resp, wait_for
 
 WRITES = 100
@@ -17,7 +18,7 @@ LARGE = b"x" * 3_000_000  # more than a record of a ring holds
 def test_another_datacenter_gets_what_was_on_its_way() -> None:
     with running_cluster({"dc1": {"r": "o"}, "dc2": {"z": "o"}}, peer_silence_ms=20000) as cluster:
         here, there = cluster.nodes
-        os.kill(here.pid_of("replication"), signal.SIGSTOP)
+        freeze(here.pid_of("replication"))
         with Resp(here.host) as client:
             assert client.call(b"SET", b"large", LARGE) == b"OK"
             for _ in range(WRITES):

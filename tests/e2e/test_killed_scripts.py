@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from tests.accept.cluster_parts import lead_first, running_cluster
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import wait_for
 
 SCRIPT = "redis.call('set', ARGV[1], 1)"
@@ -22,7 +23,7 @@ def test_replicas_end_equal_in_keys_that_it_has_not_declared(layout):
             assert store.call("CLIENT", "PAUSE", 60_000, "WRITE") == b"OK"
             client.send("EVAL", SCRIPT, 1, "declared", "unanswered")
             wait_for(lambda: b"blocked_clients:1" in store.call("INFO", "clients"), 20, "the script to wait")
-            os.kill(worker, signal.SIGSTOP)
+            freeze(worker)
             assert store.call("CLIENT", "UNPAUSE") == b"OK"
             wait_for(lambda: store.call("EXISTS", "unanswered"), 20, "the script to run")
             os.kill(worker, signal.SIGKILL)

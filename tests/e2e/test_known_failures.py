@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from dynomite_mp.proto.dnode.frames import DnodeFramer, encode_frame
 from dynomite_mp.proto.dnode.header import DNODE_REQ
 from tests.accept.cluster_parts import Cluster
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import PEER_PORT, STATS_PORT, AddressBlock, Node, Nodes, Resp, wait_for
 
 TIMEOUT_MS = 400
@@ -83,7 +84,7 @@ def nobody_dies(stage: Stage) -> Iterator[None]:
 def stopped(node: Node) -> Iterator[None]:
     """Its datastore does not answer; afterwards everybody reaches it again."""
     pid = node.pid_of("datastore")
-    os.kill(pid, signal.SIGSTOP)
+    freeze(pid)
     try:
         yield
     finally:
@@ -180,7 +181,7 @@ def test_a_datacenter_that_is_cut_off_hard_does_no_harm(stage: Stage) -> None:
 
 
 def test_a_lost_peer_and_a_lost_datastore_keep_no_process_busy(stage: Stage) -> None:
-    os.kill(stage.twin.pid_of("io[0]"), signal.SIGSTOP)
+    freeze(stage.twin.pid_of("io[0]"))
     try:
         with stopped(stage.east), stage.west.connect(timeout_s=20) as client:
             client.call("dyno_config:conn_consistency", "DC_SAFE_QUORUM")

@@ -12,6 +12,7 @@ import pytest
 
 from tests.accept.cluster_03_failover import signal_all
 from tests.accept.cluster_parts import Cluster, figures, lead_first, leads, running_cluster
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import Node, wait_for
 from tests.e2e.test_effects import cases, words_of
 
@@ -137,7 +138,7 @@ def test_a_lead_s_datastore_that_stands_still_gives_nothing_twice(cluster: Clust
         client.call("RPUSH", queue, *range(count))
         wait_for(lambda: leads(lead), 30, f"{lead} to lead")
         datastore = lead.pid_of("datastore")
-        os.kill(datastore, signal.SIGSTOP)
+        freeze(datastore)
         try:
             waiting.send("LPOP", queue)
             wait_for(lambda: not leads(lead), 10, f"{lead} to give up the lead")
@@ -159,7 +160,7 @@ def test_commands_on_two_keys_are_answered_while_their_lead_catches_up(cluster: 
         client.call("SET", "a", "v")
         ejects = figures(third)["peer_ejects"]
         worker = lead.pid_of("io[0]")
-        os.kill(worker, signal.SIGSTOP)
+        freeze(worker)
         try:
             wait_for(lambda: writer.call("SET", "k", "v") and figures(third)["peer_ejects"] > ejects, 3, "its silence")
             for number in range(500):

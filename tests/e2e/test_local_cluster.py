@@ -14,6 +14,7 @@ from dynomite_mp.enums import ExitCode
 from dynomite_mp.local_cluster.cluster import LocalCluster, LocalClusterError
 from dynomite_mp.local_cluster.layout import Layout
 from dynomite_mp.local_cluster.node import LocalNode
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import BLOCKS, REPO, Resp, hear_interrupts, wait_for
 from tests.unit.local_cluster.test_layout import is_locked
 
@@ -107,7 +108,7 @@ def test_kill_ends_a_node_that_is_stopped_or_has_lost_its_supervisor(cluster):
     hung.signal(signal.SIGSTOP)
     hung.kill()
     pids = pids_of(orphaned)
-    os.kill(pids["io[0]"], signal.SIGSTOP)
+    freeze(pids["io[0]"])
     os.kill(pids["supervisor"], signal.SIGKILL)
     wait_for(lambda: orphaned.pid is None)
     assert orphaned.runs

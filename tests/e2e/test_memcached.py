@@ -12,6 +12,7 @@ from tests.accept import memcached_01_dual
 from tests.accept.chaos_faults import signal_all
 from tests.accept.cluster_parts import is_normal, rest, running_cluster
 from tests.accept.memcached_01_dual import store_of
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import wait_for
 from tests.load.memcache_client import Text
 from tests.load.memcache_packets import GET, HEADER, SET, STAT, Packet, Packets
@@ -106,14 +107,15 @@ def test_gets_of_many_clients_that_wait_together_are_each_answered_their_own(alo
         wait_for(lambda: {first.set(key, value) for key, value in items.items()} == {b"STORED\r\n"}, 30)
         wanted = [first.call(b"get " + b" ".join(keys)) if goes_on else b"END\r\n" for keys in asked]
         all_read = node.status()["memcached_requests"].get("get", 0) + len(clients) * len(asked)
-        os.kill(store := node.pid_of("datastore"), signal.SIGSTOP)
+        freeze(store := node.pid_of("datastore"))
         try:
             for client in clients:
                 client.sock.sendall(b"".join(b"get %b\r\n" % b" ".join(keys) for keys in asked))
             wait_for(lambda: node.status()["memcached_requests"].get("get", 0) >= all_read, 30)
         finally:
             os.kill(store, signal.SIGCONT if goes_on else signal.SIGKILL)
-        assert all([client.reply() for _ in asked] == wanted for client in clients)
+        for client in clients:
+            assert [client.reply() for _ in asked] == wanted
         wait_for(lambda: {first.set(key, b"") for key in KEYS[::2]} == {b"STORED\r\n"}, 30)
 
 

@@ -3,14 +3,13 @@
 dc1  r1: west, east (the key space in halves)        dc2  r1: the same
 """
 
-import os
-import signal
 from collections.abc import Iterator
 
 import hiredis
 import pytest
 
 from tests.accept.cluster_parts import Cluster, is_normal, running_cluster
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import Node, Resp, wait_for
 
 KEYS = 200
@@ -75,7 +74,7 @@ def test_a_killed_node_loses_nothing_that_it_has_answered(cluster: Cluster) -> N
     names = [key for number in range(400) if cluster.owners(key := f"killed:{number}".encode())[0] is east]
     wait_for(lambda: is_normal(east), 20, "the node to have what it missed")
     with east.connect() as client:
-        os.kill(east.pid_of("replication"), signal.SIGSTOP)
+        freeze(east.pid_of("replication"))
         for _ in range(3):
             for name in names:
                 client.send("APPEND", name, "b")

@@ -14,6 +14,7 @@ import hiredis
 import pytest
 
 from dynomite_mp.cluster.token import hash_key
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import STATS_PORT, AddressBlock, Node, Nodes, Resp, wait_for
 from tests.e2e.test_admin import ask, metrics
 
@@ -274,7 +275,7 @@ def by_http(node: Node) -> dict[str, Any]:
 
 def test_the_lag_of_another_datacenter_is_seen_while_it_hangs(stage: Stage) -> None:
     node, pid = stage.west, stage.far.pid_of("io[0]")
-    os.kill(pid, signal.SIGSTOP)
+    freeze(pid)
     try:
         for i in range(5):
             assert node.call("SET", f"lag{i}", "x" * 1000) == b"OK"  # the local datacenter is not slowed

@@ -9,6 +9,7 @@ import psutil
 import pytest
 
 from dynomite_mp.enums import ExitCode
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import MINIMAL_NODE, Node, Nodes, Resp, open_paths, wait_for
 
 WORKERS = ("io[0]", "gossip", "replication", "admin")
@@ -130,7 +131,7 @@ def test_a_killed_worker_is_replaced_and_the_others_stay(running):
 
 def test_a_client_that_connects_while_no_worker_runs_is_served_by_the_next(running):
     pid = running.pid_of("io[0]")
-    os.kill(pid, signal.SIGSTOP)
+    freeze(pid)
     with running.connect() as client:  # the kernel queues it in the socket that the supervisor keeps
         client.send("BOOT")
         os.kill(pid, signal.SIGKILL)

@@ -9,6 +9,7 @@ import hiredis
 import pytest
 
 from dynomite_mp.enums import ExitCode
+from tests.e2e.freezing import freeze
 from tests.e2e.harness import Node, Nodes, wait_for
 
 pytest.importorskip("dynomite_mp.workers.io.worker")
@@ -62,7 +63,7 @@ def test_an_order_of_the_operator_reaches_all_processes_also_a_restarted_one(nod
 
 def test_without_admin_the_node_serves_and_can_be_looked_at(node):
     pid = node.pid_of("admin")
-    os.kill(pid, signal.SIGSTOP)
+    freeze(pid)
     assert answers_ok(node)
     done = node.command("status", "--json", "--conf", str(node.conf_path))
     assert done.returncode == ExitCode.OK
