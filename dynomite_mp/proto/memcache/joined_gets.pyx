@@ -14,7 +14,7 @@ from libc.string cimport memchr, memcmp, memcpy, memset
 
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, ReplyScan, Span, reply_scan_reset
 from dynomite_mp.proto.memcache.replies cimport next_answer
-from dynomite_mp.proto.memcache.words cimport blank_behind, next_word
+from dynomite_mp.proto.memcache.words cimport behind_data, blank_behind, next_word
 
 from dynomite_mp.errors import ProtocolError
 
@@ -23,7 +23,6 @@ cdef enum:
     END_BYTES = 5
     KEY_AT = 6                      # in a VALUE line
     VALUE_LINE_MOST = 300
-    SIZE_DIGITS_MOST = 10
 
     # ReplyScan.kind of a share; .pos is behind its values so far, .bulk_left behind the last key that has one
     ENDED_HERE = 1                  # .number has the bytes that its END covers
@@ -56,24 +55,6 @@ cdef inline size_t behind_key(const char* asked, size_t at, size_t end, const ch
         if word.len == n and memcmp(asked + word.off, key, n) == 0:
             return at
     return 0
-
-
-cdef inline int64_t behind_data(const char* p, size_t at, size_t n) noexcept nogil:
-    """From the flags of a VALUE line; 0: the line has not come whole, -1: it is none."""
-    cdef size_t first, size = 0
-    while at < n and c"0" <= p[at] <= c"9":
-        at += 1
-    if at >= n:
-        return 0
-    if p[at] != c" ":
-        return -1
-    first = at = at + 1
-    while at < n and c"0" <= p[at] <= c"9":
-        size = 10 * size + (p[at] - c"0")
-        at += 1
-    if at + 2 > n:
-        return 0
-    return at + 2 + size + 2 if first < at <= first + SIZE_DIGITS_MOST and p[at] == c"\r" else -1
 
 
 cdef inline size_t count_alike(const char* asked, size_t room, const char* p, size_t n, size_t size,

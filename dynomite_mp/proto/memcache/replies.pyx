@@ -11,7 +11,7 @@ from dynomite_mp.proto.buffer cimport Buf, buf_append, buf_reserve
 from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.digest cimport bytes_digest
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, ReplyScan, Span, reply_scan_reset
-from dynomite_mp.proto.memcache.words cimport blank_behind, next_word, number_in
+from dynomite_mp.proto.memcache.words cimport behind_data, blank_behind, next_word, number_in
 from dynomite_mp.proto.redis.resp cimport next_reply
 
 from dynomite_mp.errors import ProtocolError
@@ -37,21 +37,12 @@ cdef inline int64_t number_at(const char* line, size_t size, int place) noexcept
 
 cdef inline size_t behind_values(const char* p, size_t at, size_t n) noexcept nogil:
     """Behind those from here on whose lines have come, and are as `get` has them: key, flags, size."""
-    cdef size_t i, size, first
+    cdef int64_t behind
     while at + 6 < n and memcmp(p + at, b"VALUE ", 6) == 0:
-        i = blank_behind(p, at + 6, min(n, at + 6 + KEY_ROOM)) + 1
-        while i < n and c"0" <= p[i] <= c"9":
-            i += 1
-        if i >= n or p[i] != c" ":
+        behind = behind_data(p, blank_behind(p, at + 6, min(n, at + 6 + KEY_ROOM)) + 1, n)
+        if behind <= 0:
             break
-        first = i = i + 1
-        size = 0
-        while i < n and c"0" <= p[i] <= c"9":
-            size = 10 * size + (p[i] - c"0")
-            i += 1
-        if i + 2 > n or not first < i < first + 11 or p[i] != c"\r" or p[i + 1] != c"\n":
-            break
-        at = i + 2 + size + 2
+        at = behind
     return at
 
 

@@ -10,6 +10,7 @@ cdef extern from *:
 
 cdef enum:
     WORD_ROOM = 16                  # bytes around a word of an array, and for its head
+    SIZE_DIGITS_MOST = 10
 
 
 cdef inline size_t blank_behind(const char* p, size_t at, size_t end) noexcept nogil:
@@ -48,6 +49,26 @@ cdef inline int64_t number_in(const char* p, const Span* word) noexcept nogil:
             return -1
         number = 10 * number + (p[i] - c"0")
     return number
+
+
+cdef inline int64_t behind_data(const char* p, size_t at, size_t n) noexcept nogil:
+    # From the flags of a VALUE line as `get` has it; 0: the line has not come whole, -1: it is none.
+    cdef size_t first, size = 0
+    while at < n and c"0" <= p[at] <= c"9":
+        at += 1
+    if at >= n:
+        return 0
+    if p[at] != c" ":
+        return -1
+    first = at = at + 1
+    while at < n and c"0" <= p[at] <= c"9":
+        size = 10 * size + (p[at] - c"0")
+        at += 1
+    if at + 2 > n:
+        return 0
+    if not first < at <= first + SIZE_DIGITS_MOST or p[at] != c"\r" or p[at + 1] != c"\n":
+        return -1
+    return at + 2 + size + 2
 
 
 # These write where there is room, and give the end.

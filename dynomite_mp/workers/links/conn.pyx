@@ -3,8 +3,7 @@
 What it is: `PollSet` owns an epoll fd that uvloop watches by `add_reader`; when it is readable, `turn()` runs once.
 `Conn` is a socket with an input and an output buffer. What the bytes mean is the business of its subclasses (io_path).
 
-What it is not: it knows no protocol, no request and no peer. TLS connections do not sit here; they feed the same
-two methods, `feed` and `flush`, from a uvloop transport.
+What it is not: it knows no protocol, no request and no peer.
 
     uvloop -- add_reader(PollSet.fd) --> turn(), and again while replies are awaited, up to LINGER_NS:
         rest      when many sources ask, each for little at a time
