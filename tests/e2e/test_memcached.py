@@ -119,6 +119,25 @@ def test_gets_of_many_clients_that_wait_together_are_each_answered_their_own(alo
         wait_for(lambda: {first.set(key, b"") for key in KEYS[::2]} == {b"STORED\r\n"}, 30)
 
 
+def test_a_node_that_waits_for_the_gets_of_a_crowd_hears_others_when_memcached_stands_still():
+    with running_cluster({"dc1": {"r1": "o"}}, data_store="memcache") as made, contextlib.ExitStack() as stack:
+        node = made.nodes[0]  # of one io worker: several do not wait so
+        bystander, *crowd = (stack.enter_context(Text(node.host)) for _ in range(25))
+        assert {bystander.set(key, key) for key in KEYS[::2]} == {b"STORED\r\n"}
+        asked = {client: b"get " + b" ".join(KEYS[place : place + 16]) for place, client in enumerate(crowd)}
+        wanted, store = [bystander.call(line) for line in asked.values()], node.pid_of("datastore")
+        for turn in range(300):
+            if stands_still := turn % 30 == 29:
+                freeze(store)
+            try:
+                for client, line in asked.items():
+                    client.sock.sendall(line + b"\r\n")
+                assert not stands_still or bystander.call(b"mn") == b"MN\r\n"
+            finally:
+                os.kill(store, signal.SIGCONT)
+            assert [client.reply() for client in crowd] == wanted
+
+
 def test_an_id_of_before_a_restart_of_memcached_matches_nothing(alone):
     node = alone.nodes[0]
     with Text(node.host) as client:

@@ -86,18 +86,23 @@ cdef void limit_data(int64_t size_bytes) noexcept nogil:
 
 # ---- the usual forms; each says whether the line is of it
 
-cdef inline size_t count_blanks(const char* p, size_t n) noexcept nogil:
-    cdef size_t count = 0
-    cdef uint8_t some
-    cdef int i
-    while n >= 32:
-        some = 0
-        for i in range(32):                 # of this form compilers make a few vector instructions
-            some += p[i] == c" "
-        count, p, n = count + some, p + 32, n - 32
-    for i in range(<int>n):
-        count += p[i] == c" "
+cdef inline uint8_t blanks_of_32(const char* p, uint8_t first) noexcept nogil:
+    """From the first on. Of this form compilers make a few vector instructions."""
+    cdef uint8_t count = 0, i
+    for i in range(32):
+        count += (p[i] == c" ") & (i >= first)
     return count
+
+
+cdef inline size_t count_blanks(const char* p, size_t n) noexcept nogil:
+    cdef size_t count = 0, at = 0
+    if n < 32:
+        for at in range(n):
+            count += p[at] == c" "
+        return count
+    while at + 32 < n:
+        count, at = count + blanks_of_32(p + at, 0), at + 32
+    return count + blanks_of_32(p + n - 32, <uint8_t>(at + 32 - n))
 
 
 cdef inline size_t count_even_keys(const char* p, size_t n, size_t size) noexcept nogil:

@@ -58,6 +58,7 @@ cdef class PollSet:
     cdef uint64_t sent_on           # frames that went to peers for them
     cdef bint hears_pieces          # the datastore sends the replies to a batch a few at a time
     cdef uint64_t rest_ns           # before a turn that lingers; 0: none
+    cdef bint may_await             # instead: pipelines have all gone to such a datastore, and none to peers
     cdef uint64_t crowd             # the sources of the last window
     cdef uint64_t all_wait_until_ns  # nearly all of them wait for one reply: a rest would bring no request
 
@@ -70,6 +71,7 @@ cdef class PollSet:
     cdef int stalled(self, uint64_t since_ns) except -1
     cpdef int turn(self) except -1
     cdef bint awaits_events(self) noexcept
+    cdef int awaited_fd(self) noexcept
     cdef int look_again(self) except -1
     cdef int receive_together(self, int first, int count) except -1
     cdef size_t send_together(self, size_t first) except? 0

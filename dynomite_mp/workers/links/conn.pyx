@@ -6,7 +6,7 @@ What it is: `PollSet` owns an epoll fd that uvloop watches by `add_reader`; when
 What it is not: it knows no protocol, no request and no peer.
 
     uvloop -- add_reader(PollSet.fd) --> turn(), and again while replies are awaited, up to LINGER_NS:
-        rest      when many sources ask, each for little at a time
+        rest      when many sources ask, each for little at a time; or until the reply that all wait for
         epoll_wait; timeout 0 at first and while output is postponed, else none
         ready     feed() of connections that stopped at the request limit
         readable  recv <= 64 KB into inbuf -> feed()     (<= 512 requests)
@@ -77,6 +77,14 @@ cdef extern from "<sys/prctl.h>" nogil:
         PR_SET_TIMERSLACK
     int prctl(int option, unsigned long value)
 
+cdef extern from "<poll.h>" nogil:
+    enum:
+        POLLIN
+    cdef struct pollfd:
+        int fd
+        short events
+    int c_poll "poll"(pollfd* watched, unsigned long count, int timeout)
+
 cdef extern from "<time.h>" nogil:
     int nanosleep(const timespec* wanted, timespec* left)
 
@@ -97,6 +105,7 @@ cdef enum:
     REST_NS = 60000                 # at most
     LONG_REST_NS = 100000           # the same where pipelined requests go to peers
     PIECES_REST_NS = 200000         # or are answered in pieces
+    AWAITED_MS = 2                  # two windows: behind a wait that has run out, none follows
     TIMER_SLACK_NS = 1000           # how late the kernel may end a rest; its default is as long as a rest
 
 
@@ -192,7 +201,7 @@ cdef class PollSet:
             if self.postponed:
                 rest(min(2 * self.rest_ns, <uint64_t>(2 * REST_NS)))
             elif self.rest_ns and self.now_ns >= self.all_wait_until_ns:
-                rest(self.rest_ns)
+                rest_for(self.awaited_fd() if self.may_await else -1, self.rest_ns)
             self.one_turn(0 if self.postponed else -1)
         if self.postponed:
             self.want_turn()
@@ -200,6 +209,10 @@ cdef class PollSet:
     cdef bint awaits_events(self) noexcept:
         """For the orchestrator: whether something will come soon, and a timer in this set ends the waiting else."""
         return False
+
+    cdef int awaited_fd(self) noexcept:
+        """For the orchestrator: the socket whose next reply all that is read meanwhile would wait for; -1: none."""
+        return -1
 
     cdef void count_source(self, Conn conn, int requests) noexcept:
         """So many requests have been read from it."""
@@ -214,6 +227,7 @@ cdef class PollSet:
     cdef void end_window(self) noexcept:
         """Sets how long to rest before each turn of the next window."""
         self.rest_ns = rest_after(self.now_ns - self.window, self.sources, self.reads, self.requests, self.sent_on)
+        self.may_await = self.hears_pieces and self.rest_ns == 0 and self.sent_on == 0
         if self.hears_pieces and self.rest_ns == 0:
             self.rest_ns = rest_for_pieces(self.now_ns - self.window, self.sources, self.reads, self.requests)
         self.window = self.now_ns
@@ -490,6 +504,14 @@ cdef void rest(uint64_t rest_ns) noexcept:
     wanted.tv_sec = 0
     wanted.tv_nsec = <long>rest_ns
     nanosleep(&wanted, NULL)
+
+
+cdef void rest_for(int fd, uint64_t rest_ns) noexcept:
+    """Until it is readable; without one, so long."""
+    cdef pollfd watched
+    watched.fd, watched.events = fd, POLLIN
+    if fd < 0 or c_poll(&watched, 1, AWAITED_MS) < 0:
+        rest(rest_ns)
 
 
 cdef int socket_error(int fd):

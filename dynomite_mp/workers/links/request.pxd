@@ -148,7 +148,7 @@ cdef enum SlotKind:
 
 cdef struct Slot:
     void* asked                     # of an io worker a Request; NULL: expired or detached, a late reply is swallowed
-    void* recast                    # Recast (a counted reference) where the datastore got other bytes; else NULL
+    void* recast                    # where the datastore got other bytes: a counted Recast, or the request as bytes
     size_t size                     # its bytes in the output buffer, header included
     uint64_t queued_ns
     uint16_t rack                   # which replica it is, in this datacenter

@@ -25,3 +25,4 @@ cdef class DatastoreConn(TargetConn):
     cdef bint breaks_off(self, const char* p, size_t n) except -1
     cdef int shut_gate(self, ask) except -1
     cdef bint gathers(self) noexcept
+    cdef bint owes_line(self) noexcept

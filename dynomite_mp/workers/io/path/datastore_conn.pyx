@@ -100,6 +100,10 @@ cdef class DatastoreConn(TargetConn):
         """Whether what is queued waits for the replies to what was sent, to go in one piece then."""
         return self.kept > 0 and buf_len(&self.outbuf) - self.kept < self.path.gather_bytes
 
+    cdef bint owes_line(self) noexcept:
+        """Whether its next reply is the one to joined requests, before which nothing more is sent."""
+        return self.gathers() and slots_at(&self.slots, self.slots.head).kind == SLOT_JOINED
+
     cdef int release(self) except -1:
         """What was held back is sent; the silence of before was not the datastore's."""
         self.last_activity_ns = self.poll.now_ns

@@ -62,7 +62,7 @@ from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport (
     AS_BEFORE, DOWN, IS_HELD, NOT_HELD, OUT_AGAIN, OUT_ERROR, OUT_GOOD, OUT_UNREACHABLE, OUT_UNSENT, Steps,
 )
-from dynomite_mp.workers.io.path.store_forms cimport Recast, StoreForms, as_asked
+from dynomite_mp.workers.io.path.store_forms cimport Recast, StoreForms, as_asked, has_plan
 from dynomite_mp.workers.io.path.value_fit cimport ValueFit
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
 from dynomite_mp.workers.io.path.write_spread cimport WriteSpread
@@ -533,7 +533,7 @@ cdef class Fanout:
         cdef bytes shaped
         cdef const char* asked = buf_ptr(&conn.outbuf)
         cdef size_t asked_len = 0
-        if slot.recast != NULL and (<Recast>slot.recast).plan is not None:
+        if has_plan(slot):
             return self.planned_reply(target, slot, p, n)
         as_asked(slot, &asked, &asked_len)
         self.count_reply(conn, slot, n, is_error)

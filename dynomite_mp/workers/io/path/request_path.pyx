@@ -593,6 +593,10 @@ cdef class RequestPath(DataPath):
         """Something was in flight at the last tick, or has come since."""
         return self.ticking and (<DataPath>self).turns >= self.conversations.busy_turn
 
+    cdef int awaited_fd(self) noexcept:
+        cdef DatastoreConn store = <DatastoreConn>self.owners.datastores[0]
+        return store.fd if self.owners.datastore_count == 1 and store is not None and store.owes_line() else -1
+
     cdef int before_flush(self) except -1:
         if self.shards.is_open:
             self.shards.serve()

@@ -70,11 +70,18 @@ cdef class StoreForms:
     cdef list keys_of(self, const char* p, size_t n)
 
 
+cdef inline bint has_plan(const Slot* slot) noexcept:
+    return slot.recast != NULL and type(<object>slot.recast) is not bytes and (<Recast>slot.recast).plan is not None
+
+
 cdef inline void as_asked(const Slot* slot, const char** p, size_t* n) noexcept:
     # From the first of a slot's bytes in the output, to its request as nodes know it.
     if slot.recast == NULL:
         p[0] += slot.head_len
         n[0] = slot.size - slot.head_len
+    elif type(<object>slot.recast) is bytes:
+        p[0] = <bytes>slot.recast
+        n[0] = len(<bytes>slot.recast)
     else:
         p[0] = (<Recast>slot.recast).request
         n[0] = len((<Recast>slot.recast).request)

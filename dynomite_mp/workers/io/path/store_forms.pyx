@@ -30,7 +30,8 @@ from dynomite_mp.ipc.messages import ANY_KEY
 @cython.no_gc
 @cython.freelist(1024)
 cdef class Recast:
-    """What a slot keeps of its request where the bytes in the output are others."""
+    """What a slot keeps of its request where the bytes in the output are others. A text without a plan, as
+    nearly each of memcached, does with the bytes alone: one object less to make."""
 
 
 cdef class StoreForms:
@@ -54,11 +55,11 @@ cdef class StoreForms:
         self.awaited = execution.awaited
 
     cdef Slot* as_text(self, DatastoreConn conn, const CommandRow* row, const char* p, size_t n) except? NULL:
-        cdef Recast recast = Recast.__new__(Recast)
+        cdef object kept = p[:n]
+        cdef Recast recast
         cdef RequestScan scan
         cdef Slot* slot
         cdef bytes text
-        recast.request = p[:n]
         cdef bint is_typed = p == self.typed.array and n == self.typed.scan.pos
         if is_typed and self.typed.text_len:
             p, n = self.typed.text, self.typed.text_len
@@ -70,12 +71,13 @@ cdef class StoreForms:
             self.protocol.for_store(p, self.typed.scan if is_typed else &scan, &self.bare)
             p, n = buf_ptr(&self.bare), buf_len(&self.bare)
         if row.has_ids:
-            recast.plan, text = self.ids.answered, self.ids.asked(p[:n])
-            p, n = text, len(text)
+            recast = Recast.__new__(Recast)
+            recast.request, recast.plan, text = kept, self.ids.answered, self.ids.asked(p[:n])
+            kept, p, n = recast, text, len(text)
         slot = conn.enqueue(NULL, 0, p, n)
         if slot != NULL:
-            Py_INCREF(recast)
-            slot.recast = <void*>recast
+            Py_INCREF(kept)
+            slot.recast = <void*>kept
             if row.split != SPLIT_NONE and self.protocol.may_join(p, n):
                 conn.join()
         buf_forget(&self.bare)
