@@ -19,12 +19,14 @@ TEXT = CODE | {".md", ".yml", ".toml", ".txt", ".html", ".css", ".js", ".sh", ""
 SKIP = {"__pycache__", "_build", ".hypothesis"}
 
 LINE_LIMIT = 120
-FILE_LIMIT = {".py": 500, ".pyx": 800, ".pxd": 400, ".pyi": 400, ".h": 400}
+FILE_GUIDE = {".py": 500, ".pyx": 800, ".pxd": 400, ".pyi": 400, ".h": 400}
 FUNCTION_LIMIT = 60
 FLAT_DISPATCH_LIMIT = 100
 
-# Files beyond their limit with the lines they may have, and functions beyond theirs. These lists only shrink.
-LONG_FILES: dict[str, int] = {}
+# Files that are longer than the guide because they hold one idea, each with the reason why it stays in one file.
+LONG_FILES: dict[str, str] = {
+    # "path": "reason",
+}
 FLAT_DISPATCH: set[str] = set()  # "path:function": one flat chain of cases
 
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "common", "manager", "misc", "stuff"}
@@ -78,15 +80,14 @@ def read(path: Path) -> tuple[str, str]:
 # ---- the rules -------------------------------------------------------------------------------------------------------
 
 
-def too_long_files(name: str, text: str) -> Iterator[str]:
-    suffix = Path(name).suffix
-    limit = LONG_FILES.get(name, FILE_LIMIT.get(suffix, 10**9))
+def too_long_files(name: str, text: str, exceptions: dict[str, str] = LONG_FILES) -> Iterator[str]:
+    guide = FILE_GUIDE.get(Path(name).suffix)
     count = text.count("\n")
-    if name.startswith("tests/testdata/"):
+    if guide is None or name.startswith("tests/testdata/"):
         return
-    if count > limit:
-        yield f"{name}: {count} lines, the limit is {limit}; is there a second noun in it?"
-    if name in LONG_FILES and count <= FILE_LIMIT[suffix]:
+    if count > guide and not exceptions.get(name):
+        yield f"{name}: {count} lines, the guide is {guide}; split it if it has two jobs, or list it in LONG_FILES"
+    if count <= guide and name in exceptions:
         yield f"{name}: short enough, take it off LONG_FILES"
 
 
@@ -297,6 +298,12 @@ def test_rule_complains(rule, name, text):
 @pytest.mark.parametrize(("rule", "name", "text"), RIGHT, ids=lambda value: getattr(value, "__name__", ""))
 def test_rule_is_silent(rule, name, text):
     assert list(rule(name, text)) == []
+
+
+def test_a_long_file_needs_a_reason_and_a_short_one_is_no_exception():
+    assert list(too_long_files("a.py", "x = 1\n" * 900, {"a.py": "one state machine"})) == []
+    assert len(list(too_long_files("a.py", "x = 1\n" * 900, {"a.py": ""}))) == 1
+    assert len(list(too_long_files("a.py", "x = 1\n", {"a.py": "one state machine"}))) == 1
 
 
 def test_incomplete_modules_are_named():
