@@ -192,11 +192,10 @@ def read_yaml(text: bytes, reading: Reading) -> tuple[str, dict[str, Given]]:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         where = Given("", None, mark.line + 1, mark.column + 1) if mark else NOWHERE
-        slip = find_slip(text.decode(errors="replace").splitlines(), where.line, frozenset(SETTINGS))
-        if slip is not None:
-            where = Given("", None, slip.line, 1)
-        hint = slip.remedy if slip else error.context or ""
-        reading.problem(where, "", f"is not valid YAML: {error.problem or error}", hint)
+        if slip := find_slip(text, where.line, SETTINGS):
+            reading.problem(Given("", None, slip.line, 1), "", f"is not valid YAML: {slip.remedy}")
+        else:
+            reading.problem(where, "", f"is not valid YAML: {error.problem or error}", error.context or "")
         return DEFAULT_POOL, {}
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         foreign = foreign_byte(text)
@@ -208,7 +207,12 @@ def read_yaml(text: bytes, reading: Reading) -> tuple[str, dict[str, Given]]:
         found = f"'{reading.source}' must contain only 1 document; found {len(documents)} documents"
         reading.problem(where, "", found, "" if documents else EMPTY)
         return DEFAULT_POOL, {}
-    return read_document(documents[0], reading)
+    root = documents[0]
+    body = root.value[0][1] if isinstance(root, yaml.MappingNode) and root.value else root
+    if isinstance(body, yaml.ScalarNode) and (slip := find_slip(text, mark_of(body).line, SETTINGS)):
+        reading.problem(Given("", None, slip.line, 1), "", f"is not valid YAML: {slip.remedy}")
+        return DEFAULT_POOL, {}  # if no line has its space, YAML reads all of them as one string
+    return read_document(root, reading)
 
 
 def too_deep(text: bytes, loader: Any, reading: Reading) -> bool:

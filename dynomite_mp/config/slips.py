@@ -1,18 +1,19 @@
 """The slips behind errors of the YAML parser, which names the place where it noticed, and in its own words.
 
-    find_slip(lines, noticed) --> Slip: where it is, and what to write instead; None: none of those that are known here
+    find_slip(text, noticed) --> Slip: where it is, and what to write instead; None: none of those that are known here
 
-What it is not: a second parser. Only a file that YAML refuses comes by here.
+What it is not: a second parser. It only sees files that YAML refuses, or reads as one long string.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import Final
 
 EMPTY: Final = "the file is empty; `dynomite-mp conf describe` prints one to begin with"
 _NO_COLON: Final = re.compile(r"\s*([a-z_]+)[ \t]+([^\s:#][^:#]*)$")
-_NO_SPACE: Final = re.compile(r"\s*([a-z_]+):([^\s/][^\s]*)")
+_NO_SPACE: Final = re.compile(r"\s*(?:([a-z_]+):|-(?!--))\S")
+_OPEN_QUOTE: Final = re.compile(r"""\s*(?:[a-z_]+:|-)\s+(["'])(?!.*\1)""")
 _BRACKETS: Final = re.compile(r"\s*(?:[a-z_]+:|-)\s+(\[[0-9a-fA-F:.]*\]:\S+)")
 
 
@@ -22,9 +23,10 @@ class Slip:
     remedy: str
 
 
-def find_slip(lines: Sequence[str], noticed: int, keys: frozenset[str]) -> Slip | None:
+def find_slip(text: bytes, noticed: int, keys: Container[str]) -> Slip | None:
     """The last one before the line where the parser gave up, that line and the next among them; `keys` are those of a
     configuration."""
+    lines = text.decode(errors="replace").splitlines()
     for number in range(min(noticed + 1, len(lines)), 0, -1):
         remedy = _remedy(lines[number - 1], keys)
         if remedy:
@@ -32,20 +34,19 @@ def find_slip(lines: Sequence[str], noticed: int, keys: frozenset[str]) -> Slip 
     return None
 
 
-def _remedy(line: str, keys: frozenset[str]) -> str:
+def _remedy(line: str, keys: Container[str]) -> str:
     if line.lstrip(" ").startswith("\t"):
         return "a tab indents this line; use spaces"
     if line.lstrip().startswith("#"):
         return ""
     if (found := _NO_COLON.fullmatch(line.rstrip())) and found[1] in keys:
         return f"a colon is missing: `{found[1]}: {found[2]}`"
-    if (found := _NO_SPACE.match(line)) and found[1] in keys:
-        return f"a blank is missing: `{found[1]}: {found[2]}`"
+    if (found := _NO_SPACE.match(line)) and (found[1] is None or found[1] in keys):
+        return f"a space is missing after `{found[0].strip()[:-1]}`"
     if found := _BRACKETS.match(line):
         return f'put quotes around it: "{found[1]}"'
-    for quote in "\"'":
-        if line.count(quote) % 2:
-            return f"the {quote} in this line is not closed"
+    if found := _OPEN_QUOTE.match(line):
+        return f"the {found[1]} in this line is not closed"
     return ""
 
 
