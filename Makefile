@@ -120,7 +120,7 @@ fuzz: build $(VENV)/.test-installed ## random input to the parsers, and to peer 
 
 .PHONY: docs
 docs: build $(VENV)/.docs-installed ## HTML of docs/ in docs/_build/html
-	$(PY) -m sphinx -q -W --keep-going -b html docs docs/_build/html
+	$(PY) -m sphinx -E -q -W --keep-going -b html docs docs/_build/html
 
 .PHONY: clean
 clean: ## remove everything that was built, the virtual environment too

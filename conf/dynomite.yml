@@ -1,41 +1,44 @@
-# Every setting of dynomite-mp, with its meaning and default. The file as it is starts one node with a datastore of its
-# own. It is made from the table in config/settings.py by `python -m dynomite_mp.settings`: edit the table, not this.
-# Commented lines show the default, or an example where there is none. Numbers are decimal digits.
+# Every setting of dynomite-mp, with its meaning and default. As it stands, this file starts one node with a managed
+# datastore. A commented line shows the default, or an example if there is no default. Numbers are plain decimal digits.
+# `python -m dynomite_mp.settings` generates this file from the table in config/settings.py.
 
 dyn_o_mite:
 
   # ---- addresses -------------------------------------------------------------
 
-  # Where clients connect: host:port or the path of a unix socket. Required in a file.
+  # Address on which clients connect: host:port, or the path of a unix socket. Required in a configuration file.
   listen: 127.0.0.1:8102
 
-  # Where the other nodes connect. Required in a file. Connections to other nodes are made from this host.
+  # Address on which other nodes connect. Required in a configuration file. Outgoing connections to other nodes use
+  # its host as their source address.
   dyn_listen: 127.0.0.1:8101
 
-  # HTTP: statistics, metrics and administration. C Dynomite's default is 0.0.0.0:22222.
+  # Address of the HTTP admin port: health checks, metrics and administration. Netflix Dynomite's default is
+  # 0.0.0.0:22222.
   #stats_listen: 127.0.0.1:22222
 
-  # The address by which others reach dyn_listen, when it differs: host or host:port. Default: that of dyn_listen.
+  # Address at which other nodes reach dyn_listen, if it differs (NAT, 0.0.0.0): host or host:port. Default: the
+  # address of dyn_listen.
   #advertise: 10.0.0.1:8101
 
   # Connections that may wait to be accepted, per listening socket.
   #backlog: 512
 
-  # ---- place in the cluster --------------------------------------------------
+  # ---- topology --------------------------------------------------------------
 
   # Name of this node's datacenter.
   #datacenter: localdc
 
-  # Name of this node's rack. A rack holds the whole data set, split over its nodes.
+  # Name of this node's rack. Each rack holds one complete copy of the data, split over its nodes.
   #rack: localrack
 
-  # Tokens of this node, 0 to 4294967295, commas between. A node owns the keys whose hash lies above the token
-  # before its own, up to and including its own. C Dynomite takes one token only. Required when there are other
-  # nodes.
+  # This node's tokens, from 0 to 4294967295, separated by commas. A node owns the keys whose hash is above the
+  # previous token in its rack, up to and including its own. Required if there are other nodes. Changing tokens
+  # moves no data, so it hides keys. Netflix Dynomite accepts only one token.
   tokens: 0
 
-  # The other nodes, one `host:port:rack:datacenter:tokens` a line. This node itself is not listed. Default: none, a
-  # node on its own.
+  # The other nodes, one `host:port:rack:datacenter:tokens` per line. An entry for this node itself is ignored.
+  # Default: none, a single node.
   #dyn_seeds:
   #- 127.0.0.2:8101:rack2:localdc:0
 
@@ -45,19 +48,19 @@ dyn_o_mite:
 
   # ---- datastore -------------------------------------------------------------
 
-  # The datastore beside this node: one `host:port:weight` or `/path/of/unix/socket:weight`. The weight is not used.
-  # Default: none, the node runs and supervises a datastore of its own.
+  # An external datastore for this node: one `host:port:weight` or `/path/of/unix/socket:weight`. The weight is not
+  # used. Default: none, the node runs and supervises a datastore of its own.
   #servers:
   #- 127.0.0.1:6379:1
 
-  # Protocol of the datastore and of clients: 0 or redis (Valkey and the like too), 1 or memcache.
+  # Protocol of the clients and the datastore: 0 or redis (also for Valkey), 1 or memcache.
   #data_store: 0
 
-  # Connections to the datastore, per protocol version that clients negotiated.
+  # Connections from each io worker to the datastore, for each protocol version (RESP2, RESP3).
   #datastore_connections: 1
 
-  # So many databases of the datastore, from 0 on, are served, replicated and compared; the same on all nodes. 1
-  # where something else keeps its data in the others.
+  # Number of databases, counted from 0, that are served, replicated and repaired. Use the same value on all nodes.
+  # Set it to 1 if another application keeps data in the datastore's other databases.
   #databases: 16
 
   # User name for AUTH on the datastore, or for MySQL. Default: none.
@@ -66,229 +69,236 @@ dyn_o_mite:
   # Password for AUTH on the datastore, or for MySQL. Default: none.
   #datastore_password: secret
 
-  # What the managed datastore keeps on disk: aof_everysec (an append-only file) or none.
+  # How the managed datastore saves its data: aof_everysec (an append-only file) or none.
   #datastore_persistence: aof_everysec
 
-  # Where the managed datastore has its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb, berkeleydb
-  # or mysql. For mysql `servers:` names that server.
+  # Where the managed datastore keeps its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb, berkeleydb
+  # or mysql. For mysql, `servers:` names the MySQL server.
   #datastore_engine: valkey
 
-  # How much of the managed datastore's last writes a loss of power may take; 0: none, each waits for the disk.
-  # Milliseconds.
+  # Interval at which the managed datastore's writes are synced to disk. A power failure can lose this much. 0:
+  # every write waits for the disk. Milliseconds.
   #datastore_sync_ms: 1000
 
-  # What a datastore on disk keeps in memory of its keys. Bytes.
+  # Size of the in-memory cache of a disk engine. Bytes.
   #datastore_cache_bytes: 268435456
 
-  # The database of MySQL that holds this node's keys, and no other's.
+  # MySQL database for this node's keys. Each node needs its own.
   #datastore_database: dynomite
 
-  # What a managed memcached keeps of items before it evicts. Bytes.
+  # Memory limit of the managed memcached. Above it, memcached evicts items. Bytes.
   #memcached_memory_bytes: 67108864
 
-  # Requests that may wait for the datastore before their clients are paused. Lower: less memory when it stalls.
-  # Bytes.
+  # Limit on the requests that wait for the datastore. Above it, the node stops reading from their clients. Bytes.
   #datastore_budget_bytes: 268435456
 
-  # How far back a restarted datastore with a persisted data set may have lost writes; keys written since are copied
-  # again. Milliseconds. Not acted on yet.
-  #datastore_loss_window_ms: 2000
-
-  # When to fill the datastore from the other racks: auto (it is empty or was started anew), off, force (also at
-  # each start).
+  # When to run a full sync from the other racks: auto (if the datastore is empty or was restarted), off, or force
+  # (also at every start).
   #warm_up: auto
 
-  # Longest wait for a reply of the datastore; the time-outs of other nodes derive from it. Milliseconds.
+  # Longest wait for a reply from the datastore. The timeouts for other nodes are derived from it. Milliseconds.
   #timeout: 5000
 
-  # Connect to the datastore at start; false: at the first request. C Dynomite turns false into true; here it holds.
+  # Connect to the datastore at start. false: connect at the first request. Netflix Dynomite treats false as true;
+  # dynomite-mp obeys it.
   #preconnect: true
 
-  # Longest pause between two attempts to reconnect to the datastore; never above 1,000 ms in effect. Milliseconds.
+  # Longest pause between attempts to reconnect to the datastore. Values above 1000 act as 1000. Milliseconds.
   #server_retry_timeout: 10000
 
-  # Answer at once, instead of waiting, for a node or datastore that is unreachable; false: try it each time. C
-  # Dynomite turns false into true and ejects nothing. Not acted on yet.
+  # In Netflix Dynomite's files: whether to stop using a node or datastore that keeps failing. See peer_silence_ms.
+  # Netflix Dynomite treats false as true and ejects nothing. This version accepts the setting but ignores it.
   #auto_eject_hosts: true
 
-  # Failures in a row after which auto_eject_hosts acts. C Dynomite never acts on it. Not acted on yet.
+  # In Netflix Dynomite's files: consecutive failures before auto_eject_hosts acts. Netflix Dynomite ignores it.
+  # This version accepts the setting but ignores it.
   #server_failure_limit: 3
 
   # ---- clients ---------------------------------------------------------------
 
-  # Most client connections at a time; further ones are told so and closed. 0: no limit. C Dynomite reads it and
-  # enforces no limit; here it holds.
+  # Maximum number of client connections. Further clients get an error and are disconnected. 0: no limit. Netflix
+  # Dynomite ignores the limit; dynomite-mp enforces it.
   #client_connections: 0
 
-  # Password that clients have to give with AUTH or HELLO, and other machines at stats_listen. The port of
-  # dyn_listen does not ask for it. Default: none.
+  # Password that clients must send with AUTH or HELLO. Other machines need it at stats_listen too. It does not
+  # protect dyn_listen. Default: none.
   #requirepass: secret
 
-  # Whether clients have to give datastore_password, where there is neither requirepass nor aclfile. Default: true,
-  # but for a data_dir of a release that asked for none.
+  # Whether clients must send datastore_password if neither requirepass nor aclfile is set. Default: true, except
+  # for a data_dir that was created by 0.1.0.
   #inherit_password: true
 
-  # Users and their rights, as Redis writes them: `user NAME RULES` a line. ACL LOAD reads it again. Default: none.
+  # File of users and permissions in Redis' format, one `user NAME RULES` per line. ACL LOAD reloads it. Default:
+  # none.
   #aclfile: /etc/dynomite-mp/users.acl
 
-  # Whether scripts of all users run with all rights, which costs less. Only the keys that a script declares are
-  # checked then, not what it calls.
+  # Run every user's scripts with full permissions, which uses less CPU. Only the keys that a script declares are
+  # then checked, not the commands that it calls.
   #acl_unchecked_scripts: false
 
-  # MULTI with keys of several owners: whole (it is refused) or split (each owner's part is one unit).
+  # What EXEC does if the keys belong to several nodes: whole (refuse the transaction) or split (run each node's
+  # part as a separate transaction).
   #transactions: whole
 
-  # slots: clients of Redis Cluster are told who owns which slot. Needs hash: redis_slot and hash_tag: "{}".
+  # none, or slots: tell Redis Cluster clients which node owns each slot. slots needs hash: redis_slot and hash_tag:
+  # "{}".
   #cluster_mode: none
 
-  # Whether a script may write, without an error, keys that it has not declared and that another node owns. Only
-  # scripts with the same first key find them, and they are not compared or copied.
+  # Allow a script to write undeclared keys that belong to another node. Only scripts with the same first key can
+  # find such keys, and repair and full sync skip them.
   #stray_script_keys: false
 
-  # Errors that no Redis would give, such as "outcome unknown", begin with DYNO instead of ERR, and EXEC has them in
-  # the place of each reply. Set it for phpredis, which throws no exception otherwise.
+  # Start errors that Redis itself would never return, such as "outcome unknown", with DYNO instead of ERR. EXEC
+  # then returns the error in place of each reply. Set it for phpredis, which otherwise throws no exception.
   #distinct_errors: false
 
-  # For tests: CONFIG SET, DEBUG, SAVE and their like are passed on to datastores.
+  # For tests: forward CONFIG SET, DEBUG, SAVE and similar commands to the datastores.
   #admin_commands: false
 
-  # Unanswered requests of one client past which its socket is not read until half are answered. Bytes.
+  # Limit on one client's unanswered requests. Above it, the node stops reading from that client until half of them
+  # are answered. Bytes.
   #client_soft_budget_bytes: 8388608
 
-  # Requests and unsent replies of one client past which it is closed. Bytes.
+  # Limit on one client's requests and unsent replies. Above it, the client is disconnected. Bytes.
   #client_hard_limit_bytes: 1073741824
 
-  # Buffers of all connections of one io process past which no source of requests is read. Bytes.
+  # Limit on all connection buffers of one io worker. Above it, the worker reads no new requests. Bytes.
   #process_budget_bytes: 4294967296
 
-  # Largest argument of a command, as proto-max-bulk-len of Redis. Bytes.
+  # Largest argument of a command, like proto-max-bulk-len in Redis. Bytes.
   #max_value_bytes: 536870912
 
-  # ---- placement of keys and consistency -------------------------------------
+  # ---- key placement and consistency -----------------------------------------
 
-  # Function that places keys: one_at_a_time, md5, crc16, crc32, crc32a, fnv1_64, fnv1a_64, fnv1_32, fnv1a_32,
-  # hsieh, murmur, jenkins, redis_slot. All nodes and clients of a cluster use the same one.
+  # Hash function that places keys: one_at_a_time, md5, crc16, crc32, crc32a, fnv1_64, fnv1a_64, fnv1_32, fnv1a_32,
+  # hsieh, murmur, jenkins, redis_slot. All nodes and clients must use the same one.
   #hash: murmur
 
-  # Two characters; only what stands between them in a key is hashed, so "{}" keeps {user1}:a and {user1}:b
-  # together. See replicate_empty_tags. Default: none, the whole key is hashed.
+  # Two characters. Only the part of a key between them is hashed, so "{}" puts {user1}:a and {user1}:b on the same
+  # node. See replicate_empty_tags. Changing it moves no data, so it hides keys. Default: none, the whole key is
+  # hashed.
   #hash_tag: "{}"
 
-  # Keys with an empty tag, such as f({}), have one owner in each rack. Without it they stay at the asked node, with
-  # no replica, as in Dynomite. For new clusters without C nodes; the same at all nodes.
+  # Shard and replicate keys with an empty hash tag, such as f({}), like any other key. false: such a key stays on
+  # the node that received it and has no replica, as in Netflix Dynomite. Set it on all nodes of a new cluster that
+  # has no Netflix Dynomite nodes.
   #replicate_empty_tags: false
 
-  # How many replicas answer a read before the client is answered: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or
-  # DC_EACH_SAFE_QUORUM.
+  # How many replicas must answer a read: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or DC_EACH_SAFE_QUORUM.
   #read_consistency: DC_ONE
 
-  # How many replicas store a write before the client is answered; the same words.
+  # How many replicas must store a write before it is acknowledged. The values are those of read_consistency.
   #write_consistency: DC_ONE
 
-  # INCR, SADD and other writes that add up run at one place in each datacenter, so that no two clients are given
-  # the same number. false: in every rack at once, as C Dynomite does; less CPU and latency, but clients of
-  # different nodes may be given the same one, or be told that they deleted the same key.
+  # Run INCR, SADD and other commutative writes at the key's leader, so that no two clients get the same number.
+  # false: run them in every rack at once, as Netflix Dynomite does. That lowers latency, but clients of different
+  # nodes may get the same number, or both be told that they deleted a key.
   #exact_counts: true
 
-  # A read that no rack of this datacenter can answer is asked of another; it may be older than the last write. With
-  # one rack here it always is.
+  # Send a read to another datacenter if no local rack can answer it. The reply may be stale. A datacenter with one
+  # rack always does this.
   #read_other_datacenters: false
 
-  # Mend replicas that answer a read with an older value; needs both levels above DC_ONE.
+  # Repair a key if its replicas give different answers to a read. Both consistency levels must be above DC_ONE.
   #read_repairs_enabled: false
 
-  # Compare this node's keys with those of other replicas this often, and mend what differs; 0: only on request and
-  # after outages that were too long to keep every write. Milliseconds.
+  # Interval between automatic repairs, which compare this node's keys with their replicas. 0: repair only on
+  # request and after hints were dropped. Milliseconds.
   #anti_entropy_interval_ms: 0
 
-  # Most keys a second that such a comparison reads from a datastore. Lower: less load; 0: no limit.
+  # Maximum number of keys per second that a repair reads from a datastore. 0: no limit.
   #repair_rate: 20000
 
-  # A node whose clock is further ahead than this is reported and its stamps are replaced. Milliseconds.
+  # If another node's clock is ahead by more than this, the node logs it and replaces the timestamps of that node's
+  # writes. Milliseconds.
   #max_clock_skew_ms: 5000
 
-  # For tests: this node stamps writes as if its clock were that much ahead, or behind if negative. Milliseconds.
+  # For tests: add this offset, which may be negative, to the timestamps of this node's writes. Milliseconds.
   #debug_clock_offset_ms: 0
 
   # ---- other nodes -----------------------------------------------------------
 
-  # Connections to each node of the same datacenter.
+  # Connections from each io worker to each node of the same datacenter.
   #local_peer_connections: 1
 
-  # Connections to each node of another datacenter.
+  # Connections to each node of another datacenter. This version always opens one. This version accepts the setting
+  # but ignores it.
   #remote_peer_connections: 1
 
-  # Requests that may wait for one connection to another node; past it a node of this rack makes clients wait, one
-  # of another rack counts as unreachable. Bytes.
+  # Limit on the requests that wait for one connection to another node. Above it, clients wait if that node is in
+  # this rack. A node in another rack counts as unreachable. Bytes.
   #peer_budget_bytes: 67108864
 
   # Longest wait for another node's reply to a read. Milliseconds. Default: timeout + 200 in the same datacenter,
-  # timeout + 5,000 in others. C Dynomite reads it and ignores it.
+  # timeout + 5,000 in others. Netflix Dynomite ignores it; dynomite-mp obeys it.
   #dyn_read_timeout: 10000
 
   # Longest wait for another node's reply to a write. Milliseconds. Default: timeout + 200 in the same datacenter,
-  # timeout + 25,000 in others. C Dynomite reads it and ignores it.
+  # timeout + 25,000 in others. Netflix Dynomite ignores it; dynomite-mp obeys it.
   #dyn_write_timeout: 10000
 
-  # Most messages a second on a connection to another datacenter. Not acted on yet.
+  # Maximum number of messages per second on a connection to another datacenter. This version accepts the setting
+  # but ignores it.
   #conn_msg_rate: 50000
 
-  # A node or datastore that owes replies and sent nothing for this long is unreachable for new requests. Lower:
-  # faster fail-over; higher: tolerates long pauses, for example of a datastore that forks. Milliseconds.
+  # A node or datastore counts as unresponsive if it owes replies and sends nothing for this long. Requests then
+  # fail over to another rack. Raise it if scripts or datastore forks take longer. Milliseconds.
   #peer_silence_ms: 500
 
-  # The log of writes for absent replicas is synced to disk this often, but not more often than every 50 ms.
-  # Milliseconds.
+  # Interval at which the hint logs are synced to disk. A power failure can lose this much. Values below 50 act as
+  # 50. Milliseconds.
   #hint_sync_ms: 1000
 
-  # Log of writes that one replica, or one other datacenter, has missed: the default has room for two minutes of
-  # 200,000 short writes a second. Past it later ones are not kept and a comparison mends the replica. Lower: less
-  # disk in a long outage; higher: longer outages without comparison. Bytes.
+  # Size limit of the hint log for one replica or remote datacenter. The default holds two minutes of 200,000 short
+  # writes per second. Above it, new hints are dropped and a repair runs when the replica returns. Bytes.
   #hint_log_bytes_max: 4294967296
 
-  # Such writes are given up after this long, and a comparison mends the replica; 0: never. Milliseconds.
+  # Hints older than this are dropped, and a repair runs when the replica returns. 0: no limit. Milliseconds.
   #hint_age_ms_max: 10800000
 
-  # Most such writes a second that are brought to one replica when it is back; 0: no limit.
+  # Maximum number of hints per second that are replayed to one replica. 0: no limit.
   #hint_rate: 0
 
-  # A node that returns takes reads after this long at the latest, even when others still hold writes for it.
-  # Milliseconds.
+  # Longest time for which a returning node declines reads. After it the node serves reads, which may be stale if
+  # other nodes still hold hints for it. Milliseconds.
   #catch_up_max_ms: 60000
 
   # ---- gossip ----------------------------------------------------------------
 
-  # Exchange membership with the other nodes, over UDP on the port of dyn_listen; false: the seeds are the cluster.
+  # Discover nodes and detect failures by gossip, over UDP on the port of dyn_listen. false: the cluster consists of
+  # the seeds.
   #enable_gossip: false
 
-  # Period of asking the seed provider and of telling C nodes. Milliseconds.
+  # Interval at which the seed provider is polled and gossip is sent to Netflix Dynomite nodes. Milliseconds.
   #gos_interval: 30000
 
-  # Secret that all nodes share; gossip without its signature is ignored. Default: none, gossip is not signed.
+  # Shared secret that signs gossip packets. Packets without a valid signature are dropped. Default: none, gossip is
+  # not signed.
   #cluster_key: secret
 
-  # Which environment variables name this node: aws (EC2_*) or anything else (PUBLIC_*). C Dynomite always uses
-  # EC2_*. Not acted on yet.
+  # Which environment variables name this node: aws (EC2_*) or anything else (PUBLIC_*). Netflix Dynomite always
+  # uses EC2_*. This version accepts the setting but ignores it.
   #env: aws
 
-  # ---- encryption between nodes, as in C Dynomite ----------------------------
+  # ---- encryption between nodes, as in Netflix Dynomite ----------------------
 
-  # Which links to other nodes are encrypted: none, rack, datacenter or all.
+  # Which links between nodes use Netflix Dynomite's encryption: none, datacenter (between datacenters), rack (also
+  # between racks) or all. rack and all turn leaders off, so locks, queues and counters are no longer exact.
   #secure_server_option: none
 
   # RSA private key (PKCS#1, 1024 bits) that all nodes share.
   #pem_key_file: conf/dynomite.pem
 
-  # Chunk of encrypted traffic with C nodes; the same on all nodes. Buffers here are sized by need. Bytes.
+  # Chunk size of encrypted traffic with Netflix Dynomite nodes. Use the same value on all nodes. Bytes.
   #mbuf_size: 16384
 
   # ---- processes, memory and directories -------------------------------------
 
-  # What survives a restart: the managed datastore's files and logs of writes. Default: $STATE_DIRECTORY, or
-  # $XDG_STATE_HOME/dynomite-mp, or ~/.local/state/dynomite-mp; below it <datacenter>.<rack>.<dyn_listen>.
+  # Directory for the node's identity, its hint logs and the managed datastore's files. Default: $STATE_DIRECTORY,
+  # or $XDG_STATE_HOME/dynomite-mp, or ~/.local/state/dynomite-mp; below it <datacenter>.<rack>.<dyn_listen>.
   #data_dir: /var/lib/dynomite-mp
 
-  # Unix sockets and spill files. Keep it short: the path of a unix socket holds 107 bytes. Default:
+  # Directory for unix sockets and spill files. Keep it short: a socket's path has at most 107 bytes. Default:
   # $RUNTIME_DIRECTORY, or $XDG_RUNTIME_DIR/dynomite-mp, or /tmp/dynomite-mp-<uid>; below it a short name of the
   # node.
   #runtime_dir: /run/dynomite-mp
@@ -296,42 +306,46 @@ dyn_o_mite:
   # File that holds the pid of the supervisor. Default: none.
   #pid_file: /run/dynomite-mp/node.pid
 
-  # Processes that serve clients; the keys are divided between them by hash.
+  # Number of processes that serve clients. The node's keys are divided between them by hash.
   #io_workers: 1
 
-  # Read and answer many clients in one system call, where the kernel (5.18 and later) allows it.
+  # Use io_uring to serve many clients with one system call, if the kernel (5.18 or later) allows it.
   #io_uring: true
 
   # Longest time for requests in flight to finish when the node stops. Milliseconds.
   #drain_timeout_ms: 10000
 
-  # Shared-memory ring between two io processes. Bytes.
+  # Size of the shared-memory ring buffer between two io workers. Bytes.
   #io_ring_bytes: 4194304
 
-  # Shared-memory ring from an io process to the replication process: writes for other datacenters. All rings
-  # together must fit into /dev/shm. Bytes.
+  # Size of the shared-memory ring buffer from an io worker to the replication process. All ring buffers together
+  # must fit into /dev/shm. Bytes.
   #replication_ring_bytes: 8388608
 
-  # What an io process holds when that ring is full; past it the copies are made up later by comparison. Bytes. Not
-  # acted on yet.
+  # Limit on the control messages that an io worker queues while that ring buffer is full. Above it, they are
+  # dropped. Bytes.
   #lane_overflow_bytes: 134217728
 
-  # Values too large for a ring wait in files of runtime_dir; all of them together. Bytes.
+  # Limit on the total size of spill files. They hold values that are too large for a ring buffer. Bytes.
   #spill_limit_bytes: 1073741824
 
   # ---- logs, statistics and administration -----------------------------------
 
-  # 0 emergency, 1 alert, 2 critical, 3 error, 4 warning, 5 notice, 6 info, 7 debug, up to 11: numbers or names.
+  # Log level, as a number or a name: 0 emergency, 1 alert, 2 critical, 3 error, 4 warning, 5 notice, 6 info, 7
+  # debug. The numbers go up to 11.
   #log_level: 6
 
   # text (key=value) or json.
   #log_format: text
 
-  # Secret that lets other hosts use the verbs of stats_listen that change something; loopback needs none. Default:
-  # none, such verbs work from loopback, and for users.
+  # Bearer token with which other machines may use every route of stats_listen. Requests from loopback need none.
+  # Default: none.
   #admin_token: secret
 
-  # ---- old keys, read so that old files load ---------------------------------
+  # ---- obsolete settings, accepted so that old files load --------------------
+
+  # Not used: a datastore that was restarted gets a full sync. Milliseconds.
+  #datastore_loss_window_ms: 2000
 
   # Not used: statistics are read from shared memory when asked for. Milliseconds.
   #stats_interval: 30000

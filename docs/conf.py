@@ -1,21 +1,20 @@
-"""Sphinx: furo, MyST, and the settings page, which is made from the settings table at each build."""
+"""Sphinx configuration: Markdown by MyST, the furo theme, and reference tables generated at each build."""
 
 import sys
 from pathlib import Path
 
 DOCS = Path(__file__).resolve().parent
-sys.path.insert(0, str(DOCS.parent))
+sys.path[:0] = [str(DOCS.parent), str(DOCS)]
 
 from dynomite_mp import __version__  # noqa: E402
-from dynomite_mp.config.settings_text import describe_markdown  # noqa: E402
 
 project = "dynomite-mp"
-author = "the dynomite-mp authors"
+author = copyright = "the dynomite-mp authors"
 release = version = __version__
-extensions = ["myst_parser"]
-exclude_patterns = ["_build", "changes"]
+extensions = ["myst_parser", "reference_tables"]
+exclude_patterns = ["_build"]
+highlight_language = "text"
 html_theme = "furo"
 html_title = f"dynomite-mp {version}"
+myst_enable_extensions = ["deflist"]
 myst_heading_anchors = 3
-
-(DOCS / "settings.md").write_text(describe_markdown())

@@ -66,16 +66,16 @@ def read_hash(text: str) -> str:
 
 SECTIONS = {
     "addresses": "addresses",
-    "place": "place in the cluster",
+    "place": "topology",
     "datastore": "datastore",
     "clients": "clients",
-    "consistency": "placement of keys and consistency",
+    "consistency": "key placement and consistency",
     "peers": "other nodes",
     "gossip": "gossip",
-    "encryption": "encryption between nodes, as in C Dynomite",
+    "encryption": "encryption between nodes, as in Netflix Dynomite",
     "processes": "processes, memory and directories",
     "logs": "logs, statistics and administration",
-    "old": "old keys, read so that old files load",
+    "old": "obsolete settings, accepted so that old files load",
 }
 
 
@@ -90,33 +90,36 @@ class Config:
 
     listen: Address = c_setting(
         "addresses", read.read_listen, "127.0.0.1:8102",
-        "Where clients connect: host:port or the path of a unix socket. Required in a file.")
+        "Address on which clients connect: host:port, or the path of a unix socket. Required in a configuration"
+        " file.")
     dyn_listen: Address = c_setting(
         "addresses", read.read_listen, "127.0.0.1:8101",
-        "Where the other nodes connect. Required in a file. Connections to other nodes are made from this host.")
+        "Address on which other nodes connect. Required in a configuration file. Outgoing connections to other nodes"
+        " use its host as their source address.")
     stats_listen: Address = c_setting(
         "addresses", read.read_listen, "127.0.0.1:22222",
-        "HTTP: statistics, metrics and administration. C Dynomite's default is 0.0.0.0:22222.")
+        "Address of the HTTP admin port: health checks, metrics and administration. Netflix Dynomite's default is"
+        " 0.0.0.0:22222.")
     advertise: Address | None = setting(
         "addresses", read.read_advertise, None,
-        "The address by which others reach dyn_listen, when it differs: host or host:port.",
-        default_doc="that of dyn_listen", example="10.0.0.1:8101")
+        "Address at which other nodes reach dyn_listen, if it differs (NAT, 0.0.0.0): host or host:port.",
+        default_doc="the address of dyn_listen", example="10.0.0.1:8101")
     backlog: int = c_number(
         "addresses", "512", "Connections that may wait to be accepted, per listening socket.")
 
     datacenter: str = c_setting("place", read.read_name, "localdc", "Name of this node's datacenter.")
     rack: str = c_setting(
         "place", read.read_name, "localrack",
-        "Name of this node's rack. A rack holds the whole data set, split over its nodes.")
+        "Name of this node's rack. Each rack holds one complete copy of the data, split over its nodes.")
     tokens: tuple[int, ...] = c_setting(
         "place", read.read_tokens, "0",
-        "Tokens of this node, 0 to 4294967295, commas between. A node owns the keys whose hash lies above the token"
-        " before its own, up to and including its own. C Dynomite takes one token only. Required when there are"
-        " other nodes.", shape="commas")
+        "This node's tokens, from 0 to 4294967295, separated by commas. A node owns the keys whose hash is above the"
+        " previous token in its rack, up to and including its own. Required if there are other nodes. Changing tokens"
+        " moves no data, so it hides keys. Netflix Dynomite accepts only one token.", shape="commas")
     dyn_seeds: tuple[Seed, ...] = c_setting(
         "place", read.read_seed, None,
-        "The other nodes, one `host:port:rack:datacenter:tokens` a line. This node itself is not listed.",
-        shape="list", default_doc="none, a node on its own", example="127.0.0.2:8101:rack2:localdc:0")
+        "The other nodes, one `host:port:rack:datacenter:tokens` per line. An entry for this node itself is ignored.",
+        shape="list", default_doc="none, a single node", example="127.0.0.2:8101:rack2:localdc:0")
     dyn_seed_provider: SeedProvider = c_setting(
         "place", read.starts_with({p.value: p for p in SeedProvider}), "simple_provider",
         "Where the list of other nodes comes from: simple_provider (dyn_seeds only), florida_provider (HTTP) or"
@@ -124,18 +127,18 @@ class Config:
 
     servers: tuple[Server, ...] = c_setting(
         "datastore", read.read_server, None,
-        "The datastore beside this node: one `host:port:weight` or `/path/of/unix/socket:weight`. The weight is not"
-        " used.", shape="list", default_doc="none, the node runs and supervises a datastore of its own",
+        "An external datastore for this node: one `host:port:weight` or `/path/of/unix/socket:weight`. The weight is"
+        " not used.", shape="list", default_doc="none, the node runs and supervises a datastore of its own",
         example="127.0.0.1:6379:1")
     data_store: DataStore = c_setting(
         "datastore", read_data_store, "0",
-        "Protocol of the datastore and of clients: 0 or redis (Valkey and the like too), 1 or memcache.")
+        "Protocol of the clients and the datastore: 0 or redis (also for Valkey), 1 or memcache.")
     datastore_connections: int = c_number(
-        "datastore", "1", "Connections to the datastore, per protocol version that clients negotiated.")
+        "datastore", "1", "Connections from each io worker to the datastore, for each protocol version (RESP2, RESP3).")
     databases: int = setting(
         "datastore", read.number(low=1, high=16), "16",
-        "So many databases of the datastore, from 0 on, are served, replicated and compared; the same on all nodes."
-        " 1 where something else keeps its data in the others.")
+        "Number of databases, counted from 0, that are served, replicated and repaired. Use the same value on all"
+        " nodes. Set it to 1 if another application keeps data in the datastore's other databases.")
     datastore_user: str | None = setting(
         "datastore", read.read_text, None, "User name for AUTH on the datastore, or for MySQL.",
         default_doc="none", example="default")
@@ -144,226 +147,239 @@ class Config:
         default_doc="none", example="secret", secret=True)
     datastore_persistence: DatastorePersistence = setting(
         "datastore", read.choice(DatastorePersistence), "aof_everysec",
-        "What the managed datastore keeps on disk: aof_everysec (an append-only file) or none.")
+        "How the managed datastore saves its data: aof_everysec (an append-only file) or none.")
     datastore_engine: read.DatastoreEngine = setting(
         "datastore", read.choice(read.DatastoreEngine), "valkey",
-        "Where the managed datastore has its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb,"
-        " berkeleydb or mysql. For mysql `servers:` names that server.")
+        "Where the managed datastore keeps its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb,"
+        " berkeleydb or mysql. For mysql, `servers:` names the MySQL server.")
     datastore_sync_ms: int = setting(
         "datastore", milliseconds(0), "1000",
-        "How much of the managed datastore's last writes a loss of power may take; 0: none, each waits for the disk.",
-        unit="ms")
+        "Interval at which the managed datastore's writes are synced to disk. A power failure can lose this much. 0:"
+        " every write waits for the disk.", unit="ms")
     datastore_cache_bytes: int = setting(
         "datastore", read.size_bytes(low=16 * MIB), str(256 * MIB),
-        "What a datastore on disk keeps in memory of its keys.", unit="bytes")
+        "Size of the in-memory cache of a disk engine.", unit="bytes")
     datastore_database: str = setting(
-        "datastore", read.read_text, "dynomite", "The database of MySQL that holds this node's keys, and no other's.")
+        "datastore", read.read_text, "dynomite", "MySQL database for this node's keys. Each node needs its own.")
     memcached_memory_bytes: int = setting(
         "datastore", read.size_bytes(low=8 * MIB), str(64 * MIB),
-        "What a managed memcached keeps of items before it evicts.", unit="bytes")
+        "Memory limit of the managed memcached. Above it, memcached evicts items.", unit="bytes")
     datastore_budget_bytes: int = setting(
         "datastore", read.size_bytes(low=64 * KIB), str(256 * MIB),
-        "Requests that may wait for the datastore before their clients are paused. Lower: less memory when it stalls.",
+        "Limit on the requests that wait for the datastore. Above it, the node stops reading from their clients.",
         unit="bytes", live="workers")
     datastore_loss_window_ms: int = setting(
-        "datastore", milliseconds(0), "2000",
-        "How far back a restarted datastore with a persisted data set may have lost writes; keys written since are"
-        " copied again.", unit="ms", pending=True)
+        "old", milliseconds(0), "2000",
+        "Not used: a datastore that was restarted gets a full sync.", unit="ms", ignored=True)
     warm_up: WarmUpMode = setting(
         "datastore", read.choice(WarmUpMode), "auto",
-        "When to fill the datastore from the other racks: auto (it is empty or was started anew), off, force (also at"
-        " each start).")
+        "When to run a full sync from the other racks: auto (if the datastore is empty or was restarted), off, or"
+        " force (also at every start).")
     timeout: int = c_number(  # acts in workers/links/target_conn.pyx
         "datastore", "5000",
-        "Longest wait for a reply of the datastore; the time-outs of other nodes derive from it.", unit="ms",
+        "Longest wait for a reply from the datastore. The timeouts for other nodes are derived from it.", unit="ms",
         live="workers")
     preconnect: bool = c_setting(
-        "datastore", read.read_bool, "true", "Connect to the datastore at start; false: at the first request.",
-        differs="C Dynomite turns false into true; here it holds")
+        "datastore", read.read_bool, "true",
+        "Connect to the datastore at start. false: connect at the first request.",
+        differs="Netflix Dynomite treats false as true; dynomite-mp obeys it")
     server_retry_timeout: int = c_number(
         "datastore", "10000",
-        "Longest pause between two attempts to reconnect to the datastore; never above 1,000 ms in effect.", unit="ms")
+        "Longest pause between attempts to reconnect to the datastore. Values above 1000 act as 1000.", unit="ms")
     auto_eject_hosts: bool = c_setting(
         "datastore", read.read_bool, "true",
-        "Answer at once, instead of waiting, for a node or datastore that is unreachable; false: try it each time.",
-        differs="C Dynomite turns false into true and ejects nothing", pending=True)
+        "In Netflix Dynomite's files: whether to stop using a node or datastore that keeps failing. See"
+        " peer_silence_ms.", differs="Netflix Dynomite treats false as true and ejects nothing", pending=True)
     server_failure_limit: int = c_number(
-        "datastore", "3", "Failures in a row after which auto_eject_hosts acts.",
-        differs="C Dynomite never acts on it", pending=True)
+        "datastore", "3",
+        "In Netflix Dynomite's files: consecutive failures before auto_eject_hosts acts.",
+        differs="Netflix Dynomite ignores it", pending=True)
 
     client_connections: int = c_setting(
         "clients", read.number(), "0",
-        "Most client connections at a time; further ones are told so and closed. 0: no limit.",
-        differs="C Dynomite reads it and enforces no limit; here it holds", live="workers")
+        "Maximum number of client connections. Further clients get an error and are disconnected. 0: no limit.",
+        differs="Netflix Dynomite ignores the limit; dynomite-mp enforces it", live="workers")
     requirepass: str | None = setting(
         "clients", read.read_text, None,
-        "Password that clients have to give with AUTH or HELLO, and other machines at stats_listen. The port of"
-        " dyn_listen does not ask for it.", default_doc="none", example="secret", secret=True)
+        "Password that clients must send with AUTH or HELLO. Other machines need it at stats_listen too. It does not"
+        " protect dyn_listen.", default_doc="none", example="secret", secret=True)
     inherit_password: bool | None = setting(
         "clients", read.read_bool, None,
-        "Whether clients have to give datastore_password, where there is neither requirepass nor aclfile.",
-        default_doc="true, but for a data_dir of a release that asked for none", example="true")
+        "Whether clients must send datastore_password if neither requirepass nor aclfile is set.",
+        default_doc="true, except for a data_dir that was created by 0.1.0", example="true")
     aclfile: Path | None = setting(
         "clients", read.read_path, None,
-        "Users and their rights, as Redis writes them: `user NAME RULES` a line. ACL LOAD reads it again.",
+        "File of users and permissions in Redis' format, one `user NAME RULES` per line. ACL LOAD reloads it.",
         default_doc="none", example="/etc/dynomite-mp/users.acl")
     acl_unchecked_scripts: bool = setting(
         "clients", read.read_bool, "false",
-        "Whether scripts of all users run with all rights, which costs less. Only the keys that a script declares are"
-        " checked then, not what it calls.", live="workers")
+        "Run every user's scripts with full permissions, which uses less CPU. Only the keys that a script declares"
+        " are then checked, not the commands that it calls.", live="workers")
     transactions: Transactions = setting(
         "clients", read.choice(Transactions), "whole",
-        "MULTI with keys of several owners: whole (it is refused) or split (each owner's part is one unit).")
+        "What EXEC does if the keys belong to several nodes: whole (refuse the transaction) or split (run each"
+        " node's part as a separate transaction).")
     cluster_mode: ClusterMode = setting(
         "clients", read.choice(ClusterMode), "none",
-        'slots: clients of Redis Cluster are told who owns which slot. Needs hash: redis_slot and hash_tag: "{}".')
+        "none, or slots: tell Redis Cluster clients which node owns each slot. slots needs hash: redis_slot and"
+        ' hash_tag: "{}".')
     stray_script_keys: bool = setting(
         "clients", read.read_bool, "false",
-        "Whether a script may write, without an error, keys that it has not declared and that another node owns. Only"
-        " scripts with the same first key find them, and they are not compared or copied.", live="workers")
+        "Allow a script to write undeclared keys that belong to another node. Only scripts with the same first key"
+        " can find such keys, and repair and full sync skip them.", live="workers")
     distinct_errors: bool = setting(
         "clients", read.read_bool, "false",
-        'Errors that no Redis would give, such as "outcome unknown", begin with DYNO instead of ERR, and EXEC has'
-        " them in the place of each reply. Set it for phpredis, which throws no exception otherwise.", live="workers")
+        'Start errors that Redis itself would never return, such as "outcome unknown", with DYNO instead of ERR.'
+        " EXEC then returns the error in place of each reply. Set it for phpredis, which otherwise throws no"
+        " exception.", live="workers")
     admin_commands: bool = setting(
         "clients", read.read_bool, "false",
-        "For tests: CONFIG SET, DEBUG, SAVE and their like are passed on to datastores.", live="workers")
+        "For tests: forward CONFIG SET, DEBUG, SAVE and similar commands to the datastores.", live="workers")
     client_soft_budget_bytes: int = setting(
         "clients", read.size_bytes(low=16 * KIB), str(8 * MIB),
-        "Unanswered requests of one client past which its socket is not read until half are answered.", unit="bytes",
-        live="workers")
+        "Limit on one client's unanswered requests. Above it, the node stops reading from that client until half of"
+        " them are answered.", unit="bytes", live="workers")
     client_hard_limit_bytes: int = setting(
         "clients", read.size_bytes(low=64 * KIB), str(GIB),
-        "Requests and unsent replies of one client past which it is closed.", unit="bytes", live="workers")
+        "Limit on one client's requests and unsent replies. Above it, the client is disconnected.", unit="bytes",
+        live="workers")
     process_budget_bytes: int = setting(
         "clients", read.size_bytes(low=MIB), str(4 * GIB),
-        "Buffers of all connections of one io process past which no source of requests is read.", unit="bytes",
+        "Limit on all connection buffers of one io worker. Above it, the worker reads no new requests.", unit="bytes",
         live="workers")
     max_value_bytes: int = setting(
         "clients", read.size_bytes(low=KIB, high=4 * GIB), str(512 * MIB),
-        "Largest argument of a command, as proto-max-bulk-len of Redis.", unit="bytes", live="workers")
+        "Largest argument of a command, like proto-max-bulk-len in Redis.", unit="bytes", live="workers")
 
     hash: str = c_setting(
         "consistency", read_hash, "murmur",
-        "Function that places keys: " + ", ".join(HASHES) + ". All nodes and clients of a cluster use the same one.")
+        "Hash function that places keys: " + ", ".join(HASHES) + ". All nodes and clients must use the same one.")
     hash_tag: bytes = c_setting(
         "consistency", read.read_hash_tag, None,
-        'Two characters; only what stands between them in a key is hashed, so "{}" keeps {user1}:a and {user1}:b'
-        " together. See replicate_empty_tags.",
+        'Two characters. Only the part of a key between them is hashed, so "{}" puts {user1}:a and {user1}:b on the'
+        " same node. See replicate_empty_tags. Changing it moves no data, so it hides keys.",
         default_doc="none, the whole key is hashed", example='"{}"', absent=b"")
     replicate_empty_tags: bool = setting(
         "consistency", read.read_bool, "false",
-        "Keys with an empty tag, such as f({}), have one owner in each rack. Without it they stay at the asked node,"
-        " with no replica, as in Dynomite. For new clusters without C nodes; the same at all nodes.")
+        "Shard and replicate keys with an empty hash tag, such as f({}), like any other key. false: such a key stays"
+        " on the node that received it and has no replica, as in Netflix Dynomite. Set it on all nodes of a new"
+        " cluster that has no Netflix Dynomite nodes.")
     read_consistency: Consistency = c_setting(
         "consistency", read.starts_with(CONSISTENCIES, ignore_case=True), "DC_ONE",
-        "How many replicas answer a read before the client is answered: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or"
-        " DC_EACH_SAFE_QUORUM.", live="workers")
+        "How many replicas must answer a read: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or DC_EACH_SAFE_QUORUM.",
+        live="workers")
     write_consistency: Consistency = c_setting(
         "consistency", read.starts_with(CONSISTENCIES, ignore_case=True), "DC_ONE",
-        "How many replicas store a write before the client is answered; the same words.", live="workers")
+        "How many replicas must store a write before it is acknowledged. The values are those of read_consistency.",
+        live="workers")
     exact_counts: bool = setting(
         "consistency", read.read_bool, "true",
-        "INCR, SADD and other writes that add up run at one place in each datacenter, so that no two clients are given"
-        " the same number. false: in every rack at once, as C Dynomite does; less CPU and latency, but clients of"
-        " different nodes may be given the same one, or be told that they deleted the same key.")
+        "Run INCR, SADD and other commutative writes at the key's leader, so that no two clients get the same"
+        " number. false: run them in every rack at once, as Netflix Dynomite does. That lowers latency, but clients"
+        " of different nodes may get the same number, or both be told that they deleted a key.")
     read_other_datacenters: bool = setting(
         "consistency", read.read_bool, "false",
-        "A read that no rack of this datacenter can answer is asked of another; it may be older than the last write."
-        " With one rack here it always is.")
+        "Send a read to another datacenter if no local rack can answer it. The reply may be stale. A datacenter with"
+        " one rack always does this.")
     read_repairs_enabled: bool = c_setting(
         "consistency", read.read_bool, "false",
-        "Mend replicas that answer a read with an older value; needs both levels above DC_ONE.", live="workers")
+        "Repair a key if its replicas give different answers to a read. Both consistency levels must be above"
+        " DC_ONE.", live="workers")
     anti_entropy_interval_ms: int = setting(
         "consistency", milliseconds(0), "0",
-        "Compare this node's keys with those of other replicas this often, and mend what differs; 0: only on request"
-        " and after outages that were too long to keep every write.", unit="ms")
+        "Interval between automatic repairs, which compare this node's keys with their replicas. 0: repair only on"
+        " request and after hints were dropped.", unit="ms")
     repair_rate: int = setting(
         "consistency", read.number(), "20000",
-        "Most keys a second that such a comparison reads from a datastore. Lower: less load; 0: no limit.")
+        "Maximum number of keys per second that a repair reads from a datastore. 0: no limit.")
     max_clock_skew_ms: int = setting(
         "consistency", milliseconds(), "5000",
-        "A node whose clock is further ahead than this is reported and its stamps are replaced.", unit="ms")
+        "If another node's clock is ahead by more than this, the node logs it and replaces the timestamps of that"
+        " node's writes.", unit="ms")
     debug_clock_offset_ms: int = setting(
         "consistency", read.read_offset, "0",
-        "For tests: this node stamps writes as if its clock were that much ahead, or behind if negative.", unit="ms")
+        "For tests: add this offset, which may be negative, to the timestamps of this node's writes.", unit="ms")
 
     local_peer_connections: int = c_number(
-        "peers", "1", "Connections to each node of the same datacenter.")
+        "peers", "1", "Connections from each io worker to each node of the same datacenter.")
     remote_peer_connections: int = c_number(
-        "peers", "1", "Connections to each node of another datacenter.")
+        "peers", "1", "Connections to each node of another datacenter. This version always opens one.", pending=True)
     peer_budget_bytes: int = setting(
         "peers", read.size_bytes(low=64 * KIB), str(64 * MIB),
-        "Requests that may wait for one connection to another node; past it a node of this rack makes clients wait, one"
-        " of another rack counts as unreachable.", unit="bytes")
+        "Limit on the requests that wait for one connection to another node. Above it, clients wait if that node is"
+        " in this rack. A node in another rack counts as unreachable.", unit="bytes")
     dyn_read_timeout: int | None = c_setting(
         "peers", read.number(), None, "Longest wait for another node's reply to a read.", unit="ms",
         zero_is_default=True, default_doc="timeout + 200 in the same datacenter, timeout + 5,000 in others",
-        example="10000", differs="C Dynomite reads it and ignores it")
+        example="10000", differs="Netflix Dynomite ignores it; dynomite-mp obeys it")
     dyn_write_timeout: int | None = c_setting(
         "peers", read.number(), None, "Longest wait for another node's reply to a write.", unit="ms",
         zero_is_default=True, default_doc="timeout + 200 in the same datacenter, timeout + 25,000 in others",
-        example="10000", differs="C Dynomite reads it and ignores it")
+        example="10000", differs="Netflix Dynomite ignores it; dynomite-mp obeys it")
     conn_msg_rate: int = c_number(
-        "peers", "50000", "Most messages a second on a connection to another datacenter.", pending=True)
+        "peers", "50000", "Maximum number of messages per second on a connection to another datacenter.", pending=True)
     peer_silence_ms: int = setting(
         "peers", milliseconds(10), "500",
-        "A node or datastore that owes replies and sent nothing for this long is unreachable for new requests. Lower:"
-        " faster fail-over; higher: tolerates long pauses, for example of a datastore that forks.", unit="ms")
+        "A node or datastore counts as unresponsive if it owes replies and sends nothing for this long. Requests"
+        " then fail over to another rack. Raise it if scripts or datastore forks take longer.", unit="ms")
     hint_sync_ms: int = setting(
         "peers", milliseconds(0), "1000",
-        "The log of writes for absent replicas is synced to disk this often, but not more often than every 50 ms.",
-        unit="ms")
+        "Interval at which the hint logs are synced to disk. A power failure can lose this much. Values below 50 act"
+        " as 50.", unit="ms")
     hint_log_bytes_max: int = setting(
         "peers", read.size_bytes(), str(4 * GIB),
-        "Log of writes that one replica, or one other datacenter, has missed: the default has room for two minutes of"
-        " 200,000 short writes a second. Past it later ones are not kept and a comparison mends the replica. Lower:"
-        " less disk in a long outage; higher: longer outages without comparison.",
+        "Size limit of the hint log for one replica or remote datacenter. The default holds two minutes of 200,000"
+        " short writes per second. Above it, new hints are dropped and a repair runs when the replica returns.",
         unit="bytes")
     hint_age_ms_max: int = setting(
         "peers", milliseconds(0), "10800000",
-        "Such writes are given up after this long, and a comparison mends the replica; 0: never.", unit="ms")
+        "Hints older than this are dropped, and a repair runs when the replica returns. 0: no limit.", unit="ms")
     hint_rate: int = setting(
         "peers", read.number(), "0",
-        "Most such writes a second that are brought to one replica when it is back; 0: no limit.")
+        "Maximum number of hints per second that are replayed to one replica. 0: no limit.")
     catch_up_max_ms: int = setting(
         "peers", milliseconds(), "60000",
-        "A node that returns takes reads after this long at the latest, even when others still hold writes for it.",
-        unit="ms")
+        "Longest time for which a returning node declines reads. After it the node serves reads, which may be stale"
+        " if other nodes still hold hints for it.", unit="ms")
 
     enable_gossip: bool = c_setting(
         "gossip", read.read_bool, "false",
-        "Exchange membership with the other nodes, over UDP on the port of dyn_listen; false: the seeds are the"
-        " cluster.")
+        "Discover nodes and detect failures by gossip, over UDP on the port of dyn_listen. false: the cluster"
+        " consists of the seeds.")
     gos_interval: int = c_number(
-        "gossip", "30000", "Period of asking the seed provider and of telling C nodes.", unit="ms")
+        "gossip", "30000",
+        "Interval at which the seed provider is polled and gossip is sent to Netflix Dynomite nodes.", unit="ms")
     cluster_key: str | None = setting(
-        "gossip", read.read_text, None, "Secret that all nodes share; gossip without its signature is ignored.",
+        "gossip", read.read_text, None,
+        "Shared secret that signs gossip packets. Packets without a valid signature are dropped.",
         default_doc="none, gossip is not signed", example="secret", secret=True)
     env: str = c_setting(
         "gossip", read.read_text, "aws",
         "Which environment variables name this node: aws (EC2_*) or anything else (PUBLIC_*).",
-        differs="C Dynomite always uses EC2_*", pending=True)
+        differs="Netflix Dynomite always uses EC2_*", pending=True)
 
     secure_server_option: SecureServerOption = c_setting(
         "encryption", read.starts_with(SECURE_OPTIONS), "none",
-        "Which links to other nodes are encrypted: none, rack, datacenter or all.")
+        "Which links between nodes use Netflix Dynomite's encryption: none, datacenter (between datacenters), rack"
+        " (also between racks) or all. rack and all turn leaders off, so locks, queues and counters are no longer"
+        " exact.")
     pem_key_file: Path = c_setting(
         "encryption", read.read_path, "conf/dynomite.pem",
         "RSA private key (PKCS#1, 1024 bits) that all nodes share.")
     mbuf_size: int = c_setting(
         "encryption", read.number(low=512, high=512_000, multiple_of=16, reason=MBUF_REASON), "16384",
-        "Chunk of encrypted traffic with C nodes; the same on all nodes. Buffers here are sized by need.",
-        unit="bytes", zero_is_default=True)
+        "Chunk size of encrypted traffic with Netflix Dynomite nodes. Use the same value on all nodes.", unit="bytes",
+        zero_is_default=True)
 
     data_dir: Path = setting(
         "processes", read.read_path, None,
-        "What survives a restart: the managed datastore's files and logs of writes.", example="/var/lib/dynomite-mp",
+        "Directory for the node's identity, its hint logs and the managed datastore's files.",
+        example="/var/lib/dynomite-mp",
         default_doc="$STATE_DIRECTORY, or $XDG_STATE_HOME/dynomite-mp, or ~/.local/state/dynomite-mp; below it"
         " <datacenter>.<rack>.<dyn_listen>")
     runtime_dir: Path = setting(
         "processes", read.read_path, None,
-        "Unix sockets and spill files. Keep it short: the path of a unix socket holds 107 bytes.",
+        "Directory for unix sockets and spill files. Keep it short: a socket's path has at most 107 bytes.",
         example="/run/dynomite-mp",
         default_doc="$RUNTIME_DIRECTORY, or $XDG_RUNTIME_DIR/dynomite-mp, or /tmp/dynomite-mp-<uid>; below it a short"
         " name of the node")
@@ -372,37 +388,37 @@ class Config:
         default_doc="none", example="/run/dynomite-mp/node.pid")
     io_workers: int = setting(
         "processes", read.number(low=1, high=64), "1",
-        "Processes that serve clients; the keys are divided between them by hash.")
+        "Number of processes that serve clients. The node's keys are divided between them by hash.")
     io_uring: bool = setting(
         "processes", read.read_bool, "true",
-        "Read and answer many clients in one system call, where the kernel (5.18 and later) allows it.")
+        "Use io_uring to serve many clients with one system call, if the kernel (5.18 or later) allows it.")
     drain_timeout_ms: int = setting(
         "processes", milliseconds(0), "10000",
         "Longest time for requests in flight to finish when the node stops.", unit="ms", live="supervisor")
     io_ring_bytes: int = setting(
         "processes", read.size_bytes(low=64 * KIB, high=GIB, power_of_two=True), str(4 * MIB),
-        "Shared-memory ring between two io processes.", unit="bytes")
+        "Size of the shared-memory ring buffer between two io workers.", unit="bytes")
     replication_ring_bytes: int = setting(
         "processes", read.size_bytes(low=64 * KIB, high=4 * GIB, power_of_two=True), str(8 * MIB),
-        "Shared-memory ring from an io process to the replication process: writes for other datacenters. All rings"
+        "Size of the shared-memory ring buffer from an io worker to the replication process. All ring buffers"
         " together must fit into /dev/shm.", unit="bytes")
     lane_overflow_bytes: int = setting(
         "processes", read.size_bytes(), str(128 * MIB),
-        "What an io process holds when that ring is full; past it the copies are made up later by comparison.",
-        unit="bytes", pending=True)
+        "Limit on the control messages that an io worker queues while that ring buffer is full. Above it, they are"
+        " dropped.", unit="bytes")
     spill_limit_bytes: int = setting(
         "processes", read.size_bytes(), str(GIB),
-        "Values too large for a ring wait in files of runtime_dir; all of them together.", unit="bytes")
+        "Limit on the total size of spill files. They hold values that are too large for a ring buffer.", unit="bytes")
 
     log_level: int = setting(
         "logs", read.one_of(LOG_LEVELS), "6",
-        "0 emergency, 1 alert, 2 critical, 3 error, 4 warning, 5 notice, 6 info, 7 debug, up to 11: numbers or names.",
-        live="workers")
+        "Log level, as a number or a name: 0 emergency, 1 alert, 2 critical, 3 error, 4 warning, 5 notice, 6 info, 7"
+        " debug. The numbers go up to 11.", live="workers")
     log_format: LogFormat = setting("logs", read.choice(LogFormat), "text", "text (key=value) or json.")
     admin_token: str | None = setting(
         "logs", read.read_text, None,
-        "Secret that lets other hosts use the verbs of stats_listen that change something; loopback needs none.",
-        default_doc="none, such verbs work from loopback, and for users", example="secret", secret=True)
+        "Bearer token with which other machines may use every route of stats_listen. Requests from loopback need"
+        " none.", default_doc="none", example="secret", secret=True)
 
     stats_interval: int = c_number(
         "old", "30000", "Not used: statistics are read from shared memory when asked for.", unit="ms", ignored=True)

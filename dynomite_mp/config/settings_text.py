@@ -6,9 +6,9 @@ from dynomite_mp.config.setting_row import Setting
 from dynomite_mp.config.settings import DEFAULT_POOL, SECTIONS, SETTINGS
 
 FILE_HEAD = """\
-Every setting of dynomite-mp, with its meaning and default. The file as it is starts one node with a datastore of its
-own. It is made from the table in config/settings.py by `python -m dynomite_mp.settings`: edit the table, not this.
-Commented lines show the default, or an example where there is none. Numbers are decimal digits.
+Every setting of dynomite-mp, with its meaning and default. As it stands, this file starts one node with a managed
+datastore. A commented line shows the default, or an example if there is no default. Numbers are plain decimal digits.
+`python -m dynomite_mp.settings` generates this file from the table in config/settings.py.
 """
 ACTIVE_KEYS = ("listen", "dyn_listen", "tokens")
 
@@ -36,7 +36,7 @@ def describe_row(row: Setting) -> str:
     if row.differs:
         parts.append(row.differs + ".")
     if row.pending:
-        parts.append("Not acted on yet.")
+        parts.append("This version accepts the setting but ignores it.")
     return " ".join(parts)
 
 
@@ -46,14 +46,16 @@ def example_lines(key: str, row: Setting) -> list[str]:
 
 
 def describe_markdown() -> str:
-    """The settings page of the documentation."""
-    lines = ["# Settings", "", "Made from the settings table. Keys of C Dynomite are marked with C.", ""]
+    """Return the tables of the manual's settings reference, one for each section."""
+    lines = []
     for section, title in SECTIONS.items():
-        lines += [f"## {title[0].upper() + title[1:]}", "", "| key | default | | meaning |", "|---|---|---|---|"]
+        lines += [f"## {title[0].upper() + title[1:]}", ""]
+        lines += ["| Setting | Default | Reload | Meaning |", "|---|---|---|---|"]
         for key, row in SETTINGS.items():
             if row.section == section:
                 default = f"`{row.default}`" if row.default is not None else ""
-                meaning = describe_row(row).replace("|", "\\|").replace("<", "&lt;")
-                lines.append(f"| `{key}` | {default} | {'C' if row.since_c else ''} | {meaning} |")
+                meaning = describe_row(row).replace("|", "\\|").replace("<", "&lt;").replace("$", "\\$")
+                name = f"`{key}`" + (" (D)" if row.since_c else "")
+                lines.append(f"| {name} | {default} | {'yes' if row.live else ''} | {meaning} |")
         lines.append("")
     return "\n".join(lines).rstrip() + "\n"

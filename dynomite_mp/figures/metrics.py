@@ -260,7 +260,7 @@ def _gauge(name: str, doc: str, labels: tuple[str, ...] = ()) -> GaugeMetricFami
 
 def _node(given: MetricsInput) -> Iterator[Metric]:
     who = given.node.identity
-    place = _gauge("node", "1; its labels say where this node is", ("dc", "rack"))
+    place = _gauge("node", "always 1; the labels give this node's datacenter and rack", ("dc", "rack"))
     place.add_metric((who.dc, who.rack), 1)
     state = _gauge("node_state", "state of this node: " + ", ".join(f"{s.value} {s.name}" for s in NodeState))
     state.add_metric((), node_state(given.node))
@@ -271,20 +271,20 @@ def _requests(given: MetricsInput) -> Iterator[Metric]:
     by_class = dict.fromkeys(COMMAND_CLASSES, 0)
     for command_id, count in enumerate(given.node.commands):
         by_class[given.class_of_command.get(command_id, COMMAND_CLASSES[0])] += count
-    asked = _counter("requests", "requests of clients by class of the command", ("command_class",))
+    asked = _counter("requests", "client requests by command class", ("command_class",))
     for name, count in by_class.items():
         asked.add_metric((name,), count)
     yield asked
     yield from _memcache_requests(given.node.commands)
-    yield _durations(given, "request_latency", "request_duration_seconds", "client requests: read to answered")
+    yield _durations(given, "request_latency", "request_duration_seconds", "latency of client requests")
     yield _durations(
-        given, "server_latency", "datastore_request_duration_seconds", "datastore requests: sent to answered"
+        given, "server_latency", "datastore_request_duration_seconds", "latency of datastore requests"
     )
 
 
 def _memcache_requests(counts: Sequence[int]) -> Iterator[Metric]:
     if by_word := memcache_requests(counts):
-        asked = _counter("memcached_requests", "requests of memcached's clients and of nodes by command", ("command",))
+        asked = _counter("memcached_requests", "memcached requests from clients and nodes, by command", ("command",))
         for word, count in by_word.items():
             asked.add_metric((word,), count)
         yield asked
@@ -328,9 +328,9 @@ def _peers(node: NodeFigures) -> Iterator[Metric]:
     who = ("peer", "dc", "rack")
     up = _gauge("peer_up", "1 while a connection to the peer is open", who)
     links = _gauge("peer_links_up", "connections to the peer that are open", who)
-    state = _gauge("peer_state", "state of the peer as gossip says, else as its connections say; as node_state", who)
-    silent = _gauge("peer_silent", "1 while the peer owes replies and says nothing", who)
-    rests = _gauge("peer_out_of_service", "1 while an order keeps the peer out of service", who)
+    state = _gauge("peer_state", "state of the peer, numbered as in node_state", who)
+    silent = _gauge("peer_silent", "1 while the peer is unresponsive: it owes replies and sends nothing", who)
+    rests = _gauge("peer_out_of_service", "1 while /peer/down keeps the peer out of service", who)
     waiting = _gauge("peer_waiting_requests", "requests to the peer that it has not answered", who)
     waiting_bytes = _gauge("peer_waiting_bytes", "bytes of the requests that the peer has not answered", who)
     for peer in peers_of(node.cluster):
@@ -349,10 +349,10 @@ def _datacenters(node: NodeFigures) -> Iterator[Metric]:
     dc = ("dc",)
     waiting = _gauge("datacenter_lag_requests", "requests that another datacenter has not confirmed", dc)
     size = _gauge("datacenter_lag_bytes", "bytes of the requests that another datacenter has not confirmed", dc)
-    oldest = _gauge("datacenter_lag_seconds", "age of the oldest request that it has not confirmed", dc)
+    oldest = _gauge("datacenter_lag_seconds", "age of the oldest write that another datacenter has not confirmed", dc)
     sent = _counter("datacenter_sent_requests", "requests sent to another datacenter", dc)
-    failed_over = _counter("datacenter_failed_over_requests", "of them, sent to another rack than the first", dc)
-    dropped = _counter("datacenter_dropped_requests", "requests for it dropped because no rack could be reached", dc)
+    failed_over = _counter("datacenter_failed_over_requests", "requests that failed over to another rack there", dc)
+    dropped = _counter("datacenter_dropped_requests", "writes that could be neither logged, queued nor sent", dc)
     for other in datacenters_of(node.cluster):
         if other.is_local:
             continue
@@ -369,11 +369,11 @@ def _datacenters(node: NodeFigures) -> Iterator[Metric]:
 def _hints(node: NodeFigures) -> Iterator[Metric]:
     """`peer` is the address of a replica, or `datacenter NAME`."""
     who = ("peer",)
-    records = _gauge("hints_pending", "writes that a replica or datacenter has still to get", who)
-    size = _gauge("hints_pending_bytes", "bytes of the writes that it has still to get", who)
-    oldest = _gauge("hints_oldest_seconds", "age of the oldest write that it has still to get", who)
-    dirty = _gauge("hints_dirty", "1 while writes for it were not kept and a comparison has to mend it", who)
-    lost = _counter("hints_lost", "writes for it that were not kept, since the process started", who)
+    records = _gauge("hints_pending", "hints waiting for a replica or datacenter", who)
+    size = _gauge("hints_pending_bytes", "bytes of the hints waiting for a replica or datacenter", who)
+    oldest = _gauge("hints_oldest_seconds", "age of the oldest hint waiting for a replica or datacenter", who)
+    dirty = _gauge("hints_dirty", "1 if hints for a replica or datacenter were dropped and a repair is needed", who)
+    lost = _counter("hints_lost", "hints dropped since the replication process started", who)
     for row in node.cluster.hints:
         labels = (row.name,)
         records.add_metric(labels, row.records)
@@ -387,8 +387,8 @@ def _hints(node: NodeFigures) -> Iterator[Metric]:
 def _processes(given: MetricsInput) -> Iterator[Metric]:
     role = ("role",)
     up = _gauge("process_up", "1 while the process runs", role)
-    restarts = _counter("process_restarts", "times the process was started again", role)
-    silence = _gauge("process_heartbeat_age_seconds", "time since the process showed a sign of life", role)
+    restarts = _counter("process_restarts", "times the process was restarted", role)
+    silence = _gauge("process_heartbeat_age_seconds", "time since the last heartbeat of the process", role)
     cpu = _counter("process_cpu_seconds", "CPU time used, user and system, since the process started", role)
     rss = _gauge("process_resident_memory_bytes", "memory in RAM, shared pages counted in full (RSS)", role)
     pss = _gauge("process_proportional_memory_bytes", "memory in RAM, shared pages divided by their users (PSS)", role)
@@ -437,14 +437,14 @@ _WRITER: Final = attrgetter("producer")
 RING_METRICS: Final = (
     _RingMetric(
         "ring_depth_bytes",
-        "bytes waiting in the rings that the process reads",
+        "bytes waiting in the ring buffers that the process reads",
         Kind.GAUGE,
         _READER,
         attrgetter("depth_bytes"),
     ),
     _RingMetric(
         "ring_high_water_bytes",
-        "most bytes that ever waited in one of the rings that the process reads",
+        "most bytes that ever waited in one of the ring buffers that the process reads",
         Kind.GAUGE,
         _READER,
         attrgetter("high_water_bytes"),
@@ -458,21 +458,21 @@ RING_METRICS: Final = (
         attrgetter("handler_errors"),
     ),
     _RingMetric(
-        "ring_records", "records that the process published in rings", Kind.COUNTER, _WRITER, attrgetter("records")
+        "ring_records", "records that the process wrote to ring buffers", Kind.COUNTER, _WRITER, attrgetter("records")
     ),
     _RingMetric(
-        "ring_bytes", "bytes that the process published in rings", Kind.COUNTER, _WRITER, attrgetter("total_bytes")
+        "ring_bytes", "bytes that the process wrote to ring buffers", Kind.COUNTER, _WRITER, attrgetter("total_bytes")
     ),
     _RingMetric(
         "ring_failed_offers",
-        "offers of the process that found a ring full",
+        "times the process found a ring buffer full",
         Kind.COUNTER,
         _WRITER,
         attrgetter("failed_offers"),
     ),
     _RingMetric(
         "ring_dropped_records",
-        "messages of the process dropped because a ring was full",
+        "messages of the process dropped because a ring buffer was full",
         Kind.COUNTER,
         _WRITER,
         attrgetter("dropped"),

@@ -4,12 +4,18 @@ import re
 import tomllib
 from pathlib import Path
 
-from dynomite_mp.figures.metrics import SCALES
+import pytest
+
+from docs import reference_tables
+from dynomite_mp import __version__
+from dynomite_mp.config.settings import SETTINGS
+from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.figures.metrics import METRICS, SCALES
 from dynomite_mp.ipc import counter_table
-from dynomite_mp.proto.redis.command_page import page
+from dynomite_mp.workers.admin.routes import ROUTES
 
 ROOT = Path(__file__).parents[2]
-PAGES = [ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("docs/internals/*.md")]
+PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("docs/[ir]*/*.md")]
 
 
 def test_links_and_files_that_are_named_exist():
@@ -21,9 +27,31 @@ def test_links_and_files_that_are_named_exist():
     assert not missing
 
 
-def test_the_table_of_commands_is_that_of_the_code():
-    how = "python -c 'from dynomite_mp.proto.redis.command_page import page; print(page(), end=\"\")'"
-    assert (ROOT / "docs/command-table.md").read_text() == page(), how
+@pytest.mark.parametrize(
+    ("page", "rows"),
+    [
+        ("reference/settings.md", [f"`{key}`" for key in SETTINGS]),
+        ("reference/metrics.md", [f"`dynomite_mp_{name}" for name in [*METRICS.values(), "memcached_requests_total"]]),
+        ("reference/errors.md", list(WIRE_ERRORS)),
+        ("reference/command-line.md", ["## dynomite-mp start", "## dynomite-mp cluster up", "--daemonize"]),
+        ("cluster.md", [route.path.partition("{")[0] for route in ROUTES]),
+    ],
+)
+def test_a_reference_page_has_every_row_of_its_table(page, rows):
+    text = reference_tables.filled((ROOT / "docs" / page).read_text())
+    assert [row for row in rows if row not in text] == []
+
+
+def test_the_command_reference_says_where_a_command_runs():
+    groups = re.findall(r"\*\*(.*)\*\*\n: (.*)", reference_tables.commands())
+    where = {name: title for title, names in groups for name in names.split(", ")}
+    assert where["GET"].startswith("Read") and where["SETEX"].startswith("Overwrite")
+    assert where["INCR"] == where["LPUSH"] == "Write: the key's leader."
+    assert "admin_commands" in where["CONFIG SET"] and "admin_commands" in where["MIGRATE"]
+
+
+def test_the_package_and_the_program_have_one_version():
+    assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == __version__
 
 
 def test_a_plain_installation_can_encrypt():

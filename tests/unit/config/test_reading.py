@@ -137,7 +137,7 @@ def test_false_and_limits_that_c_ignores_are_honoured_and_said(tmp_path):
     assert config.peer_timeout_ms(same_datacenter=True, write=False) == 90
     said = "\n".join(config.notes)
     for key in ("preconnect", "auto_eject_hosts", "client_connections", "dyn_read_timeout"):
-        assert f"{key}: C Dynomite" in said
+        assert f"{key}: Netflix Dynomite" in said
 
 
 def test_keys_set_to_their_default_are_not_worth_a_note():

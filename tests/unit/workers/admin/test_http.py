@@ -296,7 +296,7 @@ def test_paths_of_the_table_are_unique_and_explained() -> None:
 def test_the_table_as_text_says_what_is_guarded() -> None:
     lines = describe().splitlines()
     assert "GET|POST /ping: OK while the admin process answers" in lines
-    assert "GET|POST /loglevelup: log one level more (loopback, admin_token or a user)" in lines
+    assert "GET|POST /loglevelup: raises the log level by one (loopback, admin_token or a user)" in lines
     assert len(lines) == len(ROUTES)
 
 
