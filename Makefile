@@ -82,10 +82,8 @@ run: build $(addprefix $(VENV)/.engine-,$(filter-out valkey,$(ENGINE))) ## start
 .PHONY: test
 test: build $(VENV)/.test-installed $(VENV)/.servers ## all tests; installs redis-server and memcached when root
 	@$(PY) -m compileall -q -x '/test_|programs_as_written' tests
-	$(PYTEST) -q -n 2 --dist worksteal tests/test_*.py $(wildcard tests/unit tests/property tests/load tests/stress)
-ifneq ($(wildcard tests/e2e/test_*.py),)
+	$(PYTEST) -q -n 2 --dist worksteal tests/test_*.py $(wildcard tests/unit tests/property tests/kit/tests tests/stress)
 	$(PYTEST) -q -n 4 --dist worksteal tests/e2e  # they wait more than they work; neighbours share a cluster
-endif
 
 .PHONY: accept
 accept: build $(VENV)/.test-installed $(VENV)/.servers ## measure what is promised; TOPIC="a b" picks some, ARGS are passed on
@@ -108,7 +106,7 @@ bench: build $(VENV)/.test-installed $(VENV)/.servers ## speed and CPU per reque
 
 .PHONY: asan
 asan: build $(VENV)/.test-installed $(VENV)/.servers ## unit, property and io tests with the address sanitizer; TESTS="..." picks others
-	PYTHON=$(PY) JOBS=$(JOBS) .ci/asan $(TESTS) $(wildcard tests/e2e/test_io*.py)
+	PYTHON=$(PY) JOBS=$(JOBS) .ci/asan $(TESTS) tests/e2e/node/test_io.py
 
 .PHONY: fuzz
 fuzz: build $(VENV)/.test-installed ## random input to the parsers, and to peer connections, for SECONDS (1800) each

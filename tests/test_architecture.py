@@ -12,6 +12,8 @@
 A module imports strictly lower layers and its own package; `cimport` counts. proto/ and cluster/ hold no clock, socket,
 randomness or event loop: what they need of those is passed in. Replication asks a datastore through its dialect, and
 names no command of any store. Every file is imported by something.
+
+Tests share code through tests/kit: nothing else imports tests/e2e or tests/accept, and neither imports the other.
 """
 
 import ast
@@ -46,6 +48,7 @@ ENTRY_POINTS = {"cli", "__main__", "settings", "disk.__main__"}
 ROOMS = {"workers.io", "workers.replication", "workers.gossip", "workers.admin"}
 
 ANCESTORS_MOST = 2
+SUITES = ("tests.e2e.", "tests.accept.")
 
 PURE = ("proto", "cluster")
 IMPURE = {
@@ -308,6 +311,18 @@ def deep_classes(tree: Tree) -> list[str]:
     return found
 
 
+def imports_of_suites(sources: Mapping[str, str]) -> list[str]:
+    """Imports of tests.e2e or tests.accept from outside that suite. `sources` maps dotted module names to text."""
+    return [
+        f"{module} (line {line}) imports {target}: move the shared code to tests/kit"
+        for module, text in sources.items()
+        for targets, line, *_ in python_imports(text, module.split(".")[:-1])
+        for target in targets
+        for suite in SUITES
+        if f"{target}.".startswith(suite) and not module.startswith(suite)
+    ]
+
+
 # ---- the package obeys them ------------------------------------------------------------------------------------------
 
 
@@ -317,7 +332,12 @@ def tree() -> Tree:
 
 
 def sources_of_tests() -> dict[str, str]:
-    return {str(p): p.read_text() for p in (ROOT / "tests").rglob("*.py")}
+    return {".".join(p.relative_to(ROOT).with_suffix("").parts): p.read_text() for p in (ROOT / "tests").rglob("*.py")}
+
+
+def test_suites_share_code_only_through_the_kit():
+    broken = imports_of_suites(sources_of_tests())
+    assert not broken, "\n".join(broken)
 
 
 def test_imports_point_downwards(tree):
@@ -497,3 +517,16 @@ def test_a_file_that_nothing_imports_is_named(tmp_path):
         proto__named_py="",
     )
     assert unused(tree, {"t": 'import_module("dynomite_mp.proto.named")'}) == ["proto.lost is imported by nothing"]
+
+
+def test_an_import_between_suites_is_named():
+    sources = {
+        "tests.e2e.node.test_a": "from tests.accept.node import b\nfrom tests.e2e.node import test_c\n",
+        "tests.accept.node.b": "from tests.kit.nodes import Node\nfrom ...e2e import conftest\n",
+        "tests.kit.nodes": "import tests.accept\n",
+    }
+    assert [line.partition(":")[0] for line in imports_of_suites(sources)] == [
+        "tests.e2e.node.test_a (line 1) imports tests.accept.node.b",
+        "tests.accept.node.b (line 2) imports tests.e2e.conftest",
+        "tests.kit.nodes (line 1) imports tests.accept",
+    ]

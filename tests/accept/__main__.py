@@ -1,13 +1,12 @@
 """Runs the acceptance scripts: `python -m tests.accept [TOPIC ...] [--list] [-- ARGS]`.
 
-An acceptance script is a module in this directory with TOPIC (one word), TITLE (one line) and main(argv) -> int. It
+An acceptance script is a module in a folder here with TOPIC (one word), TITLE (one line) and main(argv) -> int. It
 measures one thing that is promised, prints the figure, and returns 0 when the promise holds. It may be slow, and it
 may need programs that are not everywhere; SKIPPED says so. This is not CI: `make test` holds a short form of each.
 """
 
 import argparse
 import importlib
-import pkgutil
 import sys
 import time
 import traceback
@@ -30,14 +29,12 @@ class Script:
 
 
 def scripts() -> list[Script]:
-    """All scripts of this directory, by topic and name. Modules without TOPIC are parts that scripts share."""
+    """All scripts of all folders, by topic and name. Modules without TOPIC are parts that scripts share."""
     found = []
-    for module_info in pkgutil.iter_modules([str(Path(__file__).parent)]):
-        if module_info.name.startswith("_"):
-            continue
-        module = importlib.import_module(f"tests.accept.{module_info.name}")
+    for path in Path(__file__).parent.glob("*/[!_]*.py"):
+        module = importlib.import_module(f"tests.accept.{path.parent.name}.{path.stem}")
         if hasattr(module, "TOPIC"):
-            found.append(Script(module_info.name, module.TOPIC, module.TITLE, module.main))
+            found.append(Script(path.stem, module.TOPIC, module.TITLE, module.main))
     return sorted(found, key=lambda script: (script.topic, script.name))
 
 

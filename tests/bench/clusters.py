@@ -16,13 +16,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.accept.cluster_parts import Cluster
 from tests.bench import peers
 from tests.bench.peers import OTHER_TREE, Peer, PeerMissingError, environ_of_tree, first_line, node_command, other_tree
-from tests.e2e.c_node import STORE_PORT, CNode, c_binary
-from tests.e2e.harness import CLIENT_PORT, AddressBlock, Node, Nodes, seed_line
-from tests.load import process_tree
-from tests.load.bare_store import BareStore
+from tests.kit.c_node import STORE_PORT, CNode, c_binary
+from tests.kit.cluster import Cluster
+from tests.kit.load import process_tree
+from tests.kit.load.bare_store import BareStore
+from tests.kit.nodes import CLIENT_PORT, AddressBlock, Node, Nodes, seed_line
 
 TOKENS = 2**32
 QUIET_S = 0.05

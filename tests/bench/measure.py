@@ -15,7 +15,7 @@ from typing import Protocol
 
 from tests.bench import memcached, redis_benchmark
 from tests.bench.redis_benchmark import Load
-from tests.load import process_tree
+from tests.kit.load import process_tree
 
 
 class Contender(Protocol):

@@ -17,9 +17,9 @@ from pathlib import Path
 from tests.bench import peers
 from tests.bench.peers import Peer, PeerMissingError, first_line
 from tests.bench.redis_benchmark import KEYSPACE, VALUE_BYTES, Figures, Load
-from tests.e2e.harness import wait_for
-from tests.load.bare_store import Child, free_port
-from tests.load.memcache_client import BareMemcached, Text
+from tests.kit.load.bare_store import Child, free_port
+from tests.kit.load.memcache_client import BareMemcached, Text
+from tests.kit.nodes import wait_for
 
 VALUE = b"v" * VALUE_BYTES
 ITEM_BYTES = len(b"VALUE key:%012d 0 %d\r\n%b\r\n" % (0, VALUE_BYTES, VALUE))

@@ -17,9 +17,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.load import process_tree
-from tests.load.bare_store import BareStore, Child, free_port, own_address, wait_for_ping
-from tests.load.memcache_client import BareMemcached
+from tests.kit.load import process_tree
+from tests.kit.load.bare_store import BareStore, Child, free_port, own_address, wait_for_ping
+from tests.kit.load.memcache_client import BareMemcached
 
 TOKEN = 101134286
 OTHER_TREE, OTHER_TREE_VARIABLE = "other-tree", "DYNOMITE_MP_OTHER_TREE"

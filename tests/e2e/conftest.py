@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import AddressBlock, Node, Nodes
-from tests.e2e.preloaded import Preloaded
+from tests.kit.nodes import AddressBlock, Node, Nodes
+from tests.kit.preloaded import Preloaded
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -16,8 +16,8 @@ from dynomite_mp.proto.memcache.commands import COMMANDS, Manner
 from dynomite_mp.proto.memcache.forms import text_of
 from dynomite_mp.proto.redis.units import words_of
 from tests.fuzz.fuzz_proto import mutated
-from tests.load.memcache_mix import CAS, MemcacheMix
-from tests.load.memcache_packets import random_packet
+from tests.kit.load.memcache_mix import CAS, MemcacheMix
+from tests.kit.load.memcache_packets import random_packet
 
 FOR_STORE = {row.name.encode() for row in COMMANDS if row.routing != "answered"}
 HUSHED = (Manner.SILENT, Manner.QUIET_MISS, Manner.QUIET_SUCCESS)

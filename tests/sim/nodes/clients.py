@@ -15,7 +15,7 @@ import hiredis
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.proto.redis.refusals import fate
-from tests.load.steady_ledger import Ledger, Operation
+from tests.kit.load.steady_ledger import Ledger, Operation
 
 from .plugs import CallPlug
 from .told import Told

@@ -17,7 +17,7 @@ from typing import Any, Final, Self
 import hiredis
 
 from dynomite_mp.cluster.token import hash_key
-from tests.load.replies import Frame
+from tests.kit.load.replies import Frame
 
 from .clients import SHARED, Client
 from .logs import kept

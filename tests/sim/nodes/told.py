@@ -8,7 +8,7 @@ or their node has still to notice that it stood still.
 from bisect import bisect_right
 from typing import Any, Final
 
-from tests.load.steady_ledger import Operation, sequence_of
+from tests.kit.load.steady_ledger import Operation, sequence_of
 
 LAG_NS: Final = 600_000_000
 """More than peer_silence_ms: so long a replica may lack a write unnoticed."""

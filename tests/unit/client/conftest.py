@@ -6,7 +6,7 @@ import pytest
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from tests.load.either_client import KINDS, opened
+from tests.kit.load.either_client import KINDS, opened
 from tests.unit.client.played_nodes import PlayedCluster
 
 

@@ -13,7 +13,7 @@ from redis.retry import Retry
 from dynomite_mp.client import DynoRedis, NoAvailableHostsError, PoolTimeoutError, UnknownOutcomeError
 from dynomite_mp.client.health import ErrorWindow
 from dynomite_mp.errors import WIRE_ERRORS
-from tests.e2e.harness import wait_for
+from tests.kit.nodes import wait_for
 from tests.unit.client.played_nodes import CLOSE, SILENCE
 
 

@@ -10,7 +10,7 @@ import pytest
 from dynomite_mp.disk.engines.batches import BYTES_ENOUGH, ROWS_MOST, batches
 from dynomite_mp.errors import StoreError
 from dynomite_mp.store.engines import ENGINES, DiskOptions
-from tests.load.disk_store import MariaDB, lacks
+from tests.kit.load.disk_store import MariaDB, lacks
 
 
 def opener(stack, name, directory):

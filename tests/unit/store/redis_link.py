@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.store.question import Question, Requests, answer
 from dynomite_mp.store.redis import Redis
-from tests.load.bare_store import BareStore
+from tests.kit.load.bare_store import BareStore
 
 T = TypeVar("T")
 

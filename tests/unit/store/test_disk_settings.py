@@ -6,7 +6,7 @@ from dynomite_mp.config.reading import load
 from dynomite_mp.errors import ConfigError, StoreError
 from dynomite_mp.store import managed
 from dynomite_mp.store.engines import ENGINES, DiskOptions, EngineRow
-from tests.e2e.harness import REPO, conf_text
+from tests.kit.nodes import REPO, conf_text
 
 ADDRESSES = {"listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101", "tokens": "0"}
 

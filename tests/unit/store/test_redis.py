@@ -15,7 +15,7 @@ from dynomite_mp.store.question import DatastoreLoading, DatastoreUnreachable, V
 from dynomite_mp.store.redis import CHUNK, Redis
 from dynomite_mp.store.redis_asking import MARK
 from dynomite_mp.store.redis_replication import RedisReplication
-from tests.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
+from tests.kit.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
 from tests.unit.store.redis_link import Link
 
 FAR_MS = 4102444800000

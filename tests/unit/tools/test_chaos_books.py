@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.accept.chaos_books import count_judged, judged
-from tests.load.steady_ledger import Ledger, Operation, make_value
+from tests.kit.load.chaos_books import count_judged, judged
+from tests.kit.load.steady_ledger import Ledger, Operation, make_value
 
 
 def ledger() -> Ledger:

@@ -2,7 +2,7 @@
 
 from array import array
 
-from tests.accept.queue_parts import Holders, Part, judged
+from tests.kit.load.queue_parts import Holders, Part, judged
 
 
 def part(went_in: list[int], came_out: list[int]) -> Part:

@@ -12,7 +12,7 @@ REQUEST_SEEDS = 3  # of scenarios without load
 MUTANT_SEEDS = 60
 OF_GOSSIP = [name for name in SCENARIOS if name not in OF_NODES and name != "large"]
 QUICK_MUTANTS = ("no_refute", "place_by_force", "silent_leave", "missed_is_lost", "stays_empty", "starting_is_equal")
-"""Some seconds of processor time; tests.accept.sim_seeds looks for all of them, with more seeds."""
+"""Some seconds of processor time; tests.accept.models.sim_seeds looks for all of them, with more seeds."""
 
 
 @pytest.mark.parametrize("scenario", OF_GOSSIP)

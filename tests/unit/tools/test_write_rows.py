@@ -1,8 +1,8 @@
 """The pairs of write commands that race in tests of clusters: no served write of the command table is missing."""
 
-from tests.load import write_pairs
-from tests.load.write_pairs import RequestMaker, all_pairs, covering_pairs, pair_of_key, written_ways
-from tests.load.write_rows import FILLS
+from tests.kit.load import write_pairs
+from tests.kit.load.write_pairs import RequestMaker, all_pairs, covering_pairs, pair_of_key, written_ways
+from tests.kit.load.write_rows import FILLS
 
 PAIRS = all_pairs(written_ways())
 

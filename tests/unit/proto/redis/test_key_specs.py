@@ -1,8 +1,8 @@
 """Keys by a datastore's description are those that it finds itself; its commands stand in for unknown ones."""
 
 from dynomite_mp.proto.redis.key_specs import described
-from tests.e2e.harness import Resp
-from tests.load.bare_store import BareStore
+from tests.kit.load.bare_store import BareStore
+from tests.kit.nodes import Resp
 
 SERVED = (
     "get a ; mset a 1 b 2 ; bitop or a b c ; lmove a b left left ; zunionstore a 2 b c weights 1 2 ; lmpop 1 a left"

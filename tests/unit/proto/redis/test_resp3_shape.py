@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from dynomite_mp.proto.redis.commands import COMMAND_IDS, COMMANDS
 from dynomite_mp.proto.redis.framer import ReplyFramer, frame_replies
 from dynomite_mp.proto.redis.resp3_shape import SHAPERS, reshape, reshape_by_id
-from tests.load.bare_store import BareStore, StoreNotFoundError
+from tests.kit.load.bare_store import BareStore, StoreNotFoundError
 
 SETUP = """
 MSET a 1 b hello

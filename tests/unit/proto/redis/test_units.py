@@ -14,8 +14,8 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.resp3_shape import reshape_frame
 from dynomite_mp.proto.redis.unit_commands import packed
 from dynomite_mp.proto.redis.units import Done
-from tests.e2e.harness import Resp
-from tests.load.bare_store import BareStore
+from tests.kit.load.bare_store import BareStore
+from tests.kit.nodes import Resp
 from tests.models import token_model
 
 

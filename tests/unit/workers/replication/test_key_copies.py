@@ -1,4 +1,4 @@
-"""Copies of keys: which are made at all. The real ones, between nodes, are in tests/e2e/test_key_copies.py."""
+"""Copies of keys: which are made at all. The real ones, between nodes, are in tests/e2e/recovery/test_key_copies.py."""
 
 import asyncio
 from collections.abc import Sequence

@@ -23,7 +23,7 @@ from dynomite_mp.workers.replication.catch_up import store_lending
 from dynomite_mp.workers.replication.catch_up.store_copy import StoreCopy
 from dynomite_mp.workers.replication.catch_up.store_lending import StoreLending
 from dynomite_mp.workers.replication.store_client import StoreClient
-from tests.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
+from tests.kit.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
 from tests.unit.store.redis_link import Link
 
 UNFOLLOW = request("REPLICAOF", "NO", "ONE")

@@ -11,7 +11,7 @@ from dynomite_mp.config.reading import Address
 from dynomite_mp.enums import DataStore, Role
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
 from dynomite_mp.workers.replication.worker import ReplicationWorker
-from tests.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
+from tests.kit.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
 from tests.unit.store.redis_link import Link
 from tests.unit.workers.admin.admin_node import CONFIG, FakeNode, fake_node
 

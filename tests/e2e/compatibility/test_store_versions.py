@@ -1,0 +1,147 @@
+"""Datastores of different versions: what one of them writes the others take, alone and as racks of one cluster."""
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import hiredis
+import pytest
+
+from dynomite_mp.proto.redis.plain_values import fitted, plain_value
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.store import managed
+from dynomite_mp.store.redis import CHUNK, Redis
+from tests.kit.cluster import Cluster, running_cluster
+from tests.kit.load.bare_store import BareStore, find_store_binary
+from tests.kit.nodes import Node, Resp, wait_for
+from tests.kit.replica_values import whole
+from tests.unit.store.redis_link import Link
+
+VALUES = (
+    ("SET", "string", "hello"),
+    ("SET", "number", 12345),
+    ("SET", "long", "x" * 100_000),
+    ("PFADD", "counted", *range(100)),
+    ("RPUSH", "list", 1, -5, 300, -70_000, 5_000_000, -(1 << 40), 1 << 62, "a", "b" * 100, "c" * 5000, ""),
+    ("RPUSH", "pieces", *range(5000), "y" * 20_000, "z" * 20_000),
+    ("SADD", "set", "a", "b", 5, "x" * 10),
+    ("SADD", "numbers", 1, 2, 70_000),
+    ("SADD", "many", *(f"m{number}" for number in range(1000))),
+    ("HSET", "hash", "a", 1, "b", "x" * 60, "c", -12),
+    ("HSET", "fields", *(word for number in range(1000) for word in (f"f{number}", number))),
+    ("ZADD", "sorted", 1.5, "a", "inf", "b", "-inf", "c", 3, "d", 0.1, "e", 1e300, "f"),
+    ("ZADD", "scores", *(word for number in range(1000) for word in (number * 0.37, f"m{number}"))),
+    *(("XADD", "stream", f"{number}-0", "f", number, "g", "v" * 10) for number in range(1, 300)),
+    ("XGROUP", "CREATE", "stream", "first", 0),
+    ("XGROUP", "CREATE", "stream", "second", "5-0"),
+    ("XREADGROUP", "GROUP", "first", "one", "COUNT", 10, "STREAMS", "stream", ">"),
+    ("XREADGROUP", "GROUP", "first", "two", "COUNT", 3, "STREAMS", "stream", ">"),
+    ("XDEL", "stream", "3-0"),
+)
+COMMANDS = """
+SET {0}a v EX 1000 ; RENAME {0}a {0}b ; COPY {0}b {0}c ; BITOP OR {0}d {0}b {0}c ; SETEX {0}e 500 v
+SADD {0}s 1 2 x ; SADD {0}t y ; SUNIONSTORE {0}u {0}s {0}t ; ZADD {0}y 1.5 a 2 b ; ZUNIONSTORE {0}z 1 {0}y
+HSET {0}g a 1 ; RENAME {0}g {0}h ; RPUSH {0}k 3 1 2 ; SORT {0}k STORE {0}l ; XADD {0}w 5-1 a b ; COPY {0}w {0}x
+"""
+
+
+def binaries() -> list[str]:
+    """Two that went different ways."""
+    found = managed.bundled_binary()
+    if found is None or managed.identify(find_store_binary()).name == "valkey":
+        pytest.skip("there is only one kind of datastore")
+    return [find_store_binary(), found]
+
+
+def test_every_value_has_a_form_that_the_others_take() -> None:
+    older, newer = binaries()
+    with BareStore(binary=older) as old, BareStore(binary=newer) as new:
+        for source, target in ((old, new), (new, old)):
+            with Resp(source.host, source.port) as giving, Resp(target.host, target.port) as taking:
+                for words in VALUES:
+                    assert not isinstance(giving.call(*words), hiredis.ReplyError), words
+                for key in giving.call("KEYS", "*"):
+                    plain = plain_value(giving.call("DUMP", key))
+                    assert taking.call("RESTORE", key, 0, plain, "REPLACE") == b"OK", key
+                    held, given = whole(taking, key), whole(giving, key)
+                    for part in ("counts of a stream", "expiry of fields"):  # which an older one does not tell
+                        held.pop(part, None), given.pop(part, None)
+                    assert held == given
+                giving.call("FLUSHALL")
+                taking.call("FLUSHALL")
+
+
+def test_expiries_of_fields_are_part_of_a_hash() -> None:
+    with BareStore(binary=binaries()[1]) as new:
+        link = Link(new)
+        link.call("HSET", "h", *(word for number in range(CHUNK + 1) for word in (number, number)))
+        digests = [link.ask(Redis().states([b"h"]))[b"h"].digest]
+        for field in (1, CHUNK):
+            link.call("HPEXPIREAT", "h", 4102444800000, "FIELDS", 1, field)
+            digests.append(link.ask(Redis().states([b"h"]))[b"h"].digest)
+        assert len(set(digests)) == 3
+        link.call("HPERSIST", "h", "FIELDS", 2, 1, CHUNK)
+        assert link.ask(Redis().states([b"h"]))[b"h"].digest == digests[0]
+        link.sock.close()
+
+
+def test_what_has_no_older_form_stays_as_it_is() -> None:
+    with BareStore(binary=binaries()[1]) as new, Resp(new.host, new.port) as store:
+        store.call("HSET", "h", "f", "v")
+        assert plain_value(store.call("DUMP", "h"))
+        assert store.call("HEXPIRE", "h", 1000, "FIELDS", 1, "f") == [1]
+        dump = store.call("DUMP", "h")
+        assert plain_value(dump) is None
+        restore = request("RESTORE", "h", 0, dump, "REPLACE")
+        assert fitted(restore, 10) == restore
+        assert plain_value(dump[:5]) is None
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    older, newer = binaries()
+
+    def prepare(nodes: list[Node]) -> None:
+        for node, binary in zip(nodes, (older, newer, older), strict=True):
+            node.environ["PATH"] = f"{Path(binary).parent}:{os.environ['PATH']}"
+
+    with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, prepare=prepare) as running:
+        yield running
+
+
+def unequal(cluster: Cluster) -> list[bytes]:
+    """Keys of which the datastores show different values."""
+    stores = [node.store() for node in cluster.nodes]
+    keys = sorted({key for store in stores for key in store.call("KEYS", "{*")})
+    found = []
+    for key in keys:
+        first, *others = ({part: whole(store, key).get(part) for part in ("missing", "value")} for store in stores)
+        if any(other != first for other in others):
+            found.append(key)
+    for store in stores:
+        store.close()
+    return found
+
+
+def test_racks_with_different_ones_are_equal(cluster: Cluster) -> None:
+    for place, node in enumerate(cluster.nodes):
+        with node.connect() as client:
+            for number in range(5):
+                for words in COMMANDS.replace("{0}", f"{{{place}:{number}}}").replace("\n", " ; ").split(" ; "):
+                    if words.strip():
+                        assert not isinstance(client.call(*words.split()), hiredis.ReplyError), words
+    wait_for(lambda: not unequal(cluster), 30, "equal replicas")
+    with cluster.nodes[0].store() as store:
+        assert store.call("DBSIZE") == 3 * 5 * 14
+        for key in ("{0:0}b", "{1:0}c", "{2:0}e"):
+            assert 0 < store.call("TTL", key) <= 1000
+
+
+def test_a_comparison_deletes_nothing_that_it_cannot_copy(cluster: Cluster) -> None:
+    node = cluster.nodes[1]
+    with node.store() as store:
+        store.call("HSET", "alone", "f", "v")
+        assert store.call("HEXPIRE", "alone", 1000, "FIELDS", 1, "f") == [1]
+        done = node.command("repair", "--conf", str(node.conf_path), timeout_s=60)
+        assert "1 differed, 0 mended" in done.stdout, done.stdout + done.stderr
+        assert store.call("HGET", "alone", "f") == b"v"

@@ -1,0 +1,189 @@
+"""Commands that must not happen twice, sent through every node of a datacenter of three racks."""
+
+import os
+import signal
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from itertools import cycle
+
+import hiredis
+import pytest
+
+from tests.e2e.commands.test_effects import cases, words_of
+from tests.kit.cluster import Cluster, figures, lead_first, leads, running_cluster
+from tests.kit.freezing import freeze
+from tests.kit.nodes import Node, wait_for
+from tests.kit.scenarios.failover import signal_all
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with running_cluster({"dc1": {"rack1": "o", "rack2": "o", "rack3": "o"}}) as running:
+        yield running
+
+
+@pytest.fixture(autouse=True)
+def empty(cluster: Cluster) -> None:
+    for node in cluster.nodes:
+        with node.store() as store:
+            store.call("FLUSHALL")
+
+
+def test_a_lead_has_the_overwrites_in_front_of_what_it_is_asked(cluster: Cluster) -> None:
+    """From the first request on: until a node has asked a lead, it does not count its overwrites."""
+    for node in cluster.nodes:
+        with node.connect() as client:
+            for start in range(0, 2000, 500):
+                numbers = range(start, start + 500)
+                for words in [("SET", f"number:{n}", n) for n in numbers], [("INCR", f"number:{n}") for n in numbers]:
+                    client.send_raw(b"".join(hiredis.pack_command(tuple(map(str, one))) for one in words))
+                assert [client.reply() for _ in numbers] == [b"OK"] * 500
+                assert [client.reply() for _ in numbers] == [n + 1 for n in numbers], node.host
+
+
+def test_an_expiry_behind_a_count_that_goes_to_all_racks_at_once_is_kept() -> None:
+    """As rate limiters have it: INCR and EXPIRE of a new key in one pipeline."""
+    with running_cluster({"dc1": {"rack1": "o", "rack2": "o", "rack3": "o"}}, exact_counts="false") as cluster:
+        for node in cluster.nodes:
+            with node.connect() as client:
+                for start in range(0, 2000, 500):
+                    keys = [f"{node.host}:{number}" for number in range(start, start + 500)]
+                    lines = [words for key in keys for words in (("INCR", key), ("EXPIRE", key, "100"))]
+                    client.send_raw(b"".join(hiredis.pack_command(words) for words in lines))
+                    assert [client.reply() for _ in lines] == [1] * len(lines), node.host
+
+
+@pytest.mark.parametrize("case", cases(), ids=lambda case: case[1][0].split()[0].lower())
+def test_replicas_are_equal_after_commands_through_any_node(
+    cluster: Cluster, case: tuple[list[str], list[str]]
+) -> None:
+    clients = [node.connect() for node in cluster.nodes]
+    before, commands = case
+    for client, line in zip(cycle(clients), before + commands, strict=False):
+        client.call(*words_of(line, cluster.nodes[0]))
+    cluster.wait_quiet()
+    assert not cluster.replica_problems()
+
+
+def test_each_element_is_popped_once(cluster: Cluster) -> None:
+    with cluster.nodes[0].connect() as client:
+        for start in range(0, 1500, 100):
+            client.call("RPUSH", "queue", *range(start, start + 100))
+    found: list[bytes] = []
+
+    def consume(node) -> None:
+        with node.connect() as client:
+            while element := client.call("LPOP", "queue"):
+                found.append(element)
+
+    consumers = [threading.Thread(target=consume, args=(node,)) for node in cluster.nodes]
+    for consumer in consumers:
+        consumer.start()
+    for consumer in consumers:
+        consumer.join()
+    assert Counter(found) == Counter(b"%d" % number for number in range(1500))
+    assert cluster.keys_held() == 0
+
+
+def test_what_is_pipelined_behind_a_lead_s_command_comes_after_it(cluster: Cluster) -> None:
+    for node in cluster.nodes:
+        with node.connect() as client:
+            for number in range(20):
+                queue, other, text = (f"{name}:{number}" for name in ("queue", "other", "text"))
+                steps = (
+                    (("RPUSH", queue, "a", "b", "c"), 3),
+                    (("RPOP", queue), b"c"),
+                    (("LRANGE", queue, "0", "-1"), [b"a", b"b"]),
+                    (("SET", text, "one"), b"OK"),
+                    (("RPOPLPUSH", queue, other), b"b"),
+                    (("LRANGE", other, "0", "-1"), [b"b"]),
+                    (("DEL", queue, other), 2),
+                    (("GETDEL", text), b"one"),
+                    (("SET", text, "two"), b"OK"),
+                    (("GET", text), b"two"),
+                    (("SET", text, "three", "GET"), b"two"),
+                    (("APPEND", text, "!"), 6),
+                    (("MGET", text, queue), [b"three!", None]),
+                    (("DEL", text), 1),
+                )
+                client.send_raw(b"".join(hiredis.pack_command(words) for words, _ in steps))
+                assert [client.reply() for _ in steps] == [wanted for _, wanted in steps], node.host
+    cluster.wait_quiet()
+    assert not cluster.replica_problems()
+
+
+def test_one_of_those_who_want_a_lock_gets_it(cluster: Cluster) -> None:
+    clients = [node.connect() for node in cluster.nodes]
+    for round in range(200):
+        for number, client in enumerate(clients):
+            client.send("SET", f"lock{round}", number, "NX", "PX", 60000)
+        assert sorted(str(client.reply()) for client in clients) == ["None", "None", "b'OK'"]
+    cluster.wait_quiet()
+    assert not cluster.replica_problems()
+
+
+def settled_lead_first(cluster: Cluster) -> list[Node]:
+    """After a start or a pause one node stands in for another, until that one leads."""
+    cluster.wait_leading()
+    return lead_first(cluster.nodes)
+
+
+def test_a_lead_s_datastore_that_stands_still_gives_nothing_twice(cluster: Cluster) -> None:
+    """What it pops when it goes on was given by another lead meanwhile."""
+    count = 60
+    lead, other, third = settled_lead_first(cluster)
+    queue = "queue"
+    with other.connect(20) as waiting, third.connect(20) as client:
+        client.call("RPUSH", queue, *range(count))
+        wait_for(lambda: leads(lead), 30, f"{lead} to lead")
+        datastore = lead.pid_of("datastore")
+        freeze(datastore)
+        try:
+            waiting.send("LPOP", queue)
+            wait_for(lambda: not leads(lead), 10, f"{lead} to give up the lead")
+            found = [client.call("LPOP", queue) for _ in range(20)]
+        finally:
+            os.kill(datastore, signal.SIGCONT)
+        assert "outcome unknown" in str(waiting.reply())
+        while (element := client.call("LPOP", queue)) is not None:
+            found.append(element)
+    assert all(isinstance(element, bytes) for element in found)
+    assert len(set(found)) == len(found) >= count - 1
+    cluster.wait_quiet()
+    assert not cluster.replica_problems()
+
+
+def test_commands_on_two_keys_are_answered_while_their_lead_catches_up(cluster: Cluster) -> None:
+    lead, other, third = settled_lead_first(cluster)
+    with other.connect(20) as client, third.connect(20) as writer:
+        client.call("SET", "a", "v")
+        ejects = figures(third)["peer_ejects"]
+        worker = lead.pid_of("io[0]")
+        freeze(worker)
+        try:
+            wait_for(lambda: writer.call("SET", "k", "v") and figures(third)["peer_ejects"] > ejects, 3, "its silence")
+            for number in range(500):
+                writer.call("SET", f"missed{number}", "v")
+        finally:
+            os.kill(worker, signal.SIGCONT)
+        wait_for(lambda: "this process stood still" in lead.log(), 20, f"{lead} to notice that it stood still")
+        for _ in range(300):
+            assert client.call("RENAME", "a", "b") == b"OK"
+            assert client.call("RENAME", "b", "a") == b"OK"
+    cluster.wait_quiet()
+    assert not cluster.replica_problems()
+
+
+def test_when_a_node_is_killed_its_keys_are_led_elsewhere(cluster: Cluster) -> None:
+    """The last test of the file."""
+    victim, *others = settled_lead_first(cluster)
+    signal_all(victim.processes(), signal.SIGKILL)
+    victim.wait()
+    clients = [node.connect(timeout_s=20.0) for node in others]
+    for round in range(30):
+        for number, client in enumerate(clients):
+            client.send("SET", f"after{round}", number, "NX")
+        replies = sorted(str(client.reply()) for client in clients)
+        assert replies == ["None", "b'OK'"] or any("outcome unknown" in reply for reply in replies)
+        assert replies.count("b'OK'") <= 1

@@ -1,0 +1,81 @@
+"""What the datastores of all racks do at once, as at an upgrade; and what a replica that was away has afterwards."""
+
+import os
+import signal
+from collections.abc import Iterator
+
+import hiredis
+import pytest
+
+from tests.kit.cluster import Cluster, is_normal, running_cluster
+from tests.kit.nodes import Node, wait_for
+
+COUNT = "return redis.call('incr', KEYS[1])"
+AT_ONCE_S = 5.0
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, datastore_persistence="aof_everysec") as running:
+        yield running
+
+
+def stored(node: Node, *words: str) -> object:
+    with node.store() as store:
+        return store.call(*words)
+
+
+def test_they_come_back_with_their_data_and_everything_works(cluster: Cluster) -> None:
+    first, second, _ = cluster.nodes
+    with first.connect() as client:
+        for number in range(500):
+            client.call("SET", f"kept:{number}", number)
+    cluster.wait_quiet()
+    pids = [node.pid_of("datastore") for node in cluster.nodes]
+    for pid in pids:
+        os.kill(pid, signal.SIGTERM)
+    wait_for(lambda: not set(pids) & {node.pid_of("datastore") for node in cluster.nodes}, 10, "new datastores")
+    commands = {
+        "get": ("GET", "kept:499"),
+        "set": ("SET", "new", 1),
+        "lock": ("SET", "lock", 1, "NX"),
+        "count": ("EVAL", COUNT, 1, "count"),
+        "pop": ("LPOP", "none"),
+    }
+    expected = {"get": b"499", "set": b"OK", "lock": b"OK", "count": 1, "pop": None}
+    with second.connect() as client:
+        for name, words in commands.items():
+
+            def is_served(name: str = name, words: tuple[object, ...] = words) -> bool:
+                reply = client.call(*words)
+                assert isinstance(reply, hiredis.ReplyError) or reply == expected[name], (name, reply)
+                return not isinstance(reply, hiredis.ReplyError)
+
+            wait_for(is_served, AT_ONCE_S, name)
+    wait_for(lambda: not cluster.replica_problems(), 10, "the replicas to be equal")
+
+
+def test_a_replica_that_was_away_has_the_same_expiries(cluster: Cluster) -> None:
+    first, *_, last = cluster.nodes
+    commands = {
+        "expire": ("EXPIRE", "expire", 100),
+        "set": ("SET", "set", 1, "EX", 100),
+        "setex": ("SETEX", "setex", 100, 1),
+        "getex": ("GETEX", "getex", "PX", 100_000),
+        "kept": ("SET", "kept", 2, "KEEPTTL"),
+    }
+    wait_for(lambda: all(is_normal(node) for node in cluster.nodes), 20, "nodes that lack nothing")
+    with first.connect(timeout_s=20.0) as client:
+        for name in commands:
+            client.call("SET", name, 1, "EX", 1000)
+        cluster.wait_quiet()
+        last.stop()
+        for name, words in commands.items():
+            wait_for(lambda words=words: not isinstance(client.call(*words), hiredis.ReplyError), 20, name)
+    last.start()
+    cluster.wait_quiet()
+    for name in commands:
+        wait_for(
+            lambda name=name: len({stored(node, "PEXPIRETIME", name) for node in cluster.nodes}) == 1, 10, name
+        )  # to the millisecond
+        assert stored(first, "PEXPIRETIME", name) != -1

@@ -1,0 +1,324 @@
+"""Injects one fault under the highest write load, then waits until the replicas are equal."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import random
+import signal
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+import psutil
+
+from dynomite_mp.enums import Role
+from dynomite_mp.supervisor.restart_policy import LIMITS
+from tests.kit import faults
+from tests.kit.cluster import Cluster, figures, lead_first, many, running_cluster, targets
+from tests.kit.faults import Cuts, HintDisks, Stage, Strike, nothing
+from tests.kit.load.full_load import KEYS, PREFIX, FullLoad, Tally
+from tests.kit.nodes import Node, wait_for
+from tests.kit.replica_values import Difference, differing
+
+LAYOUTS = {
+    "1x3": {"dc1": {"r1": "o", "r2": "o", "r3": "o"}},
+    "2x2": {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o", "r2": "o"}},
+    "3x2": {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}},
+}
+EQUAL_S = 5.0
+MISSED = 500_000  # writes that may take as long again
+LOOK_ON_S = 60.0
+IDLE_S = 0.3  # without a write
+STEADY_S = LIMITS[Role.IO].steady_ms / 1000
+BEFORE_S = (0.5, 2.0)  # of load, at least and at most
+AFTER_S = 1.0
+WHOLE_MOST = 1000  # keys; to read more takes so long that others would have been mended meanwhile
+VALUE_OF = {b"count": (b"GET",), b"list": (b"LLEN",), b"zset": (b"ZSCORE", b"member")}
+
+
+# ---- faults ----------------------------------------------------------------------------------------------------------
+
+
+def kill(name: str) -> faults.Fault:
+    """One process; the supervisor starts it again."""
+
+    def strike(_stage: Stage, victim: Node, _rng: random.Random) -> Strike:
+        faults.os.kill(victim.pid_of(name), signal.SIGKILL)
+        return Strike(f"{name} killed", nothing)
+
+    return strike
+
+
+def pause(name: str) -> faults.Fault:
+    def strike(_stage: Stage, victim: Node, _rng: random.Random) -> Strike:
+        process = psutil.Process(victim.pid_of(name))
+        process.send_signal(signal.SIGSTOP)
+        return Strike(f"{name} stopped", functools.partial(faults.signal_all, [process], signal.SIGCONT))
+
+    return strike
+
+
+def both(first: str, second: str) -> faults.Fault:
+    """Two nodes are hurt at once."""
+
+    def strike(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+        other = rng.choice([node for node in stage.others(victim) if same_rack(node, victim) is False])
+        strikes = [FAULTS[first].act(stage, victim, rng), FAULTS[second].act(stage, other, rng)]
+
+        def mend() -> None:
+            for one in strikes:
+                one.mend()
+
+        text = " and ".join(one.text for one in strikes)
+        return Strike(text, mend, restarted=tuple(node for one in strikes for node in one.restarted))
+
+    return strike
+
+
+def same_rack(node: Node, other: Node) -> bool:
+    return all(node.conf[name] == other.conf[name] for name in ("datacenter", "rack"))
+
+
+def calm(_stage: Stage, _victim: Node, _rng: random.Random) -> Strike:
+    return Strike("nothing", nothing)
+
+
+@dataclass(frozen=True)
+class Fault:
+    act: faults.Fault
+    lasts_s: float = 2.7
+    victim: str = "replica"
+    """Of the nodes that clients do not ask, if there are any; else `lead` or `asked`."""
+    takes_longer: bool = False
+    """Whether what was missed may take its time."""
+    ends_load: bool = False
+    """No key is written again, which would make its replicas equal."""
+
+
+FAULTS: dict[str, Fault] = {
+    "none": Fault(calm),
+    "kill-replication": Fault(kill("replication")),
+    "kill-io": Fault(kill("io[0]")),
+    "kill-io-lead": Fault(kill("io[0]"), victim="lead"),
+    "kill-io-asked": Fault(kill("io[0]"), victim="asked"),
+    "stop-io": Fault(pause("io[0]")),
+    "stop-node": Fault(faults.stop_node),
+    "stop-lead": Fault(faults.stop_node, victim="lead"),
+    "stop-datastore": Fault(pause("datastore")),
+    "cut": Fault(faults.cut_node, takes_longer=True),
+    "cut-link": Fault(faults.cut_link, takes_longer=True),
+    "cut-datacenter": Fault(faults.cut_datacenter, takes_longer=True),
+    "restart": Fault(faults.restart, lasts_s=1.0, takes_longer=True),
+    "kill-node": Fault(faults.kill_node, lasts_s=1.0, takes_longer=True),
+    "lose-datastore": Fault(faults.lose_datastore, takes_longer=True),
+    "full": Fault(faults.STORE_FAULTS["full"], takes_longer=True),
+    "full-lead": Fault(faults.STORE_FAULTS["full"], victim="lead", takes_longer=True),
+    "read-only-lead": Fault(faults.STORE_FAULTS["read-only"], victim="lead", takes_longer=True),
+    "fill-disks": Fault(faults.fill_disks, takes_longer=True),
+    "kill-io-last": Fault(kill("io[0]"), lasts_s=0, victim="asked", ends_load=True),
+    "kill-node-last": Fault(faults.kill_node, lasts_s=0, victim="asked", takes_longer=True, ends_load=True),
+    "two-kills": Fault(both("kill-io", "kill-replication")),
+    "stop-and-kill": Fault(both("stop-node", "kill-io"), takes_longer=True),
+}
+
+
+# ---- one load --------------------------------------------------------------------------------------------------------
+
+
+@dataclass
+class Outcome:
+    """A load with one fault, and the replicas afterwards."""
+
+    text: str
+    tally: Tally
+    missed: int = 0
+    equal_s: float | None = 0.0  # after the last answer; None: not while it was looked at
+    limit_s: float = EQUAL_S
+    late: dict[bytes, Difference] = field(default_factory=dict)  # what differed at the limit
+    wrong: list[str] = field(default_factory=list)
+    waiting: list[str] = field(default_factory=list)  # what nodes still have for others
+    known: list[str] = field(default_factory=list)  # what nodes say of keys that differ
+
+    @property
+    def is_good(self) -> bool:
+        return not (self.late or self.wrong)
+
+    def line(self) -> str:
+        kinds = sorted({key.split(b":")[1].decode() for key in self.late})
+        differ = f"{len(self.late)} keys differ ({', '.join(kinds)}), " if self.late else ""
+        errors = f", {self.tally.errors.total()} errors" if self.tally.errors else ""
+        equal = f"equal after {self.equal_s:.1f} s" if self.equal_s is not None else "never equal"
+        wrong = f", {len(self.wrong)} counted wrong" if self.wrong else ""
+        return (
+            f"{self.text}: {self.tally.acknowledged} writes, {self.tally.rate:.0f}/s{errors}, {self.missed} missed; "
+            f"{differ}{equal}{wrong}"
+        )
+
+
+@functools.lru_cache(8 * KEYS)
+def first_owner(cluster: Cluster, key: bytes) -> Node:
+    """The models are slow, and each load has the same keys."""
+    return cluster.owners(key)[0]
+
+
+def all_differing(cluster: Cluster, among: Sequence[bytes] | None = None) -> dict[bytes, Difference]:
+    """The nodes at the same place of every rack hold the same keys."""
+    found: dict[bytes, Difference] = {}
+    for nodes in zip(*cluster.racks.values(), strict=True):
+        keys = None if among is None else [key for key in among if nodes[0] is first_owner(cluster, key)]
+        found |= differing(nodes, PREFIX, keys, WHOLE_MOST)
+    return found
+
+
+def missed_writes(cluster: Cluster) -> dict[str, int]:
+    return {node.host: figures(node)["missed_writes"] for node in cluster.nodes}
+
+
+def missed_since(before: dict[str, int], now: dict[str, int]) -> int:
+    """A node that was restarted counts anew."""
+    return sum(count - before[host] if count >= before[host] else count for host, count in now.items())
+
+
+def counted_wrong(cluster: Cluster, tally: Tally) -> list[str]:
+    """Keys that hold less than was acknowledged, or more than was sent."""
+    problems = []
+    bounds = tally.bounds()
+    is_split = len(cluster.nodes) > len(cluster.racks)
+    for nodes in zip(*cluster.racks.values(), strict=True):
+        keys = sorted(key for key in bounds if not is_split or nodes[0] is first_owner(cluster, key))
+        with nodes[0].store() as store:
+            asked = [VALUE_OF[key.split(b":")[1]] for key in keys]
+            values = many(store, [(name, key, *rest) for key, (name, *rest) in zip(keys, asked, strict=True)])
+        for key, value in zip(keys, values, strict=True):
+            least, most = bounds[key]
+            if not least <= int(float(value or 0)) <= most:
+                problems.append(f"{key.decode()} is {value!r}, {least} were acknowledged and {most} sent")
+    return problems
+
+
+def run(stage: Stage, name: str, victim: Node, asked: Sequence[Node], rng: random.Random, **load: object) -> Outcome:
+    """From empty datastores; the fault comes at a random moment."""
+    cluster, fault = stage.cluster, FAULTS[name]
+    wait_steady(cluster)
+    empty(cluster)
+    before = missed_writes(cluster)
+    with FullLoad(targets(asked), seed=rng.randrange(1 << 30), **load) as running:  # type: ignore[arg-type]
+        time.sleep(rng.uniform(*BEFORE_S))
+        strike = fault.act(stage, victim, rng)
+        if not fault.ends_load:
+            missed_far = end(stage, fault, strike)
+            time.sleep(AFTER_S)
+    if fault.ends_load:
+        missed_far = end(stage, fault, strike)
+    outcome = Outcome(f"{name} at {victim.host} ({strike.text})", running.tally)
+    outcome.missed = missed_far + missed_since(before, missed_writes(cluster))
+    if fault.takes_longer:
+        outcome.limit_s += EQUAL_S * outcome.missed / MISSED
+    watch(cluster, outcome)
+    return outcome
+
+
+def end(stage: Stage, fault: Fault, strike: Strike) -> int:
+    """How many writes other datacenters had missed until then, too."""
+    time.sleep(fault.lasts_s)
+    rows = [row for node in stage.cluster.nodes if node.has_status() for row in node.status()["hints"]]
+    strike.mend()
+    for node in strike.restarted:
+        node.wait_ready(60)
+    return sum(row["records"] for row in rows if row["name"].startswith("datacenter "))
+
+
+def watch(cluster: Cluster, outcome: Outcome) -> None:
+    """Until the replicas are equal, or nothing more is to be expected. To read all keys costs CPU that the nodes need,
+    so that comes when they are done, or when their time is up."""
+    ended_s = outcome.tally.ended_s
+    wait_idle(cluster, ended_s + outcome.limit_s)
+    left: dict[bytes, Difference] | None = None
+    while True:
+        began_s = time.monotonic() - ended_s
+        among = None if left is None or len(left) > KEYS else list(left)
+        left = all_differing(cluster, among)
+        if among and not left:
+            left = all_differing(cluster)  # what was equal may have changed since
+        looked_s = time.monotonic() - ended_s
+        if not left or began_s > outcome.limit_s + LOOK_ON_S:
+            break
+        if looked_s > outcome.limit_s:
+            outcome.late = outcome.late or left
+        time.sleep(0.2)
+    outcome.equal_s = None if left else began_s
+    outcome.waiting = what_waits(cluster) if left else []
+    outcome.wrong = [] if left else counted_wrong(cluster, outcome.tally)
+
+
+def wait_idle(cluster: Cluster, until_s: float) -> None:
+    """Until no node writes any more, nor is being filled: a look that began then would outlast the limit."""
+    written: list[int] = []
+    while time.monotonic() < until_s - IDLE_S:
+        before, written = written, [figures(node)["write_requests"] for node in cluster.nodes]
+        if before == written and not any(
+            status["node_state"] != "NORMAL" or any(row["records"] for row in status["hints"])
+            for status in map(Node.status, cluster.nodes)
+        ):
+            return
+        time.sleep(IDLE_S)
+
+
+def what_waits(cluster: Cluster) -> list[str]:
+    rows = [(node.host, row) for node in cluster.nodes for row in node.status()["hints"]]
+    return [f"{host} has {row['records']} writes for {row['name']} {row['dirty']}" for host, row in rows]
+
+
+def wait_steady(cluster: Cluster) -> None:
+    """A process that is killed soon after its start has to wait for the next one, as if it crashed in a loop: no such
+    fault is meant here."""
+    pids = [row["pid"] for node in cluster.nodes for row in node.status()["processes"] if row["pid"]]
+    steady_s = max(psutil.Process(pid).create_time() for pid in pids) + STEADY_S
+    wait_for(lambda: time.time() > steady_s, STEADY_S + 1, "processes that have run for a while")
+
+
+def empty(cluster: Cluster) -> None:
+    """The keys of the load before this one go as a client would delete them."""
+    keys: set[bytes] = set()
+    for node in cluster.nodes:
+        with node.store() as store:
+            keys.update(many(store, [(b"KEYS", PREFIX + b"*")])[0])
+    with cluster.nodes[0].connect(timeout_s=60) as client:
+        many(client, [(b"DEL", key) for key in sorted(keys)])
+    wait_for(lambda: not any(map(count, cluster.nodes)), 30, "empty datastores")
+
+
+def count(node: Node) -> int:
+    with node.store() as store:
+        return len(store.call("KEYS", PREFIX + b"*"))
+
+
+# ---- all of them -----------------------------------------------------------------------------------------------------
+
+
+@contextlib.contextmanager
+def running_stage(layout: str, disks_wanted: bool, **conf: object) -> Iterator[Stage]:
+    cuts, disks = Cuts(), HintDisks()
+
+    def prepare(nodes: list[Node]) -> None:
+        for node in nodes if disks_wanted else ():
+            disks.mount(node)
+
+    with contextlib.ExitStack() as stack:
+        stack.callback(disks.unmount)
+        stack.callback(cuts.remove)
+        cluster = stack.enter_context(running_cluster(LAYOUTS[layout], prepare=prepare, **conf))
+        stack.callback(disks.unmount)
+        yield Stage(cluster, cuts, disks)
+
+
+def victim_of(stage: Stage, name: str, asked: Sequence[Node], rng: random.Random) -> Node:
+    nodes = stage.cluster.nodes
+    wanted = FAULTS[name].victim
+    if wanted == "lead" and len(stage.cluster.racks) == len(nodes):
+        here = [node for node in nodes if node.conf["datacenter"] == nodes[0].conf["datacenter"]]
+        return lead_first(here)[0]
+    if wanted == "asked":
+        return rng.choice(list(asked))
+    return rng.choice([node for node in nodes if node not in asked] or nodes)

@@ -1,0 +1,56 @@
+"""Drives the hint log past its size limit."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+from collections.abc import Iterator
+from typing import Any
+
+from tests.kit.cluster import Cluster, running_cluster
+from tests.kit.nodes import Node, wait_for
+from tests.kit.one_node import Findings
+from tests.kit.scenarios.failover import signal_all
+
+LAYOUT = {"dc1": {"a": "o", "b": "o"}}
+VALUE = "v" * 100
+
+
+@contextlib.contextmanager
+def stopped_replica(**conf: Any) -> Iterator[tuple[Node, Node]]:
+    """A coordinator, and the replica that misses its writes."""
+    with running_cluster(LAYOUT, **conf) as cluster:
+        near, away = cluster.nodes
+        stop(cluster)
+        yield near, away
+
+
+def stop(cluster: Cluster) -> None:
+    near, away = cluster.nodes
+    signal_all(away.processes(), signal.SIGSTOP)
+    near.call("SET", "first", VALUE)
+
+
+def write(node: Node, count: int, prefix: str = "key") -> list[str]:
+    """Errors, if any."""
+    with node.connect(timeout_s=15) as client:
+        replies = [client.call("SET", f"{prefix}:{number}", VALUE) for number in range(count)]
+    return [str(reply) for reply in replies if isinstance(reply, Exception)]
+
+
+def lane(node: Node) -> dict[str, Any]:
+    """The first lane with anything in it, or DIRTY."""
+    rows: list[dict[str, Any]] = node.status()["hints"]
+    return next((row for row in rows if row["records"] or row["dirty"]), {})
+
+
+def past_the_bound(findings: Findings, count: int) -> None:
+    with stopped_replica(hint_log_bytes_max=65536) as (near, _):
+        errors = write(near, count)
+        row = wait_for(lambda: lane(near).get("dirty") and lane(near), 15, "the lane to be DIRTY")
+        text = near.command("status", "--conf", str(near.conf_path)).stdout
+        findings.check(
+            not errors and "hint_log_bytes_max" in row["dirty"] and "DIRTY" in text and row["size_bytes"] <= 65536,
+            f"past the bound: {len(errors)} client errors, {row['records']} records of {row['size_bytes']} bytes kept, "
+            f"{row['lost']} not; status says DIRTY: {row['dirty']}",
+        )
