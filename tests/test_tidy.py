@@ -26,6 +26,7 @@ FLAT_DISPATCH_LIMIT = 100
 # Files that are longer than the guide because they hold one idea, each with the reason why it stays in one file.
 LONG_FILES: dict[str, str] = {
     # "path": "reason",
+    "tests/test_architecture.py": "each import rule stands beside the test that shows it can fail",
 }
 FLAT_DISPATCH: set[str] = set()  # "path:function": one flat chain of cases
 
