@@ -1,12 +1,14 @@
 # Every setting of dynomite-mp, with its meaning and default. As it stands, this file starts one node with a managed
 # datastore. A commented line shows the default, or an example if there is no default. Numbers are plain decimal digits.
 # `python -m dynomite_mp.settings` generates this file from the table in config/settings.py.
+# An environment variable DYNOMITE_MP_<SETTING> overrides the setting in this file.
 
 dyn_o_mite:
 
   # ---- addresses -------------------------------------------------------------
 
-  # Address on which clients connect: host:port, or the path of a unix socket. Required in a configuration file.
+  # Address on which clients connect: host:port, or the path of a unix socket. Required in a configuration file,
+  # unless tls_listen is set.
   listen: 127.0.0.1:8102
 
   # Address on which other nodes connect. Required in a configuration file. Outgoing connections to other nodes use
@@ -66,7 +68,8 @@ dyn_o_mite:
   # User name for AUTH on the datastore, or for MySQL. Default: none.
   #datastore_user: default
 
-  # Password for AUTH on the datastore, or for MySQL. Default: none.
+  # Password for AUTH on the datastore, or for MySQL. Default: none. To read it from a file, add `_file` to the name
+  # of the setting.
   #datastore_password: secret
 
   # How the managed datastore saves its data: aof_everysec (an append-only file) or none.
@@ -121,7 +124,7 @@ dyn_o_mite:
   #client_connections: 0
 
   # Password that clients must send with AUTH or HELLO. Other machines need it at stats_listen too. It does not
-  # protect dyn_listen. Default: none.
+  # protect dyn_listen: see peer_tls. Default: none. To read it from a file, add `_file` to the name of the setting.
   #requirepass: secret
 
   # Whether clients must send datastore_password if neither requirepass nor aclfile is set. Default: true, except
@@ -131,6 +134,9 @@ dyn_o_mite:
   # File of users and permissions in Redis' format, one `user NAME RULES` per line. ACL LOAD reloads it. Default:
   # none.
   #aclfile: /etc/dynomite-mp/users.acl
+
+  # Which nodes ACL SETUSER, DELUSER, LOAD, SAVE and LOG reach: cluster (all) or node (only the one that is asked).
+  #acl_scope: cluster
 
   # Run every user's scripts with full permissions, which uses less CPU. Only the keys that a script declares are
   # then checked, not the commands that it calls.
@@ -272,13 +278,79 @@ dyn_o_mite:
   # Interval at which the seed provider is polled and gossip is sent to Netflix Dynomite nodes. Milliseconds.
   #gos_interval: 30000
 
-  # Shared secret that signs gossip packets. Packets without a valid signature are dropped. Default: none, gossip is
-  # not signed.
-  #cluster_key: secret
-
   # Which environment variables name this node: aws (EC2_*) or anything else (PUBLIC_*). Netflix Dynomite always
   # uses EC2_*. This version accepts the setting but ignores it.
   #env: aws
+
+  # ---- TLS and cluster identity ----------------------------------------------
+
+  # Name of the cluster. A node with another name, or with none, is refused. While the name changes it is a list:
+  # the node presents the first entry and accepts all, and the entry `none` stands for no name. Default: none.
+  #cluster_name: production
+
+  # Secret that all nodes share. It signs gossip, a node with another key is refused, and peer_tls can derive
+  # certificates from it. `dynomite-mp secret` makes one. While the key changes it is a list, like cluster_name.
+  # Default: none, gossip is not signed. To read it from a file, add `_file` to the name of the setting.
+  #cluster_key: secret
+
+  # Where clients connect with TLS. Without `listen` it is the only client port. Default: none.
+  #tls_listen: 127.0.0.1:8103
+
+  # The node's certificate, followed by any intermediate CAs. Like all TLS files it is in PEM format, and a change
+  # takes effect within 10 s. Default: none.
+  #tls_cert_file: /etc/dynomite-mp/node.crt
+
+  # The private key of tls_cert_file. Default: none.
+  #tls_key_file: /etc/dynomite-mp/node.key
+
+  # Password of private keys that are encrypted. Default: none. To read it from a file, add `_file` to the name of
+  # the setting.
+  #tls_key_password: secret
+
+  # The CAs that sign the certificates of the other side. Default: none.
+  #tls_ca_file: /etc/dynomite-mp/ca.crt
+
+  # Whether clients at tls_listen present a certificate: no, optional or required.
+  #tls_client_auth: no
+
+  # Which field of a client's certificate logs it in as the ACL user of that name: off, cn (the common name) or uri
+  # (a URI among the subject alternative names).
+  #tls_client_user: off
+
+  # Whether stats_listen serves HTTPS in place of HTTP.
+  #stats_tls: false
+
+  # Mutual TLS between nodes: off, accept (from nodes that use it), prefer (also use it towards nodes that accept
+  # it) or require. Only require is secure. Switch a running cluster one step at a time.
+  #peer_tls: off
+
+  # A DNS name that the certificates of all nodes carry, and no other certificate of the CA. Default: none,
+  # certificates are derived from cluster_key.
+  #peer_tls_name: nodes.example.com
+
+  # Certificate for links between nodes. Default: tls_cert_file.
+  #peer_tls_cert_file: /etc/dynomite-mp/peer.crt
+
+  # The private key of peer_tls_cert_file. Default: tls_key_file.
+  #peer_tls_key_file: /etc/dynomite-mp/peer.key
+
+  # The CAs that sign the certificates of nodes. Default: tls_ca_file.
+  #peer_tls_ca_file: /etc/dynomite-mp/ca.crt
+
+  # Whether connections to the datastore in `servers` use TLS.
+  #datastore_tls: false
+
+  # The name that the datastore's certificate must carry. Default: the host in `servers`.
+  #datastore_tls_name: redis.example.com
+
+  # Certificate for a datastore that asks for one. Default: tls_cert_file.
+  #datastore_tls_cert_file: /etc/dynomite-mp/client.crt
+
+  # The private key of datastore_tls_cert_file. Default: tls_key_file.
+  #datastore_tls_key_file: /etc/dynomite-mp/client.key
+
+  # The CAs that sign the datastore's certificate. Default: tls_ca_file, or else the system's CAs.
+  #datastore_tls_ca_file: /etc/dynomite-mp/ca.crt
 
   # ---- encryption between nodes, as in Netflix Dynomite ----------------------
 
@@ -339,7 +411,7 @@ dyn_o_mite:
   #log_format: text
 
   # Bearer token with which other machines may use every route of stats_listen. Requests from loopback need none.
-  # Default: none.
+  # Default: none. To read it from a file, add `_file` to the name of the setting.
   #admin_token: secret
 
   # ---- obsolete settings, accepted so that old files load --------------------

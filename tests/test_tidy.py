@@ -27,6 +27,8 @@ FLAT_DISPATCH_LIMIT = 100
 LONG_FILES: dict[str, str] = {
     # "path": "reason",
     "tests/test_architecture.py": "each import rule stands beside the test that shows it can fail",
+    "dynomite_mp/config/reading.py": "one pass over a configuration, from text to checked values",
+    "dynomite_mp/config/settings.py": "one table",
 }
 FLAT_DISPATCH: set[str] = set()  # "path:function": one flat chain of cases
 

@@ -11,14 +11,17 @@ refused, or `notes` says what differs). All scalars are raw strings, so quotes a
 """
 
 import os
+import re
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dynomite_mp.config import overrides
 from dynomite_mp.config.engine_misfits import misfits
 from dynomite_mp.config.other_nodes import other_nodes
+from dynomite_mp.config.security_rules import conflicts, open_port_warnings
 from dynomite_mp.config.setting_row import Setting
 from dynomite_mp.config.settings import CONSISTENCIES, DEFAULT_POOL, SECURE_OPTIONS, SETTINGS, Config
 from dynomite_mp.config.settings_text import describe
@@ -49,6 +52,7 @@ SUN_PATH_BYTES = 107
 SOCKET_NAME_BYTES = 24  # the longest name of a socket in runtime_dir
 FILE_LIMIT_BYTES = 16 * 1024**2
 DEPTH_LIMIT = 8  # three are of use
+KEYS = frozenset({*SETTINGS, *overrides.SECRET_FILES})
 SHAPE = "the file must hold one pool name with its settings below it, indented"
 
 # Keys of Dynomite's relatives and of wishful thinking, with what to write instead.
@@ -59,6 +63,9 @@ OTHER_WORDS = {
     "redis_db": "clients choose their database, with SELECT or in the URL",
     "gossip": "use enable_gossip",
     "stats_port": "use stats_listen",
+    "tls_port": "use tls_listen",
+    "tls_auth_clients": "use tls_client_auth",
+    "tls_ca_cert_file": "use tls_ca_file",
     "<<": "merge keys are not supported",
 }
 
@@ -95,6 +102,8 @@ class Given:
     items: tuple["Given", ...] | None = None
     line: int = 0
     column: int = 0
+    origin: str = ""  # the environment variable, if the text is not from the configuration file
+    is_literal: bool = False  # read from a secret file or a variable, so it cannot be a placeholder
 
 
 class Reading:
@@ -104,12 +113,13 @@ class Reading:
         self.source = source
         self.problems: list[ConfigProblem] = []
         self.notes: list[str] = []
+        self.warnings: list[str] = []
         self.pending: list[str] = []  # keys that were set and that nothing acts on
         self.broken: set[str] = set()  # keys whose value could not be read
         self.unreadable = False  # there is nothing to look for keys in
 
     def problem(self, where: Given, key: str, message: str, hint: str = "") -> None:
-        file = self.source or "configuration"
+        file = where.origin or self.source or "configuration"
         self.problems.append(ConfigProblem(file, where.line, where.column, key, message, hint))
 
     def directive(self, where: Given, key: str, reason: str, hint: str = "") -> None:
@@ -118,15 +128,14 @@ class Reading:
 
     def all_notes(self) -> list[str]:
         """What the node says at start."""
-        if not self.pending:
-            return self.notes
-        return [*self.notes, f"read and checked, but this version does not act on it: {', '.join(self.pending)}"]
+        pending = f"read and checked, but this version does not act on it: {', '.join(self.pending)}"
+        return [*self.notes, *([pending] if self.pending else []), *self.warnings]
 
 
 NOWHERE = Given("")
 
 
-def load(path: str | os.PathLike[str]) -> Config:
+def load(path: str | os.PathLike[str], environ: Mapping[str, str] = os.environ) -> Config:
     """The checked configuration of a file; raises ConfigErrors with everything that is wrong in it."""
     source = os.fspath(path)
     reading = Reading(source)
@@ -139,40 +148,45 @@ def load(path: str | os.PathLike[str]) -> Config:
         reading.problem(NOWHERE, "", f"failed to open configuration '{source}': {error.strerror}")
     else:
         pool, given = read_yaml(text, reading)
-    return finish(pool, given, reading)
+    return finish(pool, given, reading, environ)
 
 
-def defaults() -> Config:
+def defaults(environ: Mapping[str, str] | None = None) -> Config:
     """The configuration of a node that has no file: alone, on loopback, with a datastore of its own."""
-    return build({"listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101"})
+    return build({"listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101"}, environ=environ)
 
 
-def build(values: Mapping[str, str | Sequence[str]], *, pool: str = DEFAULT_POOL) -> Config:
+def build(
+    values: Mapping[str, str | Sequence[str]], *, pool: str = DEFAULT_POOL, environ: Mapping[str, str] | None = None
+) -> Config:
     """A configuration from raw texts by key, checked like a file."""
     reading = Reading("")
     given = {}
     for key, value in values.items():
-        if key not in SETTINGS:
+        if key not in KEYS:
             unknown_key(Given(key), reading)
         elif isinstance(value, str):
             given[key] = Given(value)
         else:
             given[key] = Given("", tuple(Given(item) for item in value))
-    return finish(pool, given, reading)
+    return finish(pool, given, reading, environ or {})
 
 
-def finish(pool: str, given: Mapping[str, Given], reading: Reading) -> Config:
+def finish(pool: str, given: Mapping[str, Given], reading: Reading, environ: Mapping[str, str]) -> Config:
     """Reads every value, checks them against each other, and makes the Config or raises."""
     if not reading.unreadable:
+        given = with_secrets(given, reading) | with_secrets(from_environment(environ, reading), reading)
         values = {key: read_setting(key, SETTINGS[key], given[key], reading) for key in SETTINGS if key in given}
         values = {key: value for key, value in values.items() if key not in reading.broken}
+        if "listen" not in given and "tls_listen" in values:
+            values["listen"] = values["tls_listen"]
         config = complete(Config(**values, pool=pool, source=reading.source))
         others, passed_over = other_nodes(config)
         config = replace(config, dyn_seeds=others)
         check_required(given, reading)
         check_together(config, given, reading)
         if not reading.problems:
-            return replace(config, notes=(*reading.all_notes(), *passed_over))
+            return replace(config, notes=(*reading.all_notes(), *passed_over), warnings=tuple(reading.warnings))
     raise ConfigErrors(sorted(reading.problems, key=lambda p: (p.line or FILE_LIMIT_BYTES, p.column)))
 
 
@@ -192,7 +206,7 @@ def read_yaml(text: bytes, reading: Reading) -> tuple[str, dict[str, Given]]:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         where = Given("", None, mark.line + 1, mark.column + 1) if mark else NOWHERE
-        if slip := find_slip(text, where.line, SETTINGS):
+        if slip := find_slip(text, where.line, KEYS):
             reading.problem(Given("", None, slip.line, 1), "", f"is not valid YAML: {slip.remedy}")
         else:
             reading.problem(where, "", f"is not valid YAML: {error.problem or error}", error.context or "")
@@ -209,7 +223,7 @@ def read_yaml(text: bytes, reading: Reading) -> tuple[str, dict[str, Given]]:
         return DEFAULT_POOL, {}
     root = documents[0]
     body = root.value[0][1] if isinstance(root, yaml.MappingNode) and root.value else root
-    if isinstance(body, yaml.ScalarNode) and (slip := find_slip(text, mark_of(body).line, SETTINGS)):
+    if isinstance(body, yaml.ScalarNode) and (slip := find_slip(text, mark_of(body).line, KEYS)):
         reading.problem(Given("", None, slip.line, 1), "", f"is not valid YAML: {slip.remedy}")
         return DEFAULT_POOL, {}  # if no line has its space, YAML reads all of them as one string
     return read_document(root, reading)
@@ -244,7 +258,8 @@ def read_document(root: "yaml.Node", reading: Reading) -> tuple[str, dict[str, G
         reading.problem(mark_of(body), "", SHAPE, hint)
         return DEFAULT_POOL, {}
     for other, _ in others:
-        reading.problem(mark_of(other), "", f"a second pool {scalar_text(other)!r}: one file configures one node")
+        second = first_word(scalar_text(other))
+        reading.problem(mark_of(other), "", f"a second pool {second!r}: one file configures one node")
     reading.unreadable = False
     return scalar_text(name), read_pool(body, reading)
 
@@ -255,7 +270,7 @@ def read_pool(body: "yaml.MappingNode", reading: Reading) -> dict[str, Given]:
     for key_node, value_node in body.value:
         key = scalar_text(key_node)
         place = mark_of(key_node)
-        if key not in SETTINGS:
+        if key not in KEYS:
             unknown_key(Given(key, None, place.line, place.column), reading)
         elif key in given:
             reading.directive(place, key, "is a duplicate", f"it stands in line {given[key].line} already")
@@ -298,10 +313,56 @@ def unknown_key(where: Given, reading: Reading) -> None:
     """Names the nearest valid key."""
     import difflib  # only wanted when something is wrong
 
-    key = where.text
-    near = difflib.get_close_matches(key.lower(), SETTINGS, n=1, cutoff=0.6)
+    key = first_word(where.text)
+    near = difflib.get_close_matches(key.lower(), KEYS, n=1, cutoff=0.6)
     hint = OTHER_WORDS.get(key) or (f"did you mean {near[0]!r}?" if near else "")
     reading.directive(where, key, "is unknown", hint)
+
+
+def first_word(key: str) -> str:
+    """Shorten a key for a message. If a colon is missing, the rest of the key is a value, and may be a secret."""
+    return re.sub(r"(?s)(?<=\w)[\s:=].*", " ...", key)
+
+
+# ---- environment and secret files ----------------------------------------------------------------------------------
+
+
+def from_environment(environ: Mapping[str, str], reading: Reading) -> dict[str, Given]:
+    given = {}
+    for name, text in environ.items():
+        key = name.removeprefix(overrides.PREFIX).lower()
+        if not name.startswith(overrides.PREFIX):
+            continue
+        if key in KEYS:
+            given[key] = literal(key, text, Given("", origin=f"environment variable {name}"))
+            continue
+        import difflib
+
+        if near := difflib.get_close_matches(key, KEYS, n=1, cutoff=0.85):  # other tools use the prefix too
+            meant = overrides.variable_of(near[0])
+            reading.warnings.append(f"the environment variable {name} is not a setting; did you mean {meant}?")
+    return given
+
+
+def with_secrets(given: Mapping[str, Given], reading: Reading) -> dict[str, Given]:
+    """Replace each `SECRET_file` by the secret that the file holds."""
+    found = {key: value for key, value in given.items() if key in SETTINGS}
+    for file_key, key in overrides.SECRET_FILES.items():
+        if (where := given.get(file_key)) is None:
+            continue
+        try:
+            if key in given:
+                raise InvalidValue(f"does not go with {key}", "leave one of them out")
+            found[key] = literal(key, overrides.read_secret_file(where.text), where)
+        except InvalidValue as error:
+            reading.directive(where, file_key, error.reason, error.hint)
+    return found
+
+
+def literal(key: str, text: str, where: Given) -> Given:
+    whole = replace(where, text=text, items=None, is_literal=True)
+    entries = overrides.entries_of(key, text)
+    return whole if entries is None else replace(whole, items=tuple(replace(whole, text=one) for one in entries))
 
 
 # ---- values --------------------------------------------------------------------------------------------------------
@@ -311,6 +372,9 @@ def read_setting(key: str, row: Setting, given: Given, reading: Reading) -> Any:
     """The value of one key, with its note when it means something else than in C."""
     if row.shape == "list":
         value: Any = tuple(read_items(key, row, given, reading))
+    elif given.items and row.shape == "several":
+        entries = tuple(read_items(key, row, given, reading))
+        value = entries[0] if len(entries) == 1 else entries
     elif given.items is not None and row.shape == "commas":
         joined = ",".join(item.text for item in given.items)
         value = read_scalar(key, row, replace(given, text=joined, items=None), reading)
@@ -334,6 +398,8 @@ def read_items(key: str, row: Setting, given: Given, reading: Reading) -> Iterat
 
 
 def read_scalar(key: str, row: Setting, given: Given, reading: Reading) -> Any:
+    if not given.is_literal and (warning := overrides.placeholder_warning(key, given.text)):
+        reading.warnings.append(warning)
     if row.zero_is_default and digits(given.text, 0) == 0:
         reading.notes.append(f"{key}: 0 stands for the default{default_text(row)}, as in C Dynomite")
         return row.default_value()
@@ -366,7 +432,7 @@ def note_setting(key: str, row: Setting, given: Given, value: Any, reading: Read
 
 def check_required(given: Mapping[str, Given], reading: Reading) -> None:
     """C Dynomite refuses a file without listen, and dies later without dyn_listen or tokens."""
-    required = ["listen", "dyn_listen"]
+    required = ["dyn_listen"] if "tls_listen" in given else ["listen", "dyn_listen"]
     if given.keys() & {"dyn_seeds", "dyn_seed_provider", "enable_gossip"}:
         required.append("tokens")
     for key in required:
@@ -404,6 +470,9 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
         reading.directive(given["cluster_mode"], "cluster_mode", "has an invalid value", hint)
     if config.read_repairs_enabled and Consistency.DC_ONE in (config.read_consistency, config.write_consistency):
         reading.notes.append("read_repairs_enabled: no effect while a consistency level is DC_ONE")
+    for key, why in conflicts(config).items():
+        reading.directive(given[key], key, "has no effect", why)
+    reading.warnings += open_port_warnings(config)
     note_prefixes(config, given, reading)
     note_tokens(config, given, reading)
 
@@ -420,7 +489,9 @@ def check_memcache(config: Config, given: Mapping[str, Given], reading: Reading)
 def check_listeners(config: Config, given: Mapping[str, Given], reading: Reading) -> None:
     """Two listeners cannot share an address."""
     taken: dict[str, str] = {}
-    for key in ("listen", "dyn_listen", "stats_listen"):
+    for key in ("listen", "dyn_listen", "stats_listen", "tls_listen"):
+        if key in ("listen", "tls_listen") and key not in given:
+            continue
         address = str(getattr(config, key))
         if address in taken and not reading.broken & {key, taken[address]}:
             hint = f"{address} is that of {taken[address]}"

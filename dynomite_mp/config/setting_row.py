@@ -16,7 +16,7 @@ class Setting:
     doc: str
     section: str
     unit: str = ""
-    shape: str = "scalar"  # scalar | list | commas (one scalar with commas, or a list)
+    shape: str = "scalar"  # scalar | list | commas (one scalar with commas, or a list) | several (a value or a tuple)
     default_doc: str = ""  # what holds when there is no default text
     example: str = ""  # shown where there is no default text
     since_c: bool = False

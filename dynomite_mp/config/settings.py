@@ -72,6 +72,7 @@ SECTIONS = {
     "consistency": "key placement and consistency",
     "peers": "other nodes",
     "gossip": "gossip",
+    "tls": "TLS and cluster identity",
     "encryption": "encryption between nodes, as in Netflix Dynomite",
     "processes": "processes, memory and directories",
     "logs": "logs, statistics and administration",
@@ -83,6 +84,17 @@ def milliseconds(low: int = 1, high: int = DAY_MS) -> Callable[[str], int]:
     return read.number(low=low, high=high)
 
 
+def tls_file(doc: str, example: str, default_doc: str) -> Any:
+    """Return the row of a certificate, key or CA file."""
+    where = f"/etc/dynomite-mp/{example}"
+    return setting("tls", read.read_path, None, doc, default_doc=default_doc, example=where, live="supervisor")
+
+
+def accepted(value: str | tuple[str, ...] | None) -> tuple[str, ...]:
+    """Return the entries of cluster_name or cluster_key. An empty entry stands for no name or no key."""
+    return tuple("" if entry == "none" else entry for entry in value) if isinstance(value, tuple) else (value or "",)
+
+
 # fmt: off
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
@@ -91,7 +103,7 @@ class Config:
     listen: Address = c_setting(
         "addresses", read.read_listen, "127.0.0.1:8102",
         "Address on which clients connect: host:port, or the path of a unix socket. Required in a configuration"
-        " file.")
+        " file, unless tls_listen is set.")
     dyn_listen: Address = c_setting(
         "addresses", read.read_listen, "127.0.0.1:8101",
         "Address on which other nodes connect. Required in a configuration file. Outgoing connections to other nodes"
@@ -202,7 +214,7 @@ class Config:
     requirepass: str | None = setting(
         "clients", read.read_text, None,
         "Password that clients must send with AUTH or HELLO. Other machines need it at stats_listen too. It does not"
-        " protect dyn_listen.", default_doc="none", example="secret", secret=True)
+        " protect dyn_listen: see peer_tls.", default_doc="none", example="secret", secret=True)
     inherit_password: bool | None = setting(
         "clients", read.read_bool, None,
         "Whether clients must send datastore_password if neither requirepass nor aclfile is set.",
@@ -211,6 +223,10 @@ class Config:
         "clients", read.read_path, None,
         "File of users and permissions in Redis' format, one `user NAME RULES` per line. ACL LOAD reloads it.",
         default_doc="none", example="/etc/dynomite-mp/users.acl")
+    acl_scope: read.AclScope = setting(
+        "clients", read.choice(read.AclScope), "cluster",
+        "Which nodes ACL SETUSER, DELUSER, LOAD, SAVE and LOG reach: cluster (all) or node (only the one that is"
+        " asked).")
     acl_unchecked_scripts: bool = setting(
         "clients", read.read_bool, "false",
         "Run every user's scripts with full permissions, which uses less CPU. Only the keys that a script declares"
@@ -349,14 +365,62 @@ class Config:
     gos_interval: int = c_number(
         "gossip", "30000",
         "Interval at which the seed provider is polled and gossip is sent to Netflix Dynomite nodes.", unit="ms")
-    cluster_key: str | None = setting(
-        "gossip", read.read_text, None,
-        "Shared secret that signs gossip packets. Packets without a valid signature are dropped.",
-        default_doc="none, gossip is not signed", example="secret", secret=True)
     env: str = c_setting(
         "gossip", read.read_text, "aws",
         "Which environment variables name this node: aws (EC2_*) or anything else (PUBLIC_*).",
         differs="Netflix Dynomite always uses EC2_*", pending=True)
+
+    cluster_name: str | tuple[str, ...] | None = setting(
+        "tls", read.read_name, None,
+        "Name of the cluster. A node with another name, or with none, is refused. While the name changes it is a"
+        " list: the node presents the first entry and accepts all, and the entry `none` stands for no name.",
+        shape="several", default_doc="none", example="production", live="supervisor")
+    cluster_key: str | tuple[str, ...] | None = setting(
+        "tls", read.read_text, None,
+        "Secret that all nodes share. It signs gossip, a node with another key is refused, and peer_tls can derive"
+        " certificates from it. `dynomite-mp secret` makes one. While the key changes it is a list, like cluster_name.",
+        shape="several", default_doc="none, gossip is not signed", example="secret", secret=True, live="supervisor")
+    tls_listen: Address | None = setting(
+        "tls", read.read_listen, None, "Where clients connect with TLS. Without `listen` it is the only client port.",
+        default_doc="none", example="127.0.0.1:8103")
+    tls_cert_file: Path | None = tls_file(
+        "The node's certificate, followed by any intermediate CAs. Like all TLS files it is in PEM format, and a change"
+        " takes effect within 10 s.", "node.crt", "none")
+    tls_key_file: Path | None = tls_file("The private key of tls_cert_file.", "node.key", "none")
+    tls_key_password: str | None = setting(
+        "tls", read.read_text, None, "Password of private keys that are encrypted.",
+        default_doc="none", example="secret", secret=True, live="supervisor")
+    tls_ca_file: Path | None = tls_file("The CAs that sign the certificates of the other side.", "ca.crt", "none")
+    tls_client_auth: read.ClientAuth = setting(
+        "tls", read.choice(read.ClientAuth), "no",
+        "Whether clients at tls_listen present a certificate: no, optional or required.", live="supervisor")
+    tls_client_user: read.ClientUser = setting(
+        "tls", read.choice(read.ClientUser), "off",
+        "Which field of a client's certificate logs it in as the ACL user of that name: off, cn (the common name) or"
+        " uri (a URI among the subject alternative names).", live="supervisor")
+    stats_tls: bool = setting("tls", read.read_bool, "false", "Whether stats_listen serves HTTPS in place of HTTP.")
+    peer_tls: read.PeerTls = setting(
+        "tls", read.choice(read.PeerTls), "off",
+        "Mutual TLS between nodes: off, accept (from nodes that use it), prefer (also use it towards nodes that accept"
+        " it) or require. Only require is secure. Switch a running cluster one step at a time.", live="supervisor")
+    peer_tls_name: str | None = setting(
+        "tls", read.read_dns_name, None,
+        "A DNS name that the certificates of all nodes carry, and no other certificate of the CA.",
+        default_doc="none, certificates are derived from cluster_key", example="nodes.example.com", live="supervisor")
+    peer_tls_cert_file: Path | None = tls_file("Certificate for links between nodes.", "peer.crt", "tls_cert_file")
+    peer_tls_key_file: Path | None = tls_file("The private key of peer_tls_cert_file.", "peer.key", "tls_key_file")
+    peer_tls_ca_file: Path | None = tls_file("The CAs that sign the certificates of nodes.", "ca.crt", "tls_ca_file")
+    datastore_tls: bool = setting(
+        "tls", read.read_bool, "false", "Whether connections to the datastore in `servers` use TLS.")
+    datastore_tls_name: str | None = setting(
+        "tls", read.read_dns_name, None, "The name that the datastore's certificate must carry.",
+        default_doc="the host in `servers`", example="redis.example.com", live="supervisor")
+    datastore_tls_cert_file: Path | None = tls_file(
+        "Certificate for a datastore that asks for one.", "client.crt", "tls_cert_file")
+    datastore_tls_key_file: Path | None = tls_file(
+        "The private key of datastore_tls_cert_file.", "client.key", "tls_key_file")
+    datastore_tls_ca_file: Path | None = tls_file(
+        "The CAs that sign the datastore's certificate.", "ca.crt", "tls_ca_file, or else the system's CAs")
 
     secure_server_option: SecureServerOption = c_setting(
         "encryption", read.starts_with(SECURE_OPTIONS), "none",
@@ -440,6 +504,20 @@ class Config:
     pool: str = DEFAULT_POOL
     source: str = ""  # the file, "" when there was none
     notes: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()  # those of the notes that are logged as warnings
+
+    @property
+    def cluster_names(self) -> tuple[str, ...]:
+        return accepted(self.cluster_name)
+
+    @property
+    def cluster_keys(self) -> tuple[str, ...]:
+        return accepted(self.cluster_key)
+
+    @property
+    def has_plain_listener(self) -> bool:
+        """Whether a client port takes plain text. If none does, `listen` equals `tls_listen`."""
+        return self.listen != self.tls_listen
 
     @property
     def datastore(self) -> Server | None:

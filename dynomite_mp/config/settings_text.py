@@ -9,6 +9,7 @@ FILE_HEAD = """\
 Every setting of dynomite-mp, with its meaning and default. As it stands, this file starts one node with a managed
 datastore. A commented line shows the default, or an example if there is no default. Numbers are plain decimal digits.
 `python -m dynomite_mp.settings` generates this file from the table in config/settings.py.
+An environment variable DYNOMITE_MP_<SETTING> overrides the setting in this file.
 """
 ACTIVE_KEYS = ("listen", "dyn_listen", "tokens")
 
@@ -33,6 +34,8 @@ def describe_row(row: Setting) -> str:
         parts.append({"ms": "Milliseconds.", "bytes": "Bytes."}[row.unit])
     if row.default_doc:
         parts.append(f"Default: {row.default_doc}.")
+    if row.secret:
+        parts.append("To read it from a file, add `_file` to the name of the setting.")
     if row.differs:
         parts.append(row.differs + ".")
     if row.pending:

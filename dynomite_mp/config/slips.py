@@ -10,6 +10,8 @@ from collections.abc import Container
 from dataclasses import dataclass
 from typing import Final
 
+from dynomite_mp.config.settings import SETTINGS
+
 EMPTY: Final = "the file is empty; `dynomite-mp conf describe` prints one to begin with"
 _NO_COLON: Final = re.compile(r"\s*([a-z_]+)[ \t]+([^\s:#][^:#]*)$")
 _NO_SPACE: Final = re.compile(r"\s*(?:([a-z_]+):|-(?!--))\S")
@@ -40,14 +42,19 @@ def _remedy(line: str, keys: Container[str]) -> str:
     if line.lstrip().startswith("#"):
         return ""
     if (found := _NO_COLON.fullmatch(line.rstrip())) and found[1] in keys:
-        return f"a colon is missing: `{found[1]}: {found[2]}`"
+        return f"a colon is missing: `{found[1]}: {'...' if _is_secret(line) else found[2]}`"
     if (found := _NO_SPACE.match(line)) and (found[1] is None or found[1] in keys):
         return f"a space is missing after `{found[0].strip()[:-1]}`"
     if found := _BRACKETS.match(line):
-        return f'put quotes around it: "{found[1]}"'
+        return "put quotes around the value" if _is_secret(line) else f'put quotes around it: "{found[1]}"'
     if found := _OPEN_QUOTE.match(line):
         return f"the {found[1]} in this line is not closed"
     return ""
+
+
+def _is_secret(line: str) -> bool:
+    key = re.split(r"[\s:]", line.strip())[0]
+    return key in SETTINGS and SETTINGS[key].secret
 
 
 def foreign_byte(text: bytes) -> Slip | None:

@@ -101,6 +101,38 @@ class LogFormat(Enum):
     JSON = "json"
 
 
+class PeerTls(Enum):
+    """How links between nodes use TLS (`peer_tls:`), in the order of a switch-over."""
+
+    OFF = "off"
+    ACCEPT = "accept"
+    PREFER = "prefer"
+    REQUIRE = "require"
+
+
+class ClientAuth(Enum):
+    """Whether TLS clients present a certificate (`tls_client_auth:`)."""
+
+    NO = "no"
+    OPTIONAL = "optional"
+    REQUIRED = "required"
+
+
+class ClientUser(Enum):
+    """Which field of a client's certificate names its ACL user (`tls_client_user:`)."""
+
+    OFF = "off"
+    CN = "cn"
+    URI = "uri"
+
+
+class AclScope(Enum):
+    """Which nodes the ACL commands reach (`acl_scope:`)."""
+
+    CLUSTER = "cluster"
+    NODE = "node"
+
+
 class DatastorePersistence(Enum):
     """What the managed datastore keeps on disk (`datastore_persistence:`)."""
 
@@ -133,6 +165,13 @@ def read_name(text: str) -> str:
         raise InvalidValue(
             INVALID, f"names may not contain {' '.join(map(repr, bad))}: gossip and seed strings use them"
         )
+    return text
+
+
+def read_dns_name(text: str) -> str:
+    """Name that a certificate must carry."""
+    if not re.fullmatch(r"[\w:-]{1,63}(\.[\w-]{1,63})*", text, re.ASCII):
+        raise InvalidValue(INVALID, "write a DNS name without a wildcard")
     return text
 
 
@@ -246,6 +285,8 @@ def split_port(text: str, format_reason: str, port_reason: str) -> tuple[str, in
         raise InvalidValue(port_reason, "a port is a number from 1 to 65535")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
+    if "@" in host:  # a URL; it may hold a password
+        raise InvalidValue(format_reason, "write the host alone, without a user or password")
     if not HOST.fullmatch(host):
         raise InvalidValue(format_reason, f"{host!r} is no host; nothing in this file is replaced, such as ${{NAME}}")
     return host, port

@@ -10,6 +10,7 @@ the pid in a lock is dead, its supervisor was killed and its workers are drainin
 """
 
 import logging
+import os
 import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -87,7 +88,7 @@ class Boot:
 def read_config(options: StartOptions) -> Config:
     """The configuration file, or the defaults, under the command line. Raises BootError with every problem in it."""
     try:
-        config = configuration.load(options.conf) if options.conf else configuration.defaults()
+        config = configuration.load(options.conf) if options.conf else configuration.defaults(os.environ)
     except ConfigError as error:
         raise BootError(ExitCode.CONFIG_INVALID, str(error)) from error
     return config if options.verbosity is None else replace(config, log_level=options.verbosity)

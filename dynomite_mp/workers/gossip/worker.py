@@ -55,7 +55,7 @@ class GossipWorker(Worker):
         settings = GossipSettings(
             Identity(self.context.node_id, self.context.boot_id, profile, NodeState.NORMAL),
             listen,
-            key=config.cluster_key.encode() if config.cluster_key else None,
+            key=config.cluster_keys[0].encode() or None,
             secure=config.secure_server_option,
             gossips=config.enable_gossip,
             interval_ms=config.gos_interval,

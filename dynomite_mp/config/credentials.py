@@ -1,0 +1,260 @@
+"""A node's certificates, keys and cluster identity: read from the files that the configuration names, and checked.
+
+    Config --read_credentials--> Credentials (plain data) --TlsFiles.context--> ssl.SSLContext
+
+Invariants: credentials that were read without an error make working contexts. A context is never changed after it is
+built, because loading a certificate into a context that is in use can leave it without a matching key.
+`cryptography` is imported only by a node that uses TLS: it takes several MB.
+"""
+
+import os
+import ssl
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from dynomite_mp.config.settings import Config
+from dynomite_mp.config.values import ClientAuth, ClientUser, PeerTls
+from dynomite_mp.errors import ConfigError
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+STRONG_KEY_CHARACTERS: Final = 32  # a certificate lets anybody test guesses of the cluster key offline
+FILE_LIMIT_BYTES: Final = 4 << 20
+MAKE_KEY: Final = "`dynomite-mp secret` makes one"
+
+NamedFile = tuple[str, Path]  # a setting and its value
+
+
+@dataclass(frozen=True, slots=True)
+class Expiry:
+    """When a certificate ends."""
+
+    setting: str
+    subject: str
+    at_s: int
+
+
+@dataclass(frozen=True, slots=True)
+class TlsFiles:
+    """What one kind of link presents and trusts, as PEM."""
+
+    chain: bytes = b""
+    key: bytes = field(default=b"", repr=False)
+    ca: bytes = b""
+    """Empty: a client trusts the system's CAs."""
+    name: str = ""
+    """The name that the other side's certificate must carry."""
+    expiries: tuple[Expiry, ...] = ()
+
+    def context(self, *, is_server: bool, verify: ssl.VerifyMode = ssl.CERT_REQUIRED) -> ssl.SSLContext:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+        context.minimum_version = max(context.minimum_version, ssl.TLSVersion.TLSv1_2)
+        context.options |= ssl.OP_NO_RENEGOTIATION  # so a write never has to wait for a read
+        context.verify_mode = verify
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate CA may be the one that is trusted
+        if self.ca:
+            context.load_verify_locations(cadata=self.ca.decode())
+        elif not is_server:
+            context.load_default_certs()
+        if self.chain:
+            with open(os.memfd_create("certificate"), "wb") as file:  # `ssl` reads keys only from a path
+                file.write(self.key + self.chain)
+                file.flush()
+                context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+        return context
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    """Everything about TLS and cluster identity that can change while the node runs."""
+
+    server: TlsFiles | None = None
+    """For tls_listen and stats_tls."""
+    client_auth: ClientAuth = ClientAuth.NO
+    client_user: ClientUser = ClientUser.OFF
+    datastore: TlsFiles | None = None
+    peers: TlsFiles | None = None
+    peer_tls: PeerTls = PeerTls.OFF
+    cluster_names: tuple[str, ...] = ("",)
+    cluster_keys: tuple[str, ...] = field(default=("",), repr=False)
+    reload_error: str = ""
+    """Why newer files were refused."""
+
+    @property
+    def expiries(self) -> list[Expiry]:
+        in_use = (files for files in (self.server, self.datastore, self.peers) if files is not None)
+        return list(dict.fromkeys(expiry for files in in_use for expiry in files.expiries))
+
+
+def read_credentials(config: Config) -> Credentials:
+    """Read and check the files that are in use. Raise ConfigError."""
+    credentials = Credentials(
+        _server_files(config) if config.tls_listen or config.stats_tls else None,
+        config.tls_client_auth,
+        config.tls_client_user,
+        datastore_files(config) if config.datastore_tls and config.datastore else None,
+        _peer_files(config) if config.peer_tls is not PeerTls.OFF else None,
+        config.peer_tls,
+        config.cluster_names,
+        config.cluster_keys,
+    )
+    if config.peer_tls is PeerTls.REQUIRE and config.enable_gossip and "" in config.cluster_keys:
+        raise ConfigError(
+            "peer_tls: require needs a cluster_key, without the entry `none`, because unsigned gossip can claim tokens",
+            MAKE_KEY,
+        )
+    return credentials
+
+
+def datastore_files(config: Config) -> TlsFiles:
+    host = config.datastore.address.host if config.datastore else ""
+    return _read_files(config, "datastore_", config.datastore_tls_name or host or "localhost")
+
+
+def node_files(config: Config, *, with_key: bool) -> TlsFiles:
+    """Return the shared certificate and CA, for a command that connects to a node."""
+    return _read_files(config, "", "", with_key=with_key)
+
+
+def _server_files(config: Config) -> TlsFiles:
+    files = _read_files(config, "", "")
+    if not files.chain:
+        asking = "tls_listen" if config.tls_listen else "stats_tls"
+        raise ConfigError(f"{asking} needs a certificate", "set tls_cert_file and tls_key_file")
+    if config.tls_client_auth is not ClientAuth.NO and not files.ca:
+        raise ConfigError("tls_client_auth needs the CA that signs client certificates", "set tls_ca_file")
+    return files
+
+
+def _peer_files(config: Config) -> TlsFiles:
+    if config.peer_tls_name is None:
+        return _derived_files(config)
+    files = _read_files(config, "peer_", config.peer_tls_name)
+    if not files.chain or not files.ca:
+        raise ConfigError(
+            "peer_tls_name needs a certificate and a CA",
+            "set tls_cert_file, tls_key_file and tls_ca_file, or the same settings with the prefix peer_",
+        )
+    from cryptography import x509
+    from cryptography.x509.oid import ExtendedKeyUsageOID
+
+    extensions = [extension.value for extension in x509.load_pem_x509_certificate(files.chain).extensions]
+    setting = files.expiries[0].setting
+    names = [name for one in extensions if isinstance(one, x509.SubjectAlternativeName) for name in one]
+    if files.name.lower() not in (name.value.lower() for name in names if isinstance(name, x509.DNSName)):
+        raise ConfigError(
+            f"{setting}: the certificate does not carry peer_tls_name ({files.name}), so other nodes would refuse it",
+            "issue one that has this name as a DNS subject alternative name",
+        )
+    both = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
+    if any(isinstance(one, x509.ExtendedKeyUsage) and not both <= set(one) for one in extensions):
+        raise ConfigError(
+            f"{setting}: a node both accepts and opens connections, but the certificate allows only one of these",
+            "issue one with the extended key usages serverAuth and clientAuth",
+        )
+    return files
+
+
+def _derived_files(config: Config) -> TlsFiles:
+    from dynomite_mp.config import cluster_ca
+
+    if config.peer_tls_cert_file or config.peer_tls_key_file or config.peer_tls_ca_file:
+        raise ConfigError("certificates for peer_tls need peer_tls_name", "set it to a name that only nodes carry")
+    keys = tuple(key for key in config.cluster_keys if len(key) >= STRONG_KEY_CHARACTERS)
+    if not keys:
+        raise ConfigError(
+            f"peer_tls needs peer_tls_name and certificates, or a cluster_key of {STRONG_KEY_CHARACTERS} or more"
+            " characters",
+            MAKE_KEY,
+        )
+    return TlsFiles(*cluster_ca.issue(keys), cluster_ca.NODE_NAME)
+
+
+def _read_files(config: Config, prefix: str, name: str, *, with_key: bool = True) -> TlsFiles:
+    """Read a link's own files, or the shared files if it has none. A certificate and its key come as a pair."""
+    from cryptography.hazmat.primitives.serialization import Encoding
+
+    def named(setting: str) -> NamedFile | None:
+        path: Path | None = getattr(config, setting)
+        return (setting, path) if path else None
+
+    pair = prefix if named(f"{prefix}tls_cert_file") or named(f"{prefix}tls_key_file") else ""
+    cert_file, key_file = named(f"{pair}tls_cert_file"), named(f"{pair}tls_key_file")
+    ca_file = named(f"{prefix}tls_ca_file") or named("tls_ca_file")
+    if (cert_file is None) != (key_file is None):
+        raise ConfigError(f"{pair}tls_cert_file and {pair}tls_key_file go together", "set both")
+    chain, key, trusted, expiries = [], b"", [], []
+    if cert_file and key_file:
+        chain = _certificates(cert_file)
+        _check_dates(cert_file, chain[0])
+        key = _private_key(key_file, config.tls_key_password, chain[0]) if with_key else b""
+        expiries.append(_first_to_expire(cert_file, chain))
+    if ca_file:
+        trusted = _certificates(ca_file)
+        expiries.append(_first_to_expire(ca_file, trusted))
+    chain_pem, ca_pem = (b"".join(one.public_bytes(Encoding.PEM) for one in group) for group in (chain, trusted))
+    files = TlsFiles(chain_pem, key, ca_pem, name, tuple(expiries))
+    if cert_file and key:
+        try:
+            files.context(is_server=True)
+        except ssl.SSLError as failure:  # for example a key that is too short for the system's policy
+            raise _unusable(cert_file, f"OpenSSL refuses it ({failure.reason})", "issue another certificate") from None
+    return files
+
+
+def _unusable(file: NamedFile, why: str, hint: str) -> ConfigError:
+    return ConfigError(f"{file[0]} {file[1]}: {why}", hint)
+
+
+def _content(file: NamedFile) -> bytes:
+    try:
+        with file[1].open("rb") as opened:
+            return opened.read(FILE_LIMIT_BYTES)
+    except OSError as failure:
+        raise _unusable(file, str(failure.strerror), "name a file that the node can read") from None
+
+
+def _certificates(file: NamedFile) -> "list[x509.Certificate]":
+    from cryptography import x509
+
+    try:
+        return x509.load_pem_x509_certificates(_content(file))
+    except (ValueError, x509.InvalidVersion):
+        raise _unusable(file, "it holds no readable certificate", "name a file in PEM format") from None
+
+
+def _check_dates(file: NamedFile, certificate: "x509.Certificate") -> None:
+    first, last = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if time.time() > last.timestamp():
+        raise _unusable(file, f"the certificate expired on {last:%Y-%m-%d %H:%M} UTC", "renew it")
+    if time.time() < first.timestamp():
+        raise _unusable(file, f"the certificate is not valid before {first:%Y-%m-%d %H:%M} UTC", "check the clock")
+
+
+def _first_to_expire(file: NamedFile, certificates: "list[x509.Certificate]") -> Expiry:
+    """Ignore certificates that have expired already, unless all have: CA bundles often keep such ones."""
+    valid = [one for one in certificates if one.not_valid_after_utc.timestamp() > time.time()]
+    first = min(valid or certificates, key=lambda one: one.not_valid_after_utc)
+    return Expiry(file[0], first.subject.rfc4514_string(), int(first.not_valid_after_utc.timestamp()))
+
+
+def _private_key(file: NamedFile, password: str | None, certificate: "x509.Certificate") -> bytes:
+    """Return the key as unencrypted PEM, so that OpenSSL never prompts for a password."""
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives import serialization
+
+    content = _content(file)
+    given = password.encode() if password and b"ENCRYPTED" in content else None
+    try:
+        key = serialization.load_pem_private_key(content, given, unsafe_skip_rsa_key_validation=True)  # slow; own key
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        hint = "name a file in PEM format; an encrypted key needs the right tls_key_password"
+        raise _unusable(file, "it holds no readable private key", hint) from None
+    if key.public_key() != certificate.public_key():
+        raise _unusable(file, "the key does not match the certificate", "replace both files")
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
