@@ -8,6 +8,10 @@
 A datastore refuses whatever has a newer version than its own, even a value whose form it knows; and since they went
 different ways, Valkey and Redis refuse each other's. So the version is changed as well, and the checksum with it.
 
+Servers also disagree about a listpack element of exactly 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes, such as a string of
+16,378 bytes. Redis 7.0 ends it with one more byte than Redis 8.8 and Valkey 9.1, and crashes on their form. A stream
+consists of listpacks in every form, so a stream with such an element has no form that all take.
+
 What it is not: it does not know which datastore takes what (workers.io.path.value_fit learns it). What has no older
 form, such as fields of a hash that expire, stays as it is, to be refused.
 """
@@ -40,6 +44,7 @@ cdef enum:
     STREAM_2 = 19                   # with numbers that the first form lacks
     SET_PACKED = 20
     STREAM_3 = 21                   # and when a consumer was active
+    TIMED_HASH_PACKED = 25
     STREAM_4 = 26                   # and which producers have sent what
     STREAM_5 = 27                   # and entries that their consumer has given back
     PACK_HEAD = 6                   # a listpack: bytes, elements
@@ -48,6 +53,7 @@ cdef enum:
     COMPRESSED_MOST = 264           # bytes that three may stand for, and then some
     NODE_PLAIN = 1                  # of a list in pieces: one element, no listpack
     NUMBER_ROOM = 32
+    AMBIGUOUS_SIZE_MIN = 16383
     VALUE_ARG = 3                   # of RESTORE
 
 cdef const char* REFUSAL = b"-ERR DUMP payload version"
@@ -57,6 +63,7 @@ cdef int REFUSAL_LEN = 25
 cdef struct Element:
     const uint8_t* p
     size_t n
+    bint is_ambiguous
     char[NUMBER_ROOM] digits        # of a number; p points there
 
 
@@ -135,7 +142,10 @@ cdef bint next_element(const uint8_t* p, size_t n, size_t* at, Element* e) noexc
         e.n = snprintf(e.digits, NUMBER_ROOM, b"%lld", <long long>number)
         e.p = <const uint8_t*>e.digits
     head += size
+    e.is_ambiguous = head == 16383 or head == 2097151 or head == 268435455
+    # The element's length follows, seven bits in a byte. The longer form of an ambiguous one begins with a zero byte.
     at[0] += head + (1 if head <= 127 else 2 if head < 16384 else 3 if head < 2097152 else 4 if head < 268435456 else 5)
+    at[0] += e.is_ambiguous and have > head and q[head] == 0
     return True
 
 
@@ -158,7 +168,7 @@ cdef int64_t unpack(const uint8_t* p, size_t n, bint has_scores, Buf* out) noexc
         elif put_text(out, e.p, e.n) < 0:
             return -1
         count += 1
-    return count if at < n and p[at] == PACK_END else -1
+    return count if at == n - 1 and p[at] == PACK_END else -1
 
 
 cdef bytes whole_text(const uint8_t* p, size_t n, size_t* at):
@@ -266,6 +276,36 @@ cdef bint put_stream(const uint8_t* p, size_t n, Buf* out) noexcept nogil:
     return at <= n and buf_append(out, <const char*>p + begin, at - begin) == 0
 
 
+cdef bint has_ambiguous(const uint8_t* p, size_t n) except -1:
+    """Whether a listpack of the DUMP payload has an element that servers read differently."""
+    cdef bint is_stream = p[0] in (STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5)
+    cdef size_t at = 9 if p[0] == TIMED_HASH_PACKED else 1
+    cdef size_t inner
+    cdef uint64_t count = 1, kind = 0
+    cdef Text text
+    cdef Element e
+    cdef bytes packed
+    if is_stream or p[0] == LIST_PACKED:
+        if not skim(p, n, &at, b"l", &count):
+            return False
+    elif p[0] not in (HASH_PACKED, ZSET_PACKED, SET_PACKED, TIMED_HASH_PACKED):
+        return False
+    while count:
+        count -= 1
+        if is_stream and not skim(p, n, &at, b"s", &kind):
+            return False
+        if p[0] == LIST_PACKED and not skim(p, n, &at, b"l", &kind):
+            return False
+        if take_text(p, n, &at, &text) != 1:
+            return False
+        if text.size >= AMBIGUOUS_SIZE_MIN and kind != NODE_PLAIN:
+            packed, inner = text_of(<const char*>p, &text), PACK_HEAD
+            while inner < text.size and next_element(packed, text.size, &inner, &e):
+                if e.is_ambiguous:
+                    return True
+    return False
+
+
 cdef bint make_plain(const uint8_t* p, size_t n, Buf* out) except -1:
     """p[:n] is what DUMP gave. False: it has no other form."""
     cdef Buf elements
@@ -281,6 +321,8 @@ cdef bint make_plain(const uint8_t* p, size_t n, Buf* out) except -1:
     n -= FOOTER
     memset(&elements, 0, sizeof(elements))
     try:
+        if p[0] in (STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5) and has_ambiguous(p, n):
+            return False
         if p[0] <= PLAIN_MOST:
             buf_append(out, <const char*>p, n)
         elif p[0] in (STREAM_2, STREAM_3, STREAM_4, STREAM_5):
@@ -384,7 +426,21 @@ cdef bint has_larger(const char* p, size_t n, size_t largest) noexcept nogil:
     return False
 
 
-# ---- for tests
+def has_ambiguous_element(bytes dump):
+    return len(dump) > FOOTER and has_ambiguous(dump, len(dump) - FOOTER)
+
+
+def listpack_elements(bytes packed):
+    cdef const uint8_t* p = packed
+    cdef size_t at = PACK_HEAD, n = len(packed)
+    cdef Element e
+    cdef list elements = []
+    while at < n and next_element(p, n, &at, &e):
+        elements.append(e.p[:e.n])
+    if at + 1 != n or p[at] != PACK_END:
+        raise StoreError("a listpack in the value is damaged")
+    return elements
+
 
 def plain_value(bytes dump):
     """The same in the form that all take; None: there is none."""
@@ -393,6 +449,8 @@ def plain_value(bytes dump):
         return None
     return buf_ptr(&out.buf)[:buf_len(&out.buf)]
 
+
+# ---- for tests
 
 def fitted(bytes request, int refused):
     cdef ByteBuffer out = ByteBuffer()

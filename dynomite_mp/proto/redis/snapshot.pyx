@@ -1,60 +1,82 @@
-"""A datastore's snapshot (RDB), as it comes, turned into commands that put its keys into another datastore.
+"""The reader of RDB files and snapshots, for Redis 2 to 8.8 and Valkey 7 to 9.
 
-    the snapshot    REDIS0010 | what (1 byte), its parts | what, its parts | .. | 255, checksum
-    of a string     0         | key | value
-    a command       RESTORE key expiry <what, value, version, checksum> REPLACE ABSTTL
+    RDB             REDIS0010 or VALKEY080 | type (1 byte), its parts | type, its parts | .. | 255, checksum
+    a string in it  0 | key | value
+    DUMP payload    type, value | version | checksum
 
-What a value means only the datastores know: here is found out where it ends. FORMS has the parts of everything, and a
-snapshot with something that is not there is refused.
+The reader finds where each value ends and returns it as a DUMP payload. It does not decode values. The tables below
+list the parts of every type and opcode, and anything else is refused. Redis and Valkey use the numbers from 22 on for
+different things, so the header selects the table.
 
-Invariants: a key is handed out when all of it is there, in the order of the snapshot; no byte is looked at twice while
-its key is still coming, however large it is.
+Invariants: keys are returned in the order of the file, each when it is complete. The parser never goes back, however
+large a value is. Memory grows with the bytes received, not with a length that the file announces.
 """
 
 from collections.abc import Callable
 
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
+cimport cython
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
-from dynomite_mp.proto.buffer cimport Buf, buf_append, buf_consume, buf_free, buf_len, buf_ptr, buf_reserve
+from dynomite_mp.proto.buffer cimport Buf, buf_append, buf_consume, buf_free, buf_len, buf_ptr
 from dynomite_mp.proto.redis.request_writer cimport put_array, put_bulk, put_integer, put_word
 
 from dynomite_mp.errors import StoreError
 
 cdef enum:
-    MAGIC = 9                   # "REDIS" and the version
-    KINDS = 22                  # of values
-    TRAILER = 10                # version and checksum of a value
-    EXPIRY_S = 253
+    MAGIC = 9                   # bytes of the header
+    OPCODES = 240               # the numbers below are types of values
+    TRAILER = 10                # version and checksum of a DUMP payload
+    DEPTH = 3                   # of nested repetitions
+    CHECKSUM_SINCE = 5          # older files end without one
+    KEY_METADATA = 243
+    LIBRARY = 245
+    MODULE_DATA = 247
+    AUX_FIELD = 250
     EXPIRY_MS = 252
+    EXPIRY_S = 253
     DATABASE = 254
     END = 255
     LITERALS = 32
+    AMBIGUOUS_SIZE = 16383      # a smaller listpack is the same on all servers (see plain_values)
+    LZF_RATIO = 88              # three bytes expand to at most 264
     WHOLE = -1                  # a length, and no other form of a text
 
 cdef uint64_t POLYNOMIAL = 0x95AC9329AC4BC9B5           # of the checksum, lowest bit first
 
-# s  text               l  length or number       f  score as text      1 4 8  so many bytes     i  id of a stream entry
+FLAGS_FIELD = b"dynomite-mp-flags"
+
+# s  string             l  length or number       f  score as text      1 4 8  so many bytes     i  id of a stream entry
 # (..)  a number, and that many times what is between        m  what a module wrote
-_STREAM_ENDS = "(s ll l (i8l) (s %s (i)))"
-_TYPE_FORMS = {
+# [..)  the same with the head of an array                   a  element of an array
+_STREAM = "(ss) llllllll (s ll l (i8l) (s %s (i)) %s)"
+_PRODUCERS = " ll (s (sll)) ll"
+_SHARED_FORMS = {
     0: "s",                                         # string
     1: "(s)", 2: "(s)", 3: "(sf)", 4: "(ss)", 5: "(s8)",        # list, set, sorted set, hash, sorted set
-    7: "lm",                                        # of a module
-    9: "s", 10: "s", 11: "s", 12: "s", 13: "s",     # small ones in one piece
-    14: "(s)", 18: "(ls)",                          # list in pieces
-    16: "s", 17: "s", 20: "s",                      # small ones in one piece
-    15: "(ss) lll (s ll (i8l) (s 8 (i)))",          # stream
-    19: "(ss) llllllll " + _STREAM_ENDS % "8",
-    21: "(ss) llllllll " + _STREAM_ENDS % "88",
-    244: "lll", 245: "s", 247: "lllm", 248: "l", 249: "1", 250: "ss", 251: "ll",
+    7: "lm",                                        # value of a module
+    9: "s", 10: "s", 11: "s", 12: "s", 13: "s",     # zipmap, ziplists, intset
+    14: "(s)", 18: "(ls)",                          # quicklists
+    16: "s", 17: "s", 20: "s",                      # listpacks
+    15: "(ss) lll (s ll (i8l) (s 8 (i)))", 19: _STREAM % ("8", ""), 21: _STREAM % ("88", ""),
+    244: "lll", LIBRARY: "s", MODULE_DATA: "lllm", 248: "l", 249: "1", AUX_FIELD: "ss", 251: "ll",
     EXPIRY_MS: "8", EXPIRY_S: "4", DATABASE: "l", END: "8",
 }
-_texts = {what: (("s" if what < KINDS else "") + form.replace(" ", "")).encode() for what, form in _TYPE_FORMS.items()}
-cdef const char* FORMS[256]
-memset(FORMS, 0, sizeof(FORMS))
-for _what, _text in _texts.items():                 # which live as long as this
-    FORMS[<int>_what] = <const char*><bytes>_text
+_REDIS_FORMS = {
+    22: "(lss)", 23: "s", 24: "8 (lss)", 25: "8 s",             # hashes with expiring fields
+    26: _STREAM % ("88", "") + _PRODUCERS, 27: _STREAM % ("88", "(i)") + _PRODUCERS,
+    28: "[a)",
+    KEY_METADATA: "(4m)",
+}
+_VALKEY_FORMS = {22: "(ss8)"}                       # hash with expiring fields
+_FORMS_BY_MAGIC = {
+    magic: {
+        kind: (("s" if kind < OPCODES else "") + form.replace(" ", "")).encode()
+        for kind, form in (_SHARED_FORMS | own).items()
+    }
+    for magic, own in ((b"REDIS", _REDIS_FORMS), (b"VALKEY", _VALKEY_FORMS))
+}
 
 cdef uint64_t CHECKSUMS[8][256]
 
@@ -76,8 +98,12 @@ fill_checksums()
 
 
 cdef uint64_t checksum(const char* p, size_t n) noexcept nogil:
-    """Eight bytes at a time."""
-    cdef uint64_t sum = 0, word
+    return checksum_after(0, p, n)
+
+
+cdef uint64_t checksum_after(uint64_t sum, const char* p, size_t n) noexcept nogil:
+    """Continue a checksum, eight bytes at a time."""
+    cdef uint64_t word
     while n >= 8:
         memcpy(&word, p, 8)
         sum ^= word
@@ -183,6 +209,35 @@ cdef int take_of_module(const uint8_t* p, size_t n, size_t* at) noexcept nogil:
             return 1
 
 
+cdef int take_array_head(const uint8_t* p, size_t n, size_t* at, uint64_t* count) noexcept nogil:
+    """Read the number of elements, and skip the optional insert position."""
+    cdef size_t here = at[0]
+    cdef uint64_t has_position, position
+    cdef int is_read = take_number(p, n, &here, count)
+    if is_read == 1:
+        is_read = take_number(p, n, &here, &has_position)
+    if is_read == 1 and has_position:
+        is_read = take_number(p, n, &here, &position)
+    if is_read == 1:
+        at[0] = here
+    return is_read
+
+
+cdef int take_array_element(const uint8_t* p, size_t n, size_t* at) noexcept nogil:
+    """Skip an index, a tag, and a string (tags 0 and 3) or a number of eight bytes."""
+    cdef size_t here = at[0]
+    cdef uint64_t index, tag
+    cdef Text text
+    cdef int is_read = take_number(p, n, &here, &index)
+    if is_read == 1:
+        is_read = take_number(p, n, &here, &tag)
+    if is_read == 1:
+        is_read = -1 if tag > 3 else take_bytes(n, &here, 8) if tag == 1 or tag == 2 else take_text(p, n, &here, &text)
+    if is_read == 1:
+        at[0] = here
+    return is_read
+
+
 cdef bytes text_of(const char* p, const Text* text):
     """The text itself."""
     cdef int32_t number
@@ -201,6 +256,8 @@ cdef bytes text_of(const char* p, const Text* text):
 
 cdef bytes decompressed(const uint8_t* p, size_t n, size_t size):
     """LZF: bytes as they are, or a reference to some that came before."""
+    if size // LZF_RATIO > n:
+        raise StoreError("a compressed string is damaged")
     cdef bytearray out = bytearray(size)
     cdef uint8_t* to = <uint8_t*><char*>out
     cdef size_t i = 0, at = 0, count, back
@@ -230,72 +287,131 @@ cdef bytes decompressed(const uint8_t* p, size_t n, size_t size):
         for at in range(at, at + count):            # they may overlap
             to[at] = to[at - back]
         at += 1
-    if at != size:
-        raise StoreError("a compressed key of the snapshot cannot be read")
+    if at != size or i != n:
+        raise StoreError("a compressed string is damaged")
     return bytes(out)
 
 
-cdef class Snapshot:
-    """One, from its first byte. `is_wanted` is asked for every key."""
+def crc64(bytes data, uint64_t before=0):
+    return checksum_after(before, data, len(data))
 
-    def __cinit__(self, is_wanted: Callable[[bytes], bool], databases=()):
-        self.databases = frozenset(databases)
-        self.is_wanted = is_wanted
+
+def length_at(bytes data, size_t at):
+    cdef uint64_t number
+    if take_number(data, len(data), &at, &number) != 1:
+        raise StoreError("a length in the value is damaged")
+    return number, at
+
+
+def string_at(bytes data, size_t at):
+    cdef Text text
+    if take_text(data, len(data), &at, &text) != 1:
+        raise StoreError("a string in the value is damaged")
+    return text_of(data, &text), at
+
+
+@cython.final
+cdef class RdbEntry:
+    cdef readonly uint64_t database
+    cdef readonly bytes key
+    cdef readonly bytes dump
+    cdef readonly int64_t expires_ms
+    cdef readonly uint32_t flags
+
+    def __init__(self, uint64_t database, bytes key, bytes dump, int64_t expires_ms=0, uint32_t flags=0):
+        self.database, self.key, self.dump, self.expires_ms, self.flags = database, key, dump, expires_ms, flags
+
+
+@cython.final
+cdef class RdbReader:
+    cdef readonly bytes header
+    cdef readonly bint is_over
+    cdef readonly bint has_module_data
+    cdef readonly list libraries
+    cdef const char* forms[256]     # point into _FORMS_BY_MAGIC
+    cdef Buf data
+    cdef uint16_t version
+    cdef uint64_t offset            # of the first byte of `data` in the file
+    cdef uint64_t sum               # of the bytes before it
+    cdef uint64_t database
+    # What the opcodes before the next key have said about it:
+    cdef int64_t expires_ms
+    cdef uint32_t flags
+    cdef bytes metadata
+    # How far the current record has been parsed:
+    cdef const char* part           # NULL: not at all
+    cdef size_t at
+    cdef size_t value_at
+    cdef bint has_long_string
+    cdef int depth
+    cdef const char* first[DEPTH]   # where each open repetition begins
+    cdef uint64_t[DEPTH] left       # how many times it still repeats
+
+    def __cinit__(self):
+        self.header = self.metadata = b""
+        self.libraries = []
 
     def __dealloc__(self):
         buf_free(&self.data)
 
+    @property
+    def rest(self):
+        return buf_ptr(&self.data)[:buf_len(&self.data)] if self.is_over and buf_len(&self.data) else b""
+
     def feed(self, bytes piece):
-        """The keys that are complete by now and wanted, and one command for each of them."""
-        cdef list keys = []
-        cdef Buf commands
-        memset(&commands, 0, sizeof(commands))
+        cdef list entries = []
         if buf_append(&self.data, piece, len(piece)) < 0:
             raise MemoryError
-        try:
-            if self.version == 0:
-                self.read_version()
-            while self.version and not self.is_over and self.read_one():
-                if self.value_at and self.database == 0:
-                    key = text_of(buf_ptr(&self.data), &self.key)
-                    if self.is_wanted(key):
-                        self.put_command(&commands, key)
-                        keys.append(key)
-                self.go_on()
-            return keys, buf_ptr(&commands)[:buf_len(&commands)] if keys else b""
-        finally:
-            buf_free(&commands)
+        if not self.header and buf_len(&self.data) >= MAGIC:
+            self.read_header()
+        while self.header and not self.is_over and self.read_record():
+            self.use_record(entries)
+            self.consume(self.at)
+        return entries
 
-    cdef int read_version(self) except -1:
-        cdef bytes magic
-        if buf_len(&self.data) < MAGIC:
-            return 0
-        magic = buf_ptr(&self.data)[:MAGIC]
-        if not magic.startswith(b"REDIS") or not magic[5:].isdigit():
-            raise StoreError(f"not a snapshot of Redis: it begins with {magic!r}")
-        self.version = int(magic[5:])
-        buf_consume(&self.data, MAGIC)
+    cdef void consume(self, size_t count) noexcept:
+        self.sum = checksum_after(self.sum, buf_ptr(&self.data), count)
+        self.offset += count
+        buf_consume(&self.data, count)
+        self.part = NULL
+        self.value_at = 0
+        self.has_long_string = False
+
+    cdef int read_header(self) except -1:
+        cdef bytes header = buf_ptr(&self.data)[:MAGIC]
+        magic = header.rstrip(b"0123456789")
+        if magic not in _FORMS_BY_MAGIC:
+            raise StoreError(f"not an RDB file of Redis or Valkey: it begins with {header!r}")
+        for kind, form in _FORMS_BY_MAGIC[magic].items():
+            self.forms[<int>kind] = <const char*><bytes>form
+        self.version = int(header[len(magic):])
+        if self.version < CHECKSUM_SINCE:
+            self.forms[END] = b""
+        self.header = header
+        self.consume(MAGIC)
         return 0
 
-    cdef bint read_one(self) except -1:
-        """Whether all parts of what comes next are there."""
+    cdef bint read_record(self) except -1:
+        """Parse on. Return whether the current record is complete."""
         cdef const uint8_t* p = <const uint8_t*>buf_ptr(&self.data)
         cdef size_t n = buf_len(&self.data)
         cdef int is_read
         if n == 0:
             return False
         if self.part == NULL:
-            self.part = FORMS[p[0]]
+            self.part = self.forms[p[0]]
             self.at = 1
             if self.part == NULL:
-                raise StoreError(f"the snapshot holds something of a kind that is not known here: {p[0]}")
+                raise StoreError(
+                    f"unknown RDB type {p[0]} at byte {self.offset} (format {self.header.decode()})",
+                    "the data is damaged, or comes from a newer server than this release supports")
         while self.part[0]:
             is_read = self.take_part(p, n)
             if is_read < 0:
-                raise StoreError(f"a part of kind {p[0]} in the snapshot cannot be read")
+                raise StoreError(f"the RDB record of type {p[0]} at byte {self.offset} is damaged")
             if is_read == 0:
                 return False
-            if p[0] < KINDS and self.value_at == 0:
+            if self.value_at == 0:
                 self.value_at = self.at
         return True
 
@@ -311,8 +427,8 @@ cdef class Snapshot:
                 return 1
             self.depth -= 1
             is_read = 1
-        elif part == b"(":
-            is_read = take_number(p, n, &self.at, &number)
+        elif part == b"(" or part == b"[":
+            is_read = take_number(p, n, &self.at, &number) if part == b"(" else take_array_head(p, n, &self.at, &number)
             if is_read == 1 and number:
                 self.first[self.depth] = self.part + 1
                 self.left[self.depth] = number
@@ -321,67 +437,135 @@ cdef class Snapshot:
                 self.skip_repeated()
         elif part == b"s":
             is_read = take_text(p, n, &self.at, &text)
-            if is_read == 1 and self.value_at == 0:
-                self.key = text
+            self.has_long_string |= is_read == 1 and text.size >= AMBIGUOUS_SIZE
         elif part == b"l":
             is_read = take_number(p, n, &self.at, &number)
         elif part == b"f":
             is_read = take_score(p, n, &self.at)
         elif part == b"m":
             is_read = take_of_module(p, n, &self.at)
+        elif part == b"a":
+            is_read = take_array_element(p, n, &self.at)
         else:
             is_read = take_bytes(n, &self.at, 16 if part == b"i" else part - <char>b"0")
         self.part += is_read == 1
         return is_read
 
     cdef void skip_repeated(self) noexcept nogil:
-        """To the end of what comes not even once."""
+        """Move to the end of a repetition whose count is zero."""
         cdef int open = 1
         while open:
             self.part += 1
             open += (self.part[0] == b"(") - (self.part[0] == b")")
 
-    cdef int go_on(self) except -1:
-        """To what comes behind."""
+    cdef bytes string_from(self, size_t at):
+        cdef Text text
+        take_text(<const uint8_t*>buf_ptr(&self.data), self.at, &at, &text)
+        return text_of(buf_ptr(&self.data), &text)
+
+    cdef int use_record(self, list entries) except -1:
         cdef const uint8_t* p = <const uint8_t*>buf_ptr(&self.data)
-        cdef int32_t seconds
+        cdef uint32_t seconds
         cdef size_t at = 1
-        if p[0] == EXPIRY_MS:
-            memcpy(&self.expiry_ms, p + 1, 8)
+        if p[0] < OPCODES:
+            entries.append(self.entry())
+            self.expires_ms, self.flags, self.metadata = 0, 0, b""
+        elif p[0] == EXPIRY_MS:
+            memcpy(&self.expires_ms, p + 1, 8)
+            self.expires_ms = max(self.expires_ms, 1)
         elif p[0] == EXPIRY_S:
             memcpy(&seconds, p + 1, 4)
-            self.expiry_ms = <uint64_t>seconds * 1000
+            self.expires_ms = max(<int64_t>seconds * 1000, 1)
         elif p[0] == DATABASE:
             take_number(p, self.at, &at, &self.database)
-            if self.database in self.databases:
-                raise StoreError(f"the snapshot has wanted keys in database {self.database}, and only 0 can be taken")
+        elif p[0] == LIBRARY:
+            self.libraries.append(self.string_from(1))
+        elif p[0] == AUX_FIELD and self.string_from(1) == FLAGS_FIELD:
+            flags = self.string_from(self.value_at)
+            if not flags.isdigit() or len(flags) > 10 or int(flags) >> 32:
+                raise StoreError(f"the memcached flags at byte {self.offset} are damaged")
+            self.flags = int(flags)
+        elif p[0] == KEY_METADATA:
+            self.metadata = p[:self.at]
+        elif p[0] == MODULE_DATA:
+            self.has_module_data = True
         elif p[0] == END:
+            self.check_sum()
             self.is_over = True
-        elif p[0] < KINDS:
-            self.expiry_ms = 0
-        buf_consume(&self.data, self.at)
-        self.part = NULL
-        self.value_at = 0
         return 0
 
-    cdef int put_command(self, Buf* out, bytes key) except -1:
-        cdef const char* p = buf_ptr(&self.data)
-        cdef size_t size = 1 + self.at - self.value_at
-        cdef uint64_t sum
-        cdef int is_short = put_array(out, 6 if self.expiry_ms else 5) + put_word(out, "RESTORE")
-        is_short += put_bulk(out, key, len(key)) + put_integer(out, <int64_t>self.expiry_ms)
-        head = b"$%d\r\n" % (size + TRAILER)
-        is_short += buf_append(out, head, len(head)) + buf_reserve(out, size + TRAILER)
-        if is_short:
-            raise MemoryError
-        buf_append(out, p, 1)
-        buf_append(out, p + self.value_at, size - 1)
-        buf_append(out, <const char*>&self.version, 2)
-        sum = checksum(buf_ptr(out) + buf_len(out) - size - 2, size + 2)
-        buf_append(out, <const char*>&sum, 8)
-        is_short = buf_append(out, "\r\n", 2) + put_word(out, "REPLACE")
-        if self.expiry_ms:
-            is_short += put_word(out, "ABSTTL")
-        if is_short:
-            raise MemoryError
+    cdef int check_sum(self) except -1:
+        """A server with `rdbchecksum no` writes zero."""
+        cdef uint64_t stored = 0
+        if self.version >= CHECKSUM_SINCE:
+            memcpy(&stored, buf_ptr(&self.data) + 1, 8)
+        if stored and stored != checksum_after(self.sum, buf_ptr(&self.data), 1):
+            raise StoreError("the RDB checksum does not match: the data is damaged")
         return 0
+
+    cdef RdbEntry entry(self):
+        cdef const char* p = buf_ptr(&self.data)
+        cdef uint8_t kind = <uint8_t>p[0]
+        cdef size_t before = len(self.metadata)
+        cdef size_t size = before + 1 + self.at - self.value_at
+        cdef RdbEntry entry = RdbEntry.__new__(RdbEntry)
+        # A server refuses a payload of a later version than its own, even if it knows the type.
+        cdef uint16_t version = 11 if kind > 19 else 10 if kind > 15 else 9
+        if before or kind > 21 or (kind >= 15 and self.has_long_string):
+            version = self.version
+        cdef uint64_t sum
+        entry.dump = PyBytes_FromStringAndSize(NULL, size + TRAILER)
+        cdef char* out = PyBytes_AS_STRING(entry.dump)
+        memcpy(out, <const char*>self.metadata, before)
+        out[before] = p[0]
+        memcpy(out + before + 1, p + self.value_at, self.at - self.value_at)
+        memcpy(out + size, &version, 2)
+        sum = checksum(out, size + 2)
+        memcpy(out + size + 2, &sum, 8)
+        entry.database, entry.expires_ms, entry.flags = self.database, self.expires_ms, self.flags
+        entry.key = self.string_from(1)
+        return entry
+
+
+cdef class Snapshot:
+    """Turns the wanted keys of database 0 into RESTORE commands."""
+
+    cdef RdbReader reader
+    cdef frozenset databases        # others than 0 whose keys would be wanted
+    cdef object is_wanted
+
+    def __cinit__(self, is_wanted: Callable[[bytes], bool], databases=()):
+        self.reader = RdbReader()
+        self.databases = frozenset(databases)
+        self.is_wanted = is_wanted
+
+    @property
+    def is_over(self):
+        return self.reader.is_over
+
+    def feed(self, bytes piece):
+        """The keys that are complete by now and wanted, and one command for each of them."""
+        cdef list keys = []
+        cdef RdbEntry entry
+        cdef Buf commands
+        memset(&commands, 0, sizeof(commands))
+        try:
+            for entry in self.reader.feed(piece):
+                if entry.database == 0 and self.is_wanted(entry.key):
+                    put_entry(&commands, entry)
+                    keys.append(entry.key)
+                elif entry.database and entry.database in self.databases:
+                    raise StoreError(
+                        f"the snapshot has wanted keys in database {entry.database}, and only 0 can be taken")
+            return keys, buf_ptr(&commands)[:buf_len(&commands)] if keys else b""
+        finally:
+            buf_free(&commands)
+
+
+cdef int put_entry(Buf* out, RdbEntry entry) except -1:
+    if (put_array(out, 6 if entry.expires_ms else 5) < 0 or put_word(out, "RESTORE") < 0
+            or put_bulk(out, entry.key, len(entry.key)) < 0 or put_integer(out, entry.expires_ms) < 0
+            or put_bulk(out, entry.dump, len(entry.dump)) < 0 or put_word(out, "REPLACE") < 0
+            or (entry.expires_ms and put_word(out, "ABSTTL") < 0)):
+        raise MemoryError
+    return 0

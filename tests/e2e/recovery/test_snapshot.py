@@ -120,10 +120,10 @@ def test_only_the_keys_that_are_wanted(content: tuple[int, bytes]) -> None:
 @pytest.mark.parametrize(
     ("data", "what"),
     [
-        (b"VALKEY080", "not a snapshot of Redis"),
-        (b"REDIS0011\x1c\x01k\x01v", "kind that is not known here: 28"),
-        (b"REDIS0010\x00\x01k\xc9", "kind 0 in the snapshot cannot be read"),
-        (b"REDIS0010\x00\xc3\x02\x05\x20\x09\x01v", "compressed key"),
+        (b"SQLite fo", "not an RDB file"),
+        (b"REDIS0011\x63\x01k\x01v", "unknown RDB type 99"),
+        (b"REDIS0010\x00\x01k\xc9", "type 0 at byte 9 is damaged"),
+        (b"REDIS0010\x00\xc3\x02\x05\x20\x09\x01v", "compressed string"),
     ],
 )
 def test_what_cannot_be_read_is_refused(data: bytes, what: str) -> None:
