@@ -278,6 +278,17 @@ _LATER: tuple[Row, ...] = (
     ),
     ("line_too_long", "-ERR dynomite-mp: the line does not end; send fewer keys at a time, and values as announced"),
     ("not_everywhere", "-ERR dynomite-mp: some nodes do not answer, and keep their items; see dynomite-mp status"),
+    ("invalid_cursor", "-ERR invalid cursor"),
+    (
+        "script_needs_all_nodes",
+        "-ERR dynomite-mp: {name} in a script would reach the keys of only one node; send it outside the script, or "
+        "keep all keys of the script in one database from 1 up",
+    ),
+    (
+        "datastore_ignores_select",
+        "-ERR dynomite-mp: the datastore has only database 0 and ignores SELECT; use database 0, or a datastore that "
+        "has databases",
+    ),
 )
 
 

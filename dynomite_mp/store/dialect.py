@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 
 from dynomite_mp.enums import DataStore
 from dynomite_mp.store.memcache import Memcache
-from dynomite_mp.store.question import Held, Progress, Question, Requests, Value
+from dynomite_mp.store.question import ElementPage, Held, Progress, Question, Requests, Value
 from dynomite_mp.store.redis import Redis
 
 
@@ -124,7 +124,10 @@ class Dialect(Protocol):
 
     @property
     def database_probes(self) -> Sequence[bytes]:
-        """One that has too few databases refuses the first; the others leave the connection as it was."""
+        """Requests that show whether the datastore has the databases that the node offers.
+
+        A datastore that has them refuses the first request, which selects an impossible database, and accepts the rest.
+        """
 
     def login(self, user: str | None, password: str | None, /) -> bytes:
         """Empty where none is needed."""
@@ -159,6 +162,9 @@ class Dialect(Protocol):
     def shortcoming(self) -> Question[str]:
         """What this datastore lacks for a node of ours, in words; mostly nothing."""
 
+    def ignores_databases(self) -> Question[bool]:
+        """Whether the datastore accepts the choice of any database and stays in database 0, as Kvrocks does."""
+
     def count(self) -> Question[int]:
         """Of keys, in all databases."""
 
@@ -187,6 +193,9 @@ class Dialect(Protocol):
         self, database: int, cursor: int, options: Sequence[bytes], /
     ) -> Question[tuple[int, list[bytes]]]:
         """As `page`, with a client's options. Refused."""
+
+    def element_page(self, options: Sequence[bytes], /, *, restarts: bool) -> Question[ElementPage]:
+        """Read the next page of a client's scan of one key, or the first page if it `restarts`. May raise Refused."""
 
     def any_key(self, database: int, /) -> Question[bytes | None]: ...
 

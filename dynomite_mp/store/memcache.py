@@ -159,10 +159,10 @@ class Memcache:
     def page_as_asked(self, _database: int, cursor: int, _options: object) -> Question[tuple[int, list[bytes]]]:
         return self.page(cursor, PAGE_KEYS)
 
-    def _of_redis_clients(self, *_asked: object) -> Question[Any]:
+    def _of_redis_clients(self, *_asked: object, **_how: object) -> Question[Any]:
         raise Refused("ERR the datastore is memcached")
 
-    tallies = matching = any_key = end_script = _of_redis_clients
+    tallies = matching = any_key = element_page = ignores_databases = end_script = _of_redis_clients
 
     # ---- keys
 

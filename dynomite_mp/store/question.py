@@ -29,6 +29,15 @@ class Requests(NamedTuple):
     """Its replies may take so much longer than others."""
 
 
+class ElementPage(NamedTuple):
+    """One page of a client's scan of a hash, set or sorted set."""
+
+    cursor: bytes
+    elements: list[bytes]
+    is_continued: bool
+    """False if the client's cursor came from another datastore, so that this page must be discarded."""
+
+
 class Held(NamedTuple):
     """A key as a client sees it, in a few bytes."""
 

@@ -16,7 +16,9 @@ from typing import Any, Final
 
 import hiredis
 
+from dynomite_mp.errors import Fate
 from dynomite_mp.proto.redis.databases import named
+from dynomite_mp.proto.redis.element_cursors import MARK_BITS, RESTART, mark_of
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import Error, encode_reply
 from dynomite_mp.proto.redis.requests import request
@@ -24,6 +26,7 @@ from dynomite_mp.proto.redis.value_digest import value_digest
 from dynomite_mp.store.joined_values import JOINED, joined
 from dynomite_mp.store.question import (
     DatastoreUnreachable,
+    ElementPage,
     Held,
     Question,
     Requests,
@@ -50,6 +53,7 @@ GONE_MS: Final = -2
 ASSENTS: Final = (b"+", b"*", b"%")  # OK and PONG; what HELLO says, by protocol
 LACKS_COMMAND: Final = ("ERR unknown command", "NOPERM")
 """An older one, or the user may not use it."""
+NO_SUCH_DATABASE: Final = 2**31 - 1
 LARGEST: Final = "proto-max-bulk-len"
 
 
@@ -65,7 +69,8 @@ class Redis:
     def __init__(self, databases: int = 1) -> None:
         self._databases = databases
         self.replication = RedisReplication(databases)
-        self.database_probes = (request("SELECT", databases - 1), request("SELECT", 0)) if databases > 1 else ()
+        probed = (NO_SUCH_DATABASE, databases - 1, 0) if databases > 1 else ()
+        self.database_probes = tuple(request("SELECT", database) for database in probed)
 
     def serving(self, databases: int) -> "Redis":
         return Redis(databases)
@@ -94,14 +99,23 @@ class Redis:
     # ---- the whole data set
 
     def identity(self) -> Question[bytes]:
-        return (yield from ask_info("server")).get(b"run_id", b"")
+        info = yield from ask_info("server")
+        return info.get(b"run_id") or info.get(b"process_id", b"")  # Kvrocks has no run_id
 
     def shortcoming(self) -> Question[str]:
         version = (yield from ask_info("server")).get(b"redis_version", b"").decode(errors="replace")
         number = tuple(int(part) for part in version.split(".")[:2] if part.isdigit())
         if not number or number >= OLDEST:
             return ""
+        # Kvrocks calls itself Redis 4.0, so ask for a command that came with 6.2.
+        (described,) = yield from ask_all([("COMMAND", "INFO", "GETEX")])
+        if isinstance(described, list) and any(described):
+            return ""
         return f"it is Redis {version}; several racks need Redis {'.'.join(map(str, OLDEST))} or Valkey"
+
+    def ignores_databases(self) -> Question[bool]:
+        (reply,) = yield from ask_all([("SELECT", NO_SUCH_DATABASE)])
+        return not isinstance(reply, hiredis.ReplyError)
 
     def count(self) -> Question[int]:
         return sum((yield from self.sizes()).values())
@@ -140,6 +154,19 @@ class Redis:
     def page_as_asked(self, database: int, cursor: int, options: Sequence[bytes]) -> Question[tuple[int, list[bytes]]]:
         after, found = told_of((yield from ask_all([within(database, "SCAN", cursor, *options)])))
         return int(after), found
+
+    def element_page(self, options: Sequence[bytes], *, restarts: bool) -> Question[ElementPage]:
+        command, key, cursor, *rest = options
+        inner, mark = (0, RESTART) if restarts else divmod(int(cursor), 1 << MARK_BITS)
+        is_start = mark <= RESTART
+        # INFO comes second, so that a restart of the datastore just before the page is noticed.
+        page, info = yield from ask_all([(command, key, 0 if is_start else inner, *rest), ("INFO", "server")])
+        for reply in (page, info):
+            if isinstance(reply, hiredis.ReplyError) and fate(f"-{reply}\r\n".encode()) & Fate.OPEN:
+                raise DatastoreUnreachable(str(reply))
+        (after, elements), own_mark = told_of([page]), mark_of(told_of([info]))
+        following = int(after) and int(after) << MARK_BITS | own_mark
+        return ElementPage(b"%d" % following, elements, is_start or mark == own_mark)
 
     def any_key(self, database: int) -> Question[bytes | None]:
         found: bytes | None = told_of((yield from ask_all([within(database, "RANDOMKEY")])))

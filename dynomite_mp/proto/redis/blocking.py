@@ -24,7 +24,7 @@ NOTHING: Final = (*NULLS, b"*0\r\n")
 NUMBER: Final = re.compile(rb"[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?|[-+]?inf|0x[0-9a-f]{1,16}", re.IGNORECASE)
 LONGEST_MS: Final = 1 << 62
 SIDES: Final = {b"list": {b"left", b"right"}, b"zset": {b"min", b"max"}}
-STREAM_OPTIONS: Final = {b"block": 1, b"count": 1, b"group": 2, b"noack": 0}
+STREAM_OPTIONS: Final = {b"block": 1, b"claim": 1, b"count": 1, b"group": 2, b"noack": 0}
 OF_LOST_GROUP: Final = (b"-NOGROUP", b"-WRONGTYPE")
 HAS_OWN_WORDS: Final = re.compile(rb"redis_version:(6|7\.0)\.")  # later ones execute a reader's command once more
 
@@ -41,6 +41,8 @@ class Blocking:
     before: Words
     after: Words = ()
     ids: dict[bytes, bytes] = field(default_factory=dict)
+    claims_after_ms: bytes = b""
+    """The value of the CLAIM option of XREADGROUP."""
 
     def attempt(self, *keys: bytes) -> tuple[bytes, ...]:
         """Of several keys only where they are streams."""
@@ -49,7 +51,7 @@ class Blocking:
     def rivals(self, key: bytes) -> tuple[bytes, ...]:
         """Equal for requests of which none finds anything at this key when one does not."""
         if self.is_of_group:
-            return tuple(self.before[:3])
+            return *self.before[:3], self.claims_after_ms
         return self.kind, self.ids.get(key, b"")
 
     @property
@@ -142,16 +144,22 @@ def _pop_many(words: Words) -> Blocking:
     return Blocking(_kind(words), words[3 : 3 + count], _seconds(words[1]), before, words[3 + count :])
 
 
-def _read(words: Words) -> Blocking | None:
+def stream_options(words: Words) -> tuple[dict[bytes, Words], Words]:
+    """Split XREAD or XREADGROUP into its options, each with its name and values, and the rest from STREAMS on."""
     options: dict[bytes, Words] = {}
     at = 1
     while at < len(words) and (option := words[at].lower()) in STREAM_OPTIONS:
         options[option] = words[at : at + 1 + STREAM_OPTIONS[option]]
         at += 1 + STREAM_OPTIONS[option]
-    rest = words[at + 1 :]
+    return options, words[at:]
+
+
+def _read(words: Words) -> Blocking | None:
+    options, streams = stream_options(words)
+    rest = streams[1:]
     if b"block" not in options:
         return None
-    if not rest or words[at].lower() != b"streams":
+    if not rest or streams[0].lower() != b"streams":
         raise ProtocolError("ERR syntax error")
     if len(rest) % 2:
         raise ProtocolError("ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
@@ -161,7 +169,8 @@ def _read(words: Words) -> Blocking | None:
     group = options.pop(b"group", ())
     before = words[0].upper(), *group, *(word for option in options.values() for word in option), b"STREAMS"
     keys, ids = rest[: len(rest) // 2], rest[len(rest) // 2 :]
-    return Blocking(b"stream", keys, _checked(timeout_ms), before, (), dict(zip(keys, ids, strict=True)))
+    claim = options.get(b"claim", (b"",))[-1]
+    return Blocking(b"stream", keys, _checked(timeout_ms), before, (), dict(zip(keys, ids, strict=True)), claim)
 
 
 POPS: Final[dict[str, Callable[[Words], Blocking]]] = {

@@ -109,7 +109,7 @@ hpexpireat       -6    1:1:1     write normal     -     -     ordered   as_is   
 hpexpiretime     -5    1:1:1     read  rack_owner -     -     -         -                -       always      -
 hpttl            -5    1:1:1     read  rack_owner -     -     -         -                -       always      -
 hrandfield       -2    1:1:1     read  rack_owner -     -     -         -                -       always      pairs_opt
-hscan            -3    1:1:1     read  rack_owner -     -     -         -                -       always      -
+hscan            -3    1:1:1     read  rack_owner -     -     -         -                desk    always      -
 hset             -4    1:1:1     write normal     -     -     ordered   as_is            -       before_send -
 hsetex           -6    1:1:1     write normal     -     -     ordered?  effect:expire_at -       before_send -
 hsetnx           4     1:1:1     write normal     -     -     lead      effect:set       -       before_send -
@@ -149,7 +149,7 @@ smove            4     1:2:1     write normal     -     -     lead      effect:e
 spop             -2    1:1:1     write normal     -     -     lead      effect:members   -       before_send set_opt
 srandmember      -2    1:1:1     read  rack_owner -     -     -         -                -       always      -
 srem             -3    1:1:1     write normal     -     -     commute   as_is            -       before_send -
-sscan            -3    1:1:1     read  rack_owner -     -     -         -                -       always      -
+sscan            -3    1:1:1     read  rack_owner -     -     -         -                desk    always      -
 sunion           -2    1:-1:1    read  normal     -     -     -         -                -       always      set
 sunionstore      -3    1:-1:1    write normal     -     -     lead      effect:keys      -       before_send -
 @zset
@@ -181,7 +181,7 @@ zrevrange        -4    1:1:1     read  normal     -     -     -         -       
 zrevrangebylex   -4    1:1:1     read  normal     -     -     -         -                -       always      -
 zrevrangebyscore -4    1:1:1     read  normal     -     -     -         -                -       always      scores_opt
 zrevrank         -3    1:1:1     read  normal     -     -     -         -                -       always      -
-zscan            -3    1:1:1     read  rack_owner -     -     -         -                -       always      -
+zscan            -3    1:1:1     read  rack_owner -     -     -         -                desk    always      -
 zscore           3     1:1:1     read  normal     -     -     -         -                -       always      double
 zunion           -3    numkeys:1 read  normal     -     -     -         -                -       always      scores_opt
 zunionstore      -4    numkeys:2:1 write normal   -     -     lead      effect:keys      -       before_send -

@@ -38,6 +38,7 @@ from dynomite_mp.proto.redis.request_writer cimport put_arg, put_array, put_bulk
 from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, KeyWalk, RequestScan, Span, arg_is, request_scan_reset
 from dynomite_mp.proto.key_names cimport NO_DATABASE, database_named
 from dynomite_mp.proto.redis.databases cimport put_key
+from dynomite_mp.proto.redis.expiry cimport skip_fields
 from dynomite_mp.proto.redis.reply_leaves cimport count_leaves, next_leaf
 from dynomite_mp.proto.redis.resp cimport (
     arg_integer, has_word, next_request, nth_arg, walk_args, walk_key, walk_keys, walk_next,
@@ -339,21 +340,20 @@ cdef int with_fields(const char* name, const char* p, const RequestScan* s, cons
     # name key [at] [FIELDS n] field ...; `at` NULL for none
     cdef ArgWalk w
     cdef Span key, arg
-    cdef int64_t fields = 0
+    cdef int64_t fields = 0, _field
     nth_arg(p, s, 1, &key)
     walk_args(&w, p, s)
     while walk_next(&w, &arg) and not (w.index > 2 and arg_is(p, &arg, b"fields")):
         pass
-    fields = s.argc - w.index - 1
-    if fields < 1:
+    if not walk_next(&w, &arg) or not arg_integer(p, &arg, &fields) or not 0 < fields <= s.argc - w.index:
         return EFFECT_NOTHING
     if put_array(out, 2 + (at != NULL) + 2 * with_count + fields) < 0 or put_word(out, name) < 0 or put_arg(
             out, p, &key) < 0 or (at != NULL and put_arg(out, p, at) < 0):
         return EFFECT_FAILED
-    walk_next(&w, &arg)
     if with_count and (put_word(out, b"FIELDS") < 0 or put_arg(out, p, &arg) < 0):
         return EFFECT_FAILED
-    while walk_next(&w, &arg):
+    for _field in range(fields):
+        walk_next(&w, &arg)
         if put_arg(out, p, &arg) < 0:
             return EFFECT_FAILED
     return EFFECT_WRITTEN
@@ -371,8 +371,8 @@ cdef int expiry_alone(const CommandRow* row, const char* p, const RequestScan* s
         if w.index <= 2:
             continue
         if of_fields and arg_is(p, &arg, b"fields"):
-            return EFFECT_NOTHING
-        if arg_is(p, &arg, b"pxat"):
+            skip_fields(p, &w, 1)
+        elif arg_is(p, &arg, b"pxat"):
             name = b"HPEXPIREAT" if of_fields else b"PEXPIREAT"
         elif arg_is(p, &arg, b"exat"):
             name = b"HEXPIREAT" if of_fields else b"EXPIREAT"
@@ -457,6 +457,9 @@ cdef int effect_of(const CommandRow* row, const char* p, RequestScan* s, const c
         return EFFECT_NOTHING
     if rule.form == FORM_SAME:
         return EFFECT_SAME
+    if rule.happened == SET_REPLY and has_word(p, s, 2, b"get") and (
+            has_word(p, s, 2, b"ifdeq") or has_word(p, s, 2, b"ifdne")):
+        return EFFECT_SAME                          # the reply does not say whether the digest matched
     if rule.form == FORM_NAMED:
         return of_keys(row, rule, p, s, out)
     if rule.form == FORM_KEY:

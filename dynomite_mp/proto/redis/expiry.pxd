@@ -3,9 +3,10 @@ from libc.stdint cimport int64_t
 
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.proto.frames cimport ArgWalk, RequestScan
 
 
+cdef void skip_fields(const char* p, ArgWalk* w, int words_each) noexcept nogil
 # A complete request in array form, of a row whose effect is EFFECT_EXPIRE_AT; `out` is
 # empty. The reply to the new request is the reply to the old one.
 cdef int absolute_expiry(

@@ -40,6 +40,7 @@ cdef struct Form:
     bint may_be_past            # a time that has passed deletes the key; else the datastore refuses it
     int64_t unit_ms             # of argument 2
     int64_t options_at          # of FORM_OPTION: first argument that may be one
+    int field_words             # of FORM_OPTION: arguments for each field after FIELDS
     const char* name            # of FORM_AT: the other command
 
 cdef Form FORM[ROWS]
@@ -72,6 +73,7 @@ def _build_forms():
         form.unit_ms = unit_ms
         form.options_at = options_at
         form.may_be_past = may_be_past
+        form.field_words = 2 if name == "hsetex" else 1
         if other is not None:
             form.name = <const char*>other
 
@@ -100,6 +102,17 @@ cdef int copy_rest(Buf* out, const char* p, ArgWalk* w) noexcept nogil:
     return 0
 
 
+cdef void skip_fields(const char* p, ArgWalk* w, int words_each) noexcept nogil:
+    """Move from the word FIELDS past the count and the fields. Redis 8.4 accepts more options after them."""
+    cdef Span arg
+    cdef int64_t count = 0
+    cdef int64_t end = w.argc
+    if walk_next(w, &arg) and arg_integer(p, &arg, &count) and 0 < count < w.argc:
+        end = w.index + count * words_each
+    while w.index < end and walk_next(w, &arg):
+        pass
+
+
 cdef int option_form(const Form* form, const char* p, const RequestScan* s, int64_t now_ms, Buf* out) noexcept nogil:
     # The first EX or PX; what stands behind it is none of the options' business.
     cdef ArgWalk w
@@ -113,8 +126,8 @@ cdef int option_form(const Form* form, const char* p, const RequestScan* s, int6
         if w.index <= form.options_at:
             continue
         if arg_is(p, &arg, b"fields"):
-            return EXPIRY_AS_IS
-        if arg_is(p, &arg, b"ifeq") or arg_is(p, &arg, b"ifne"):
+            skip_fields(p, &w, form.field_words)
+        elif arg_is(p, &arg, b"ifeq") or arg_is(p, &arg, b"ifne"):
             walk_next(&w, &arg)
         elif arg_is(p, &arg, b"ex") or arg_is(p, &arg, b"px"):
             at = w.index

@@ -28,8 +28,8 @@ LINES_BEHIND: Final = 2  # the call and the mark
 
 
 def script_of(code: bytes, name: bytes, flags: Sequence[bytes]) -> bytes:
-    """Empty for one that writes nothing, or is not in Lua."""
-    if b"no-writes" in flags or not LUA.match(code):
+    """Return the script, or nothing if the library is not in Lua."""
+    if not LUA.match(code):
         return b""
     head = b"#!lua flags=" + b",".join(flags) if flags else b"#!lua"
     body = code.partition(b"\n")[2]

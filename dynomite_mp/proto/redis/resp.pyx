@@ -627,7 +627,7 @@ cdef int64_t streams_at(const char* p, const RequestScan* s, bint* blocks) noexc
         elif arg_is(p, &arg, b"block"):
             blocks[0] = 1
             skip = 1
-        elif arg_is(p, &arg, b"count"):
+        elif arg_is(p, &arg, b"count") or arg_is(p, &arg, b"claim"):
             skip = 1
         elif arg_is(p, &arg, b"group"):
             skip = 2

@@ -153,6 +153,8 @@ def _reply_of(value: Any) -> bytes:
         return b"*%d\r\n%b" % (len(value), b"".join(map(_reply_of, value)))
     if isinstance(value, dict):  # a status; with setresp(3) a double, a set or a map
         ((kind, inner),) = value.items()
+        if kind == b"map" and isinstance(inner, dict):
+            return b"%%%d\r\n%b" % (len(inner), b"".join(_reply_of(key) + _reply_of(inner[key]) for key in inner))
         if kind == b"ok":
             return b"+%b\r\n" % inner
         return _reply_of(list(inner) if isinstance(inner, dict | list) else str(inner).encode())

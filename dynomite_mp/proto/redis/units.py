@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.proto.redis import blocking
+from dynomite_mp.proto.redis import blocking, group_claims
 from dynomite_mp.proto.redis.commands import Command, command_of
 from dynomite_mp.proto.redis.databases import addressed
 from dynomite_mp.proto.redis.refusals import BECAUSE
@@ -99,6 +99,9 @@ class Done:
         elif row.name in blocking.POPS:
             if reply not in blocking.NOTHING:
                 self.note(*blocking.POPS[row.name](words).as_attempt(reply), now_ms)
+        elif row.name == "xreadgroup" and group_claims.has_claim(words):
+            for step, step_reply in group_claims.steps_of(words, reply):
+                note_write(self, self.selected, request(*step), step_reply, now_ms)
         elif row.access == "write":
             note_write(self, self.selected, request(*words), reply, now_ms)
 

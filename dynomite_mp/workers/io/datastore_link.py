@@ -35,6 +35,7 @@ UPGRADE: Final = "upgrade"
 PING: Final = "ping"
 KEEP: Final = "keep"
 DATABASES: Final = "databases"
+NO_DATABASE: Final = "no database"
 LIMITS: Final = "limits"
 
 
@@ -68,6 +69,7 @@ class DatastoreLink:
         self.is_up = False
         self._up_since_s = 0.0
         self.is_unsupported = False  # the datastore does not speak this protocol
+        self.ignores_select = False  # it would put the keys of all databases into database 0
         self.times_up = 0
         self.hello: bytes = b""
         self.last_error = ""
@@ -128,8 +130,8 @@ class DatastoreLink:
 
     def _ask_ready(self, conn: DatastoreConn) -> None:
         conn.has_databases = bool(self._dialect.database_probes)
-        for probe in self._dialect.database_probes:
-            self._ask(conn, DATABASES, probe)
+        for place, probe in enumerate(self._dialect.database_probes):
+            self._ask(conn, DATABASES if place else NO_DATABASE, probe)
         self._ask(conn, PING, self._dialect.ping)
 
     def _ask(self, conn: DatastoreConn, what: str, request: bytes) -> None:
@@ -143,6 +145,11 @@ class DatastoreLink:
             self._loop.call_later(KEEP_S, self._keep, conn)
         elif what == PING:
             self._on_ping(conn, line)
+        elif what == NO_DATABASE:
+            if not (line or self.ignores_select or self.index or self.group == GROUP_TYPED):
+                log.warning("datastore at %s ignores SELECT; only database 0 is served", self._address.address)
+            self.ignores_select = not line
+            conn.has_databases = bool(line)
         elif what == DATABASES:
             conn.has_databases = conn.has_databases and not line
         elif what == LIMITS:

@@ -480,6 +480,7 @@ class IoWorker(Worker):
         self._gauges.refresh(self._links)
         resp3 = [other for other in self._links if other.group == GROUP_TYPED]
         self._sessions.resp3 = not any(other.is_unsupported for other in resp3)
+        self._sessions.ignores_select = any(other.ignores_select for other in self._links)
         if link.hello:
             self._sessions.note_server(link.hello)
         if link.is_up and (self._is_serving or link.times_up > 1):

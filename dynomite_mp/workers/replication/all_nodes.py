@@ -10,6 +10,9 @@ A client may go through them page by page at any node: its cursor says where it 
 A datastore that was restarted has another order of keys, so its pages begin anew; and when a node is away, another
 rack's do. Then keys come twice, but none that was there throughout is left out.
 
+A database from 1 up is on one node of each rack, so only that node is asked. The same holds for a scan of the elements
+of one key, whose cursor is described in proto.redis.element_cursors.
+
 Not here: commands that go to the owners of keys (workers.io.path).
 """
 
@@ -20,12 +23,13 @@ import random
 import zlib
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
-from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.cluster.continuum import Continuum, continuum_of
+from dynomite_mp.cluster.topology import Node, Rack, Topology
 from dynomite_mp.errors import WIRE_ERRORS, DynomiteError
 from dynomite_mp.store.dialect import reply_of
-from dynomite_mp.store.question import DatastoreUnreachable, Question, Refused, Requests, answer
+from dynomite_mp.store.question import DatastoreUnreachable, ElementPage, Question, Refused, Requests, answer
 from dynomite_mp.workers.replication.calls import CallError, PeerCalls
 from dynomite_mp.workers.replication.store_client import StoreClient
 
@@ -40,6 +44,14 @@ WHOLE, LACKING, AWAY = 0, 1, 2
 LOST: Final = 0, WIRE_ERRORS["datastore_refused"].line
 
 T = TypeVar("T")
+
+
+class Scope(NamedTuple):
+    """The keys that a client asks about."""
+
+    database: int
+    token: int | None
+    """If given, only the replicas of this token hold those keys."""
 
 
 class AllNodes:
@@ -57,11 +69,15 @@ class AllNodes:
         self._pages = connect()
         self._dialect = self._pages.dialect
         self._topology: Topology | None = None
-        self._words: dict[str, Callable[[int, Sequence[bytes]], Awaitable[Any]]] = {
+        self._racks: list[tuple[Rack, Continuum]] = []  # the own rack first, then its datacenter, then the others
+        self._last_scanned: dict[frozenset[Node], Node] = {}  # for each set of replicas
+        self._has_databases = False
+        self._words: dict[str, Callable[[Scope, Sequence[bytes]], Awaitable[Any]]] = {
             "count": partial(self._anew, self._count),
             "keys": partial(self._anew, self._keys),
             "any_key": partial(self._anew, self._any_key),
             "page": partial(self._anew, self._page),
+            "elements": partial(self._anew, self._elements),
             "databases": partial(self._anew, self._databases),
             "tallies": partial(self._anew, self._tallies),
         }
@@ -71,16 +87,23 @@ class AllNodes:
 
     def swap(self, topology: Topology) -> None:
         self._topology = topology
+        local, *far = topology.datacenters
+        place = local.racks.index(topology.local_rack)
+        racks = [*local.racks[place:], *local.racks[:place], *(rack for dc in far for rack in dc.racks)]
+        self._racks = [(rack, continuum_of(rack)) for rack in racks]
+        self._last_scanned.clear()
 
     def close(self) -> None:
         self._pages.close()
 
-    async def answer(self, word: str, protocol: int, database: int, options: Sequence[bytes]) -> bytes:
+    async def answer(
+        self, word: str, protocol: int, database: int, options: Sequence[bytes], token: int | None = None
+    ) -> bytes:
         """The reply for the client."""
         if word == "end_script":
             return await self._end_script(options)
         try:
-            return self._dialect.told(await self._words[word](database, options), protocol)
+            return self._dialect.told(await self._words[word](Scope(database, token), options), protocol)
         except Refused as refusal:
             return self._dialect.refused(refusal.detail)
         except DynomiteError as problem:
@@ -102,22 +125,24 @@ class AllNodes:
                 log.info("all nodes are asked again: %s", problem)
             await asyncio.sleep(AGAIN_S)
 
-    async def _rack(self) -> Sequence[Node]:
-        """Nodes that have all keys between them: of the first rack that lacks nothing, else of one that answers."""
-        assert self._topology is not None
-        local, *far = self._topology.datacenters
-        place = local.racks.index(self._topology.local_rack)
-        racks = [*local.racks[place:], *local.racks[:place], *(rack for dc in far for rack in dc.racks)]
+    def _holders(self, scope: Scope) -> list[Sequence[Node]]:
+        """Return for each rack, nearest first, the nodes that together hold the keys."""
+        if scope.token is None:
+            return [rack.nodes for rack, _ in self._racks]
+        return [(rack.nodes[continuum.owner(scope.token)],) for rack, continuum in self._racks]
+
+    async def _rack(self, scope: Scope) -> Sequence[Node]:
+        """Return the holders in the first rack that is up to date, or else in the first one that answers."""
         end_s = asyncio.get_running_loop().time() + AWAY_S
         while True:
-            found = AWAY, racks[0]
-            for rack in racks:
-                worst = max(await asyncio.gather(*(self._lacks(node) for node in rack.nodes)))
+            found: tuple[int, Sequence[Node]] = AWAY, ()
+            for nodes in self._holders(scope):
+                worst = max(await asyncio.gather(*(self._lacks(node) for node in nodes)))
                 if worst == WHOLE:
-                    return rack.nodes
-                found = min(found, (worst, rack), key=lambda one: one[0])
+                    return nodes
+                found = min(found, (worst, nodes), key=lambda one: one[0])
             if found[0] != AWAY:
-                return found[1].nodes
+                return found[1]
             if asyncio.get_running_loop().time() > end_s:
                 raise CallError("in no rack all nodes answer", "see dynomite-mp status")
             await asyncio.sleep(AGAIN_S)
@@ -143,61 +168,72 @@ class AllNodes:
 
         return await answer(question, exchange)
 
-    async def _ask_rack(self, ask: Callable[[], Question[T]]) -> list[T]:
-        return await asyncio.gather(*(self._ask(node, ask()) for node in await self._rack()))
+    async def _ask_rack(self, scope: Scope, ask: Callable[[], Question[T]]) -> list[T]:
+        return await asyncio.gather(*(self._ask(node, ask()) for node in await self._rack(scope)))
+
+    async def _check_database(self, database: int) -> None:
+        """Refuse to list the keys of database 0 as those of another one."""
+        if database and not self._has_databases:
+            if await self._pages.ask(self._dialect.ignores_databases()):
+                raise Refused(WIRE_ERRORS["datastore_ignores_select"].text[1:])
+            self._has_databases = True
 
     # ---- keys
 
-    async def _count(self, database: int, _options: Sequence[bytes]) -> int:
-        return sum(sizes.get(database, 0) for sizes in await self._ask_rack(self._dialect.sizes))
+    async def _count(self, scope: Scope, _options: Sequence[bytes]) -> int:
+        return sum(sizes.get(scope.database, 0) for sizes in await self._ask_rack(scope, self._dialect.sizes))
 
-    async def _databases(self, _database: int, _options: Sequence[bytes]) -> list[int]:
+    async def _databases(self, scope: Scope, _options: Sequence[bytes]) -> list[int]:
         """That may have keys."""
-        return sorted({database for sizes in await self._ask_rack(self._dialect.sizes) for database in sizes})
+        return sorted({database for sizes in await self._ask_rack(scope, self._dialect.sizes) for database in sizes})
 
-    async def _tallies(self, _database: int, _options: Sequence[bytes]) -> list[list[int]]:
+    async def _tallies(self, scope: Scope, _options: Sequence[bytes]) -> list[list[int]]:
         """For each database its number, its keys, those that expire, and in how many milliseconds on average."""
-        found = await self._ask_rack(self._dialect.tallies)
+        found = await self._ask_rack(scope, self._dialect.tallies)
         rows = []
         for number in sorted({number for one in found for number in one}):
             keys, expiring, left_ms = map(sum, zip(*(one[number] for one in found if number in one), strict=True))
             rows.append([number, keys, expiring, left_ms // max(expiring, 1)])
         return rows
 
-    async def _keys(self, database: int, options: Sequence[bytes]) -> Sequence[bytes]:
-        found = await self._ask_rack(lambda: self._dialect.matching(database, options))
+    async def _keys(self, scope: Scope, options: Sequence[bytes]) -> Sequence[bytes]:
+        nodes = await self._rack(scope)
+        if any(node.is_local for node in nodes):
+            await self._check_database(scope.database)
+        asked = (self._ask(node, self._dialect.matching(scope.database, options)) for node in nodes)
+        found = await asyncio.gather(*asked)
         return list(dict.fromkeys(itertools.chain.from_iterable(found)))
 
-    async def _any_key(self, database: int, _options: Sequence[bytes]) -> bytes | None:
+    async def _any_key(self, scope: Scope, _options: Sequence[bytes]) -> bytes | None:
         """Of a node that has many, one comes as often as it would from one datastore."""
-        nodes = await self._rack()
+        nodes = await self._rack(scope)
         sizes = await asyncio.gather(*(self._ask(node, self._dialect.sizes()) for node in nodes))
-        counts = [one.get(database, 0) for one in sizes]
+        counts = [one.get(scope.database, 0) for one in sizes]
         if not any(counts):
             return None
         (node,) = random.choices(nodes, counts)
-        return await self._ask(node, self._dialect.any_key(database))
+        return await self._ask(node, self._dialect.any_key(scope.database))
 
-    async def _page(self, database: int, options: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
+    async def _page(self, scope: Scope, options: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
         if not options[0].isdigit():
             raise Refused("ERR invalid cursor")
-        after, keys = await self._page_at(database, int(options[0]), options[1:])
+        after, keys = await self._page_at(scope, int(options[0]), options[1:])
         return b"%d" % after, keys
 
-    async def _page_at(self, database: int, cursor: int, options: Sequence[bytes]) -> tuple[int, list[bytes]]:
+    async def _page_at(self, scope: Scope, cursor: int, options: Sequence[bytes]) -> tuple[int, list[bytes]]:
         assert self._topology is not None
         numbers = {node.address: number for number, node in enumerate(sorted(self._topology.nodes(), key=place_of), 1)}
-        racks = [rack.nodes for dc in self._topology.datacenters for rack in dc.racks]
+        racks = self._holders(scope)
         spots = {numbers[node.address]: (rack, place) for rack in racks for place, node in enumerate(rack)}
         rack: Sequence[Node]
         rack, place = spots.get(cursor % (1 << NODE_BITS), ((), 0))
         inner = cursor >> NODE_BITS
-        found = await self._page_of(rack[place], database, inner, options, is_chosen=False) if rack else None
+        found = await self._page_of(rack[place], scope.database, inner, options, is_chosen=False) if rack else None
         if found is None:
-            chosen = await self._rack()
+            chosen = await self._rack(scope)
             if chosen != rack:  # all of that one: its nodes may have other shares of the keys
                 rack, place, inner = chosen, 0, 0
-            found = await self._page_of(rack[place], database, inner, options, is_chosen=True)
+            found = await self._page_of(rack[place], scope.database, inner, options, is_chosen=True)
         if found is None:
             raise CallError(f"{rack[place].address} does not answer")
         after, mark, keys = found
@@ -232,10 +268,44 @@ class AllNodes:
         if not is_chosen and (self._is_lacking() or not is_same):
             return None
         try:
+            await self._check_database(database)
             after, keys = await self._pages.ask(self._dialect.page_as_asked(database, inner if is_same else 0, options))
         except Refused as refusal:
             return refusal.detail
         return after, own_mark, keys
+
+    # ---- the elements of one key
+
+    async def _elements(self, scope: Scope, options: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
+        """Continue at the replica that the cursor names. If none can continue, start again at the nearest one.
+
+        `options` are the command, the key, the cursor and the client's own options.
+        """
+        assert self._topology is not None
+        replicas = [self._topology.local] if scope.token is None else [node for (node,) in self._holders(scope)]
+        if options[2] != b"0":  # so that not every page waits for a nearer replica that is unresponsive
+            likely = self._last_scanned.get(frozenset(replicas))
+            replicas.sort(key=lambda node: node != likely)
+        for worst in (WHOLE, LACKING):
+            others = []
+            for node in replicas:
+                if await self._lacks(node) <= worst and (page := await self._elements_at(node, options)):
+                    if page.is_continued:
+                        self._last_scanned[frozenset(replicas)] = node
+                        return page.cursor, page.elements
+                    others.append(node)
+            for node in others:
+                if page := await self._elements_at(node, options, restarts=True):
+                    self._last_scanned[frozenset(replicas)] = node
+                    return page.cursor, page.elements
+        raise CallError("no replica of the key answers", "see dynomite-mp status")
+
+    async def _elements_at(self, node: Node, options: Sequence[bytes], *, restarts: bool = False) -> ElementPage | None:
+        try:
+            return await self._ask(node, self._dialect.element_page(options, restarts=restarts))
+        except (CallError, DatastoreUnreachable) as problem:
+            log.info("elements are read elsewhere: %s", problem)
+            return None
 
     # ---- scripts
 

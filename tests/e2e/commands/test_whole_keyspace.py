@@ -2,12 +2,15 @@
 
 import random
 from collections.abc import Iterator
+from functools import partial
 
 import hiredis
 import pytest
 
-from tests.kit.cluster import Cluster, running_cluster
+from tests.kit.cluster import Cluster, many, running_cluster
 from tests.kit.nodes import Resp, wait_for
+from tests.kit.scenarios import element_scans
+from tests.kit.scenarios.element_scans import ELEMENTS
 
 LAYOUTS = {
     "alone": {"dc1": {"r1": "o"}},
@@ -20,7 +23,7 @@ KEYS = {b"key:%d" % number for number in range(3000)}
 
 @pytest.fixture(scope="module", params=LAYOUTS)
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    with running_cluster(LAYOUTS[request.param]) as running:
+    with running_cluster(LAYOUTS[request.param], hash_tag='"{}"') as running:
         yield running
 
 
@@ -66,10 +69,114 @@ def test_a_scan_goes_on_at_any_node(clients: list[Resp], options: tuple[str | in
 @pytest.mark.parametrize(("words", "code"), [
     (("SCAN", "x"), "ERR invalid cursor"), (("SCAN", "0", "COUNT", "x"), "ERR value is not an integer"),
     (("FLUSHALL", "soon"), "ERR syntax error"), (("DBSIZE", "x"), "ERR wrong number of arguments"),
+    (("HSCAN", "key:1", "x"), "ERR invalid cursor"), (("SSCAN", "key:1", "0"), "WRONGTYPE"),
+    (("ZSCAN", "key:1", "99999999"), "WRONGTYPE"),
 ])  # fmt: skip
 def test_errors_are_those_of_redis(clients: list[Resp], words: tuple[str, ...], code: str) -> None:
     reply = clients[0].call(*words)
     assert isinstance(reply, hiredis.ReplyError) and str(reply).startswith(code)
+
+
+@pytest.fixture
+def in_database(cluster: Cluster):
+    """A function that connects to every node and selects a database."""
+    opened = []
+
+    def connect(database):
+        found = [node.connect(timeout_s=30) for node in cluster.nodes]
+        opened.extend(found)
+        assert all(client.call("SELECT", database) == b"OK" for client in found)
+        return found
+
+    yield connect
+    for client in opened:
+        client.close()
+
+
+def fill_elements(clients, command):
+    element_scans.fill(clients[0], command)
+    wait_for(lambda: all(client.call("EXISTS", command) for client in clients), 20, "every rack to have the key")
+
+
+def remove(clients, key):
+    clients[0].call("DEL", key)
+    wait_for(lambda: not any(client.call("EXISTS", key) for client in clients), 20, "every rack to lose the key")
+
+
+@pytest.mark.parametrize(("command", "database"), [("HSCAN", 0), ("SSCAN", 2), ("ZSCAN", 0)])
+def test_a_scan_of_elements_continues_at_any_node(in_database, command, database):
+    clients = in_database(database)
+    fill_elements(clients, command)
+
+    def after(opening, client, *words):
+        replies = many(client, [opening, words, ("EXEC" if opening == ("MULTI",) else "UNWATCH",)])
+        return replies[2][0] if opening == ("MULTI",) else replies[1]
+
+    try:
+        assert sorted(element_scans.scanned([client.call for client in clients], command)) == sorted(ELEMENTS)
+        assert int(clients[-1].call(command, command, 0)[0]) < 1 << 53
+        for opening in (("MULTI",), ("WATCH", command)):
+            callers = [call for client in clients for call in (partial(after, opening, client), client.call)]
+            assert set(element_scans.scanned(callers, command)) == ELEMENTS
+    finally:
+        remove(clients, command)
+
+
+def test_a_small_database_from_1_up_is_one_page(in_database):
+    for database in (3, 4, 5):
+        clients = in_database(database)
+        clients[0].call("SET", "only", 1)
+        for client in clients:
+            wait_for(lambda client=client: client.call("GET", "only"), 20)
+            assert client.call("SCAN", 0) == [b"0", [b"only"]]
+            assert many(client, [("KEYS", "*"), ("DBSIZE",), ("RANDOMKEY",)]) == [[b"only"], 1, b"only"]
+
+
+DELETE_BY_PATTERN = "for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call('DEL', key) end"
+LIBRARY = """#!lua name=sizes
+local function size() return redis.call('dbsize') end
+redis.register_function('size', size)
+redis.register_function{function_name='size_ro', callback=size, flags={'no-writes'}}
+redis.register_function{function_name='one', callback=function() return 1 end, flags={'no-writes'}}
+"""
+
+
+def test_a_script_never_takes_one_share_for_all_keys(cluster, clients):
+    client, is_sharded = clients[0], len(cluster.nodes) > len(cluster.racks)
+    assert client.call("FUNCTION", "LOAD", "REPLACE", LIBRARY) == b"sizes"
+    counts = [
+        ("EVAL", "return #redis.call('keys', '*')", 0),
+        ("EVAL_RO", "return #redis.call('SCAN', 0, 'COUNT', 9999)[2]", 1, "k"),
+        ("EVALSHA", client.call("SCRIPT", "LOAD", '#!lua\nreturn redis.pcall("DbSize")'), 0),
+        ("EVAL", "return redis.call(unpack(ARGV))", 0, "dbsize"),
+        ("EVAL", "local _ = _G return redis.call('dbsize')", 1, "k"),
+        ("FCALL", "size", 0), ("FCALL", "size_ro", 0), ("FCALL_RO", "size_ro", 1, "k"),
+    ]  # fmt: skip
+    for words in counts:
+        for reply in (client.call(*words), many(client, [("MULTI",), words, ("EXEC",)])[-1][0]):
+            assert "send it outside the script" in str(reply) if is_sharded else reply == len(KEYS), (words, reply)
+    if is_sharded:
+        for call in ("'RANDOMKEY'", "'FLUSHDB'", "'FLUSHALL'", "'SWAPDB', 0, 1", "'MOVE', 'key:1', 1"):
+            reply = client.call("EVAL", f"return redis.call({call})", 1, "key:1")
+            assert f"{call.split(',')[0][1:-1]} in a script" in str(reply)
+        assert "COPY in a script" in str(client.call("EVAL", "redis.call('copy', KEYS[1], 'b', 'db', 1)", 1, "key:1"))
+        assert "KEYS in a script" in str(client.call("EVAL", DELETE_BY_PATTERN, 0, "key:*"))
+        assert client.call("DBSIZE") == len(KEYS)
+
+
+def test_a_script_may_list_keys_that_are_all_on_its_node(cluster, clients, in_database):
+    client, (other, *_) = clients[0], in_database(6)
+    assert client.call("FUNCTION", "LOAD", "REPLACE", LIBRARY) == b"sizes" and client.call("FCALL_RO", "one", 0) == 1
+    assert client.call("EVAL", "if ARGV[1] then return redis.call('keys', '*') end return 7", 0) == 7
+    assert "@user_script:2" in str(client.call("EVAL", "local _ = 'keys'\nredis.call('incr', KEYS[1])", 1, "key:1"))
+    for one, keys, pattern in ((client, (1, "{t}a"), "{t}*"), (other, (0,), "*")):
+        assert one.call("MSET", "{t}a", 1, "{t}b", 2) == b"OK"
+        scan = "return #redis.call('scan', 0, 'match', ARGV[1], 'count', 9999)[2]"
+        assert one.call("EVAL", scan, *keys, pattern) == 2
+        assert one.call("EVAL", DELETE_BY_PATTERN, *keys, pattern) is None and one.call("EXISTS", "{t}a", "{t}b") == 0
+    wait_for(lambda: not any(one.call("EXISTS", "{t}a", "{t}b") for one in clients), 20)
+    if len(cluster.nodes) > len(cluster.racks):
+        assert "DBSIZE in a script" in str(other.call("EVAL", "redis.call('select', 0) return redis.call('dbsize')", 0))
 
 
 def test_nothing_is_left_of_what_was_flushed(cluster: Cluster, clients: list[Resp]) -> None:
@@ -87,9 +194,15 @@ def test_a_node_that_is_away_leaves_no_gap(cluster: Cluster, clients: list[Resp]
     if len(cluster.nodes) == 1:
         pytest.skip("nobody else has its keys")
     fill(cluster)
-    cursor, found = clients[0].call("SCAN", 0, "COUNT", 500)
-    cluster.nodes[0].kill()
-    others = clients[1:]
+    owner = cluster.owners(b"HSCAN")[0]
+    cursor, found = owner.call("SCAN", 0, "COUNT", 500)
+    fill_elements(clients, "HSCAN")
+    field_cursor, fields = owner.call("HSCAN", "HSCAN", 0, "COUNT", 1000)
+    owner.kill()
+    others = [client for client, node in zip(clients, cluster.nodes, strict=True) if node is not owner]
+    rest = element_scans.scanned([client.call for client in others], "HSCAN", field_cursor)
+    assert {*fields[::2], *rest} == ELEMENTS
+    remove(others, "HSCAN")
     wait_for(lambda: others[0].call("DBSIZE") == len(KEYS), 20, "another rack to be asked")
     while cursor != b"0":
         reply = random.choice(others).call("SCAN", cursor, "COUNT", 500)
@@ -97,8 +210,8 @@ def test_a_node_that_is_away_leaves_no_gap(cluster: Cluster, clients: list[Resp]
         cursor, found = reply[0], found + reply[1]
     assert set(found) == KEYS
     assert others[0].call("FLUSHALL") == b"OK"
-    cluster.nodes[0].start()
+    owner.start()
     cluster.wait_quiet()
-    wait_for(lambda: cluster.nodes[0].call("DBSIZE") == 0, 20, "what it had to be gone")
-    with cluster.nodes[0].store() as store:
+    wait_for(lambda: owner.call("DBSIZE") == 0, 20, "what it had to be gone")
+    with owner.store() as store:
         wait_for(lambda: store.call("DBSIZE") == 0, 20, "what it had to be gone")

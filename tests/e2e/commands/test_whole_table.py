@@ -1,5 +1,6 @@
 """Three racks: random commands beside a bare server, histories, WAIT, and commands that only the datastore knows."""
 
+import contextlib
 import os
 from pathlib import Path
 
@@ -8,8 +9,9 @@ import pytest
 
 from dynomite_mp.store import managed
 from tests.kit.cluster import many, running_cluster
-from tests.kit.load.bare_store import find_store_binary
-from tests.kit.scenarios import all_commands, moving_clients
+from tests.kit.load.bare_store import BareStore, find_store_binary
+from tests.kit.nodes import Resp, wait_for
+from tests.kit.scenarios import all_commands, moving_clients, newer_options
 
 PATIENT = {"peer_silence_ms": 4000}
 
@@ -50,6 +52,43 @@ def test_a_command_that_is_not_in_the_table_goes_by_its_keys(cluster, database):
         assert "unknown command 'NOSUCH'" in str(client.call("NOSUCH"))
         assert client.call("COMMAND", "LIST", "FILTERBY", "PATTERN", "msete?") == [b"msetex"]
     cluster.wait_equal(database)
+
+
+def test_the_newer_options_of_valkey_work_as_on_a_bare_server(cluster):
+    with BareStore(binary=managed.bundled_binary()) as bare, contextlib.ExitStack() as stack:
+        stores = [stack.enter_context(node.store()) for node in cluster.nodes]
+        assert newer_options.differences(cluster.nodes[1], bare, stores, 7) == []
+        if managed.identify(find_store_binary()).version[:2] == (7, 0):
+            with BareStore() as older, Resp(older.host, older.port) as redis_7:
+                assert newer_options.untried(stores[0], redis_7) == []
+
+
+def chosen_by_filters(connect):
+    """Return which of three clients each filter selects, or its error."""
+    with connect() as asker, connect() as named, connect() as subscriber:
+        many(named, [("CLIENT", "SETNAME", "Ada"), ("SELECT", 9), ("CLIENT", "CAPA", "redirect")])
+        many(named, [("CLIENT", "SETINFO", "LIB-NAME", "lib"), ("CLIENT", "SETINFO", "LIB-VER", "2")])
+        ids = [client.call("CLIENT", "ID") for client in (asker, named, subscriber)]
+        subscriber.call("SUBSCRIBE", "news")
+        filters = (
+            *("NAME Ada", "NAME ada", "DB 9", "CAPA r", "LIB-NAME lib", "LIB-VER 2", "FLAGS P", "FLAGS N", "FLAGS Pb"),
+            *("TYPE PubSub", "TYPE primary", f"IP {asker.sock.getsockname()[0]}", "IP x", "USER default", "DB x"),
+            *("DB 16", "FLAGS Z", "CAPA x", "TYPE x", "USER x", "NAME", "MAXAGE 9999", "IDLE 9999", "MAXAGE 0"),
+            *("IDLE x", "SKIPME yes", "SKIPME no", "SKIPME x", "DB 9 NAME Ada", "COLOUR red"),
+        )
+        found = {}
+        for text in (*filters, *(f"NOT-{one}" for one in filters)):
+            reply = asker.call("CLIENT", "LIST", "ID", *ids, *text.split())
+            found[text] = str(reply) if isinstance(reply, Exception) else [b"id=%d " % one in reply for one in ids]
+        assert asker.call("CLIENT", "KILL", "ID", *ids, "NOT-ID", ids[1]) == 1 and subscriber.at_eof()
+        wait_for(lambda: asker.call("CLIENT", "KILL", "MAXAGE", 1, "NAME", "Ada") == 1, 20, poll_s=0.1)
+        assert named.at_eof()
+        return found
+
+
+def test_the_filters_of_client_list_and_kill_are_those_of_valkey(cluster):
+    with BareStore(binary=managed.bundled_binary()) as bare:
+        assert chosen_by_filters(cluster.nodes[0].connect) == chosen_by_filters(lambda: Resp(bare.host, bare.port))
 
 
 def test_an_expiry_with_an_option_is_the_same_through_the_lead_and_through_others(cluster):

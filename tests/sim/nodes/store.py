@@ -121,6 +121,8 @@ class Store:
             return b"%1\r\n" + bulk(b"version") + bulk(b"7.2.0")
         if name == b"AUTH":
             return OK
+        if name == b"SELECT" and int(words[1]) > 15:
+            return b"-ERR DB index is out of range\r\n"
         if name == b"SELECT":
             session.database = int(words[1])
             return OK

@@ -369,14 +369,20 @@ def test_where_no_database_is_free_nothing_is_touched(link: Link, replication: R
 
 
 @pytest.mark.parametrize(
-    ("version", "said"),
-    [(b"6.0.16", "it is Redis 6.0.16; several racks need Redis 6.2 or Valkey"), (b"6.2.6", ""), (b"10.0.1", "")],
+    ("version", "getex", "said"),
+    [
+        (b"6.0.16", None, "it is Redis 6.0.16; several racks need Redis 6.2 or Valkey"),
+        (b"6.2.6", None, ""),
+        (b"10.0.1", None, ""),
+        (b"4.0.0", [b"getex", -2], ""),
+    ],
 )
-def test_one_that_is_too_old_is_named(redis: Redis, version: bytes, said: str) -> None:
+def test_one_that_is_too_old_is_named(redis: Redis, version: bytes, getex: object, said: str) -> None:
     question = redis.shortcoming()
     next(question)
     with pytest.raises(StopIteration) as answer:
         question.send([b"# Server\r\nredis_version:" + version + b"\r\nrun_id:0\r\n"])
+        question.send([[getex]])
     assert answer.value.value == said
 
 

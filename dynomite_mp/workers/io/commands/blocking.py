@@ -13,6 +13,7 @@ gone is put back.
 import asyncio
 import itertools
 import logging
+from collections.abc import Awaitable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -22,6 +23,7 @@ from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.blocking import FORMS, NOTHING, OF_LOST_GROUP, Blocking, told_of_loss
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import named
+from dynomite_mp.proto.redis.group_claims import has_claim
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import elements_of, error_line, is_error, no_array, text_of
 from dynomite_mp.proto.redis.requests import integer_of, request
@@ -142,7 +144,16 @@ class BlockedClients:
             form = FORMS[name](words)
         except ProtocolError as refusal:
             return b"-%b\r\n" % refusal.detail.encode()
-        return None if form is None else Later(self._serve(session, form), is_prompt=True)
+        if form is not None:
+            return Later(self._serve(session, form), is_prompt=True)
+        is_claim = name == "xreadgroup" and has_claim(words) and not self._reach.is_alone
+        return Later(self._reach.at_lead(session, request(*words))) if is_claim else None
+
+    def _attempt(self, session: Session, form: Blocking, *keys: bytes) -> Awaitable[bytes]:
+        """Send the command without blocking. With CLAIM it goes as a unit, which replicates what it claimed."""
+        if form.claims_after_ms and not self._reach.is_alone:
+            return self._reach.at_lead(session, request(*form.attempt(*keys)))
+        return self._reach.ask(session, *form.attempt(*keys))
 
     async def _serve(self, session: Session, form: Blocking) -> bytes:
         for key in form.keys:
@@ -179,14 +190,14 @@ class BlockedClients:
             for key, place in form.ids.items()
             if place == b"$" and not form.is_of_group
         }
-        reply = await self._reach.ask(session, *form.attempt(*form.keys))
+        reply = await self._attempt(session, form, *form.keys)
         for key, end in ends.items():
             if is_error(last := await end):
                 return last if reply in NOTHING or reply == error_line("keys_span_nodes") else reply
             form.ids[key] = b"0" if last in NOTHING else text_of(elements_of(elements_of(last)[0])[0])
         if reply != error_line("keys_span_nodes"):
             return reply
-        replies = await asyncio.gather(*(self._reach.ask(session, *form.attempt(key)) for key in form.ids))
+        replies = await asyncio.gather(*(self._attempt(session, form, key) for key in form.ids))
         found = [one for one in replies if one not in NOTHING and not is_error(one)]
         if not found:  # an error is told when no entries are lost over it
             return next(filter(is_error, replies), replies[0])
@@ -291,7 +302,7 @@ class BlockedClients:
     async def _try(self, waiter: Waiter, key: bytes, kind: bytes | None) -> bool:
         """Whether the attempt has given it its reply."""
         waiter.is_trying = True
-        found = await self._reach.ask(waiter.session, *waiter.form.attempt(key))
+        found = await self._attempt(waiter.session, waiter.form, key)
         if waiter.form.is_of_group and found.startswith(OF_LOST_GROUP):
             about = (self._reach.ask(waiter.session, *words) for words in ((b"INFO", b"server"), (b"TYPE", key)))
             found = told_of_loss(found, *await asyncio.gather(*about))

@@ -68,6 +68,8 @@ class Session:
     lib_ver: bytes = b""
     no_evict: bool = False
     no_touch: bool = False
+    can_redirect: bool = False
+    """It has sent CLIENT CAPA redirect. Only the CAPA filter of CLIENT LIST and KILL reads this."""
     is_closing: bool = False
     queued: Queued | None = None
     tracking: Tracking | None = None
@@ -98,6 +100,15 @@ class Session:
     @property
     def user_name(self) -> bytes:
         return self.user.name if self.user else DEFAULT
+
+    @property
+    def flags(self) -> str:
+        """The flags in CLIENT LIST."""
+        states = {
+            "O": self.is_monitor, "P": self.subscriptions, "x": self.queued, "b": self.is_blocked, "t": self.tracking,
+            "e": self.no_evict, "T": self.no_touch,
+        }  # fmt: skip
+        return "".join(flag for flag, holds in states.items() if holds) or "N"
 
     def end_transaction(self) -> None:
         self.queued = None
@@ -134,6 +145,7 @@ class Sessions:
         self.write_consistency = write_consistency
         self.server_version = "7.0.0"  # of the datastore, once it has told
         self.resp3 = True
+        self.ignores_select = False  # the datastore accepts SELECT and stays in database 0
         self.has_slots = False  # cluster_mode
         self.members: Callable[[], list[Member]] = list
         self._topology = topology
@@ -205,7 +217,9 @@ class Sessions:
     def database_of(self, word: bytes) -> int | Error:
         if not _is_integer(word):
             return _error("not_an_integer")
-        return int(word) if 0 <= int(word) < self._databases else _error("no_such_database")
+        if not 0 <= int(word) < self._databases:
+            return _error("no_such_database")
+        return _error("datastore_ignores_select") if int(word) and self.ignores_select else int(word)
 
     def auth(self, session: Session, args: list[bytes]) -> Reply:
         if len(args) > 3:
@@ -314,14 +328,12 @@ class Sessions:
         conn = session.conn
         fd, age_s, idle_s, asked, room, reply_room = conn.figures() if conn else (-1, 0, 0, 0, 0, 0)
         last = commands.COMMANDS[conn.last_command - 1].name if conn and conn.last_command else "NULL"
-        states = {"O": session.is_monitor, "P": session.subscriptions, "x": session.queued, "b": session.is_blocked}
-        flags = "".join(flag for flag, holds in states.items() if holds) + "t" * bool(session.tracking)
         unread = conn.unread_bytes if conn else 0
         subscribed = " ".join(f"{kind}sub={len(session.subscriptions.get(kind, ()))}" for kind in ("", "p", "s"))
         return (
             f"id={session.id} addr={session.address} laddr={self.listen} fd={fd} "
             f"name={session.name.decode(errors='replace')} "
-            f"age={age_s} idle={idle_s} flags={flags or 'N'} db={session.database} {subscribed} "
+            f"age={age_s} idle={idle_s} flags={session.flags} db={session.database} {subscribed} "
             f"multi={len(session.queued.commands) if session.queued else -1} "
             f"qbuf={asked} qbuf-free={room} argv-mem=0 "  # redis-py 5 wants them all
             f"multi-mem={session.queued.size_bytes if session.queued else 0} rbs={reply_room} rbp={unread} "
@@ -344,6 +356,10 @@ class Sessions:
         if switch is None:
             return _error("syntax_error")
         session.no_touch = switch
+        return OK
+
+    def client_capa(self, session: Session, args: list[bytes]) -> Reply:
+        session.can_redirect |= b"redirect" in map(bytes.lower, args[2:])
         return OK
 
     def client_help(self, _session: Session, _args: list[bytes]) -> Reply:
@@ -473,5 +489,5 @@ _ANSWERS: Final[dict[int, Answer]] = {
     47: Sessions.client_no_touch,
     48: Sessions.client_setinfo,
     49: Sessions.client_setname,
-    50: lambda *_: OK,  # CLIENT CAPA: a node sends nothing that needs one
+    50: Sessions.client_capa,
 }

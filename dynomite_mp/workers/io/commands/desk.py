@@ -26,6 +26,7 @@ from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.clients import Clients
 from dynomite_mp.workers.io.commands.cluster_mode import ClusterCommands
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
+from dynomite_mp.workers.io.commands.element_scans import ElementScans
 from dynomite_mp.workers.io.commands.execution import Execution
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.info import Info
@@ -92,6 +93,7 @@ class Desk:
             **scripts.handlers,
             **self._transactions.handlers,
             **Keyspace(reach, sessions).handlers,
+            **ElementScans(reach).handlers,
             **Clients(reach, sessions).handlers,
             **self._administration.handlers,
             "reset": self._reset,

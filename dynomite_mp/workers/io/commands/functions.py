@@ -63,8 +63,16 @@ class Functions:
         if self._reach.is_alone or self._reach.conversations.has_older_nodes or words[0].lower() == b"fcall_ro":
             return words
         function = self._functions.get(words[1].lower())
-        text = script_of(*function) if function and words[2].isdigit() else b""
+        text = script_of(*function) if function and words[2].isdigit() and b"no-writes" not in function[2] else b""
         return [b"EVAL", text, *words[2:]] if text and noting(text) else words
+
+    def as_any_script(self, words: list[bytes]) -> list[bytes]:
+        """Turn FCALL or FCALL_RO into a script even if it only reads. A call that the datastore will refuse is kept."""
+        function, is_read_only = self._functions.get(words[1].lower()), words[0].lower() == b"fcall_ro"
+        if function is None or not words[2].isdigit() or (is_read_only and b"no-writes" not in function[2]):
+            return words
+        text = script_of(*function)
+        return [b"EVAL_RO" if is_read_only else b"EVAL", text, *words[2:]] if text else words
 
     async def says_no_writes(self, name: bytes) -> bool:
         """As the own datastore has it now."""

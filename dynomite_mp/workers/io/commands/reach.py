@@ -7,8 +7,10 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.cluster.places import place_of
+from dynomite_mp.cluster.token import hash_key, tagged
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config.reading import Config
+from dynomite_mp.enums import ClusterMode
 from dynomite_mp.proto.redis import units
 from dynomite_mp.proto.redis.commands import command_of
 from dynomite_mp.proto.redis.databases import anchor, named
@@ -110,13 +112,32 @@ class Reach:
                 break
         return reply
 
-    async def ask_all(self, word: str, protocol: int, database: int, options: list[bytes]) -> bytes:
-        """What the replication process finds out from the nodes (replication.all_nodes), as the reply."""
+    async def ask_all(
+        self, word: str, protocol: int, database: int, options: list[bytes], name: bytes | None = None
+    ) -> bytes:
+        """Let the replication process ask the nodes (replication.all_nodes), and return the reply for the client.
+
+        It asks only replicas of the key `name`, if that is given, or else of the database, if that is not 0.
+        """
         if database and self.conversations.has_older_nodes:
             return error_line("older_nodes")
+        name = anchor(database) if database else name
+        token = None if name is None else self._token_of(name)
         reply: asyncio.Future[bytes] = self.loop.create_future()
-        self.hearing.call((word, protocol, database, options), ANSWER_S, reply.set_result)
+        self.hearing.call((word, protocol, database, options, token), ANSWER_S, reply.set_result)
         return await reply or error_line("call_lost")
+
+    def _token_of(self, name: bytes) -> int | None:
+        """Return None for a key with an empty hash tag that stays at the node that was asked."""
+        config = self.config
+        hashed = tagged(name, config.hash_tag)
+        has_owner = hashed or not name or config.replicate_empty_tags or config.cluster_mode is ClusterMode.SLOTS
+        return hash_key(config.hash, hashed) if has_owner else None
+
+    @property
+    def marks_cursors(self) -> bool:
+        """Whether cursors of HSCAN, SSCAN and ZSCAN name their datastore (proto.redis.element_cursors)."""
+        return not (self.is_alone or self.conversations.has_older_nodes)
 
     @staticmethod
     def keys_of(session: Session, asked: bytes) -> list[bytes]:

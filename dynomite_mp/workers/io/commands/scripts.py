@@ -9,10 +9,12 @@ What it is not: what a script has written finds execution.
 from collections import OrderedDict
 from typing import Final
 
+from dynomite_mp.enums import ClusterMode
 from dynomite_mp.proto.dnode.questions import ALL_NODES
 from dynomite_mp.proto.redis import script_rights, units
 from dynomite_mp.proto.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.script_guard import guarded, needs_guard
 from dynomite_mp.proto.redis.script_notes import name_of, says_no_writes
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.functions import Functions
@@ -66,7 +68,22 @@ class Scripts:
         words = await self.with_text(words)
         return words[0].lower() == b"eval" and says_no_writes(words[1])
 
-    def for_unit(self, session: Session, words: list[bytes]) -> bytes:
+    def for_unit(self, session: Session, words: list[bytes], database: int) -> bytes:
+        """Return the request for a script in a transaction, or an error."""
+        return self._with_rights(session, self._guarded(words, database))
+
+    def _guarded(self, words: list[bytes], database: int) -> list[bytes]:
+        """Add the guard (proto.redis.script_guard) to a script or function that needs it. Otherwise return `words`."""
+        config = self._reach.config
+        # With slots, KEYS and SCAN are about one node outside scripts too, as in Redis Cluster.
+        if self._reach.has_one_owner or config.cluster_mode is ClusterMode.SLOTS:
+            return words
+        script = self._functions.as_any_script(words) if words[0].lower().startswith(b"fcall") else words
+        if script[0].lower() not in (b"eval", b"eval_ro") or not needs_guard(script[1], script[3:], database):
+            return words
+        return [script[0], guarded(script[1], database, config.hash_tag or b""), *script[2:]]
+
+    def _with_rights(self, session: Session, words: list[bytes]) -> bytes:
         """Its request, with the rights of the client; or an error."""
         if session.user is None:  # it was deleted meanwhile
             return error_line("no_auth")
@@ -80,7 +97,7 @@ class Scripts:
         return not ((session.user and session.user.may_all) or self._reach.config.acl_unchecked_scripts)
 
     async def _run_limited(self, session: Session, words: list[bytes]) -> bytes:
-        asked = self.for_unit(session, words)
+        asked = self._with_rights(session, words)
         if is_error(asked):
             return asked
         keys = self._reach.keys_of(session, request(*words))
@@ -99,12 +116,13 @@ class Scripts:
 
     def _by_text(self, session: Session, words: list[bytes]) -> Verdict:
         self.keep(words[1])
-        return self._run(session, words)
+        checked = self._guarded(words, session.database)
+        return self._run(session, checked) or (None if checked is words else Instead(request(*checked)))
 
     def _call(self, session: Session, words: list[bytes]) -> Verdict:
         if not self._functions.is_known:
             return Later(self._find_and_run(session, words))
-        words = self._functions.as_script(words)
+        words = self._guarded(self._functions.as_script(words), session.database)
         return self._run(session, words) or Instead(request(*words))
 
     def _by_name(self, session: Session, words: list[bytes]) -> Verdict:
@@ -112,11 +130,11 @@ class Scripts:
         if name not in self._texts:
             return Later(self._find_and_run(session, words))
         self._texts.move_to_end(name)
-        words = [WITH_TEXT[words[0].lower()], self._texts[name], *words[2:]]
+        words = self._guarded([WITH_TEXT[words[0].lower()], self._texts[name], *words[2:]], session.database)
         return self._run(session, words) or Instead(request(*words))
 
     async def _find_and_run(self, session: Session, words: list[bytes]) -> bytes:
-        words = await self.with_text(words)
+        words = self._guarded(await self.with_text(words), session.database)
         later = self._run(session, words)
         return await (later.task if later else self._reach.ask(session, *words))
 

@@ -18,6 +18,7 @@ from dynomite_mp import enums
 from dynomite_mp.proto.redis import expiry, units
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import anchor, named
+from dynomite_mp.proto.redis.element_cursors import ELEMENT_SCANS, cursor_of, restarting
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.key_specs import Described
 from dynomite_mp.proto.redis.refusals import distinct
@@ -185,7 +186,8 @@ class Transactions:
             return no_array(session.protocol) if refusal in NULLS else units.aborted(refusal)
         pieces: dict[int, list[bytes]] = {}
         for (place, _), reply in sorted(replies.items()):
-            pieces.setdefault(place, []).append(reply)
+            is_scan = place >= 0 and queued.commands[place][0].name in ELEMENT_SCANS and self._reach.marks_cursors
+            pieces.setdefault(place, []).append(restarting(reply) if is_scan else reply)
         each = [
             units.joined(row, pieces[place]) if place in pieces else await self._reply_to(session, row, words)
             for place, (row, words) in enumerate(queued.commands)
@@ -203,7 +205,7 @@ class Transactions:
                 self._scripts.keep(words[1 if row.name == "eval" else 2])
             asked = request(*(whole := await self._scripts.with_text(words)))
             names = self._names_of(row, asked, database)
-            if row.resp3_shape == "script" and is_error(asked := self._scripts.for_unit(session, whole)):
+            if row.resp3_shape == "script" and is_error(asked := self._scripts.for_unit(session, whole, database)):
                 return asked
             if names is None:
                 of_all_keys = of_all_keys or (words[0] if row.name in OF_ALL_KEYS else b"")
@@ -229,6 +231,8 @@ class Transactions:
         reach = self._reach
         if row.access == "none" and not (row.refusal and reach.is_alone and reach.config.admin_commands):
             return None
+        if row.name in ELEMENT_SCANS and reach.marks_cursors and cursor_of(units.words_of(asked)[2]) != 0:
+            return None  # the cursor says which datastore has the next page
         if isinstance(row, Described):
             return [named(database, key) for key in row.keys_of(units.words_of(asked))] or [anchor(database)]
         found = frame_keys(asked)
