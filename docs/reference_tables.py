@@ -13,7 +13,7 @@ import click
 
 from dynomite_mp import cli
 from dynomite_mp.config.settings_text import describe_markdown
-from dynomite_mp.errors import WIRE_ERRORS, Fate, WireError
+from dynomite_mp.errors import RETIRED_ERRORS, WIRE_ERRORS, Fate, WireError
 from dynomite_mp.figures.metrics import MetricsInput, SlabCollector
 from dynomite_mp.figures.node import NodeFigures, NodeIdentity
 from dynomite_mp.ipc.counter_table import histogram_names
@@ -40,12 +40,13 @@ def metrics() -> str:
     node = NodeFigures(NodeIdentity(), commands=(1,) * (MOST_COMMANDS + 1))
     histograms = dict.fromkeys(histogram_names(), HistogramValues((0,) * HISTOGRAM_BUCKETS, 0, 0))
     families = SlabCollector(lambda: MetricsInput(node, histograms, {}, {}, 0)).collect()
-    rows = []
+    entries = {}
     for family in families:
         name = family.name + "_total" * (family.type == "counter")
         labels = ", ".join(family._labelnames)  # type: ignore[attr-defined]
-        rows.append((f"`{name}`", family.type, labels, sentence(family.documentation)))
-    return table(("Metric", "Type", "Labels", "Meaning"), sorted(rows))
+        kind = f"{family.type}, by {labels}" if labels else family.type
+        entries[name] = f"`{name}` ({kind})\n: {sentence(family.documentation)}.\n\n"
+    return "".join(entries[name] for name in sorted(entries))
 
 
 def outcome(error: WireError) -> str:
@@ -58,7 +59,8 @@ def errors() -> str:
     """List each distinct error text once, with the names of the rows that share it."""
     by_text: dict[str, list[WireError]] = defaultdict(list)
     for error in WIRE_ERRORS.values():
-        by_text[error.text[1:]].append(error)
+        if error.name not in RETIRED_ERRORS:
+            by_text[error.text[1:]].append(error)
     rows = []
     for text, same in sorted(by_text.items()):
         closes = "; the connection is closed" * same[0].closes

@@ -319,6 +319,14 @@ WIRE_ERRORS: Mapping[str, WireError] = MappingProxyType(_build())
 WIRE_ERRORS_BY_CODE: tuple[WireError, ...] = tuple(WIRE_ERRORS.values())
 """The same rows; row i has code i + 1."""
 
+RETIRED_ERRORS = frozenset(
+    {
+        *("transactions_not_built", "pubsub_not_built", "keyspace_not_built", "client_admin_not_built"),
+        *("overloaded", "ring_full", "not_from_this_side", "behind_refusal"),
+    }
+)
+"""Rows that no node sends. They keep their released names and codes, and the manual leaves them out."""
+
 
 def wire_error_of_c_text(line: bytes) -> WireError | None:
     """The row of a reply line that a C node sends for failures of its own, else None (a datastore's error)."""

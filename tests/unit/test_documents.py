@@ -9,7 +9,7 @@ import pytest
 from docs import reference_tables
 from dynomite_mp import __version__
 from dynomite_mp.config.settings import SETTINGS
-from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.errors import RETIRED_ERRORS, WIRE_ERRORS
 from dynomite_mp.figures.metrics import METRICS, SCALES
 from dynomite_mp.ipc import counter_table
 from dynomite_mp.workers.admin.routes import ROUTES
@@ -32,7 +32,7 @@ def test_links_and_files_that_are_named_exist():
     [
         ("reference/settings.md", [f"`{key}`" for key in SETTINGS]),
         ("reference/metrics.md", [f"`dynomite_mp_{name}" for name in [*METRICS.values(), "memcached_requests_total"]]),
-        ("reference/errors.md", list(WIRE_ERRORS)),
+        ("reference/errors.md", sorted(WIRE_ERRORS.keys() - RETIRED_ERRORS)),
         ("reference/command-line.md", ["## dynomite-mp start", "## dynomite-mp cluster up", "--daemonize"]),
         ("cluster.md", [route.path.partition("{")[0] for route in ROUTES]),
     ],
@@ -48,6 +48,25 @@ def test_the_command_reference_says_where_a_command_runs():
     assert where["GET"].startswith("Read") and where["SETEX"].startswith("Overwrite")
     assert where["INCR"] == where["LPUSH"] == "Write: the key's leader."
     assert "admin_commands" in where["CONFIG SET"] and "admin_commands" in where["MIGRATE"]
+
+
+def test_the_errors_that_troubleshooting_explains_exist():
+    errors = (ROOT / "docs/troubleshooting.md").read_text().partition("\n## ")[2].partition("## A node does not")[0]
+    quoted = re.findall(r"^(?:###|\|) `(.+?)`", errors, re.MULTILINE)
+    reference = reference_tables.errors()
+    assert quoted and [text for text in quoted if text not in reference] == []
+
+
+def test_the_metrics_that_monitoring_names_exist():
+    named = set(re.findall(r"dynomite_mp_\w+", (ROOT / "docs/monitoring.md").read_text()))
+    reference = reference_tables.metrics()
+    assert named and [name for name in named if f"`{name.removesuffix('_bucket')}`" not in reference] == []
+
+
+def test_no_retired_error_is_sent():
+    sources = [path for suffix in ("py", "pyx") for path in (ROOT / "dynomite_mp").rglob(f"*.{suffix}")]
+    used = re.compile(rf"[\"@:]({'|'.join(RETIRED_ERRORS)})\b")
+    assert [path.name for path in sources if used.search(path.read_text())] == ["errors.py"]
 
 
 def test_the_package_and_the_program_have_one_version():
