@@ -44,6 +44,12 @@ $(VENV)/.test-installed: $(VENV)/.venv-made pyproject.toml
 	$(PIP) install --quiet --group test
 	@touch $@
 
+# The client supports a range of redis-py versions. Its tests run with both ends of that range.
+OLDEST_REDIS_PY := $(VENV)/oldest-redis-py
+$(OLDEST_REDIS_PY)/.installed: $(VENV)/.venv-made
+	$(PIP) install --quiet --no-deps --upgrade --target $(OLDEST_REDIS_PY) redis==5.2.0
+	@touch $@
+
 $(VENV)/.lint-installed: $(VENV)/.venv-made pyproject.toml
 	$(PIP) install --quiet --group lint
 	@touch $@
@@ -80,9 +86,10 @@ run: build $(addprefix $(VENV)/.engine-,$(filter-out valkey,$(ENGINE))) ## start
 # ---- tests -----------------------------------------------------------------------------------------------------------
 
 .PHONY: test
-test: build $(VENV)/.test-installed $(VENV)/.servers ## all tests; installs redis-server and memcached when root
+test: build $(VENV)/.test-installed $(OLDEST_REDIS_PY)/.installed $(VENV)/.servers ## all tests; installs redis-server and memcached when root
 	@$(PY) -m compileall -q -x '/test_|programs_as_written' tests
 	$(PYTEST) -q -n 2 --dist worksteal tests/test_*.py $(wildcard tests/unit tests/property tests/kit/tests tests/stress)
+	PYTHONPATH=$(OLDEST_REDIS_PY) $(PYTEST) -q -n 2 --dist worksteal tests/unit/client
 	$(PYTEST) -q -n 4 --dist worksteal tests/e2e  # they wait more than they work; neighbours share a cluster
 
 .PHONY: accept

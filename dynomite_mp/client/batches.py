@@ -26,6 +26,7 @@ from dynomite_mp.client.errors import (
     fate_of,
 )
 from dynomite_mp.client.pool import HostPool, Lease
+from dynomite_mp.client.redis_versions import allows_retry, retries_of
 from dynomite_mp.client.ring import Replicas
 from dynomite_mp.client.runtime import Meanwhile, nothing
 from dynomite_mp.client.shapes import Args, Shape, text_of
@@ -271,7 +272,7 @@ class Batches:
 
     def _may_go_again(self, request: Request, is_open: bool, may_resend: bool) -> bool:
         config = self._config
-        if config.retry.is_retryable is not None and not config.retry.is_retryable(request.result):
+        if not allows_retry(config.retry, request.result):
             return False
         if not is_open:
             return True
@@ -280,7 +281,7 @@ class Batches:
         return config.retry_writes == "always" or request.shape.is_repeatable(request.args)
 
     async def _back_off(self, failed: list[tuple[Lane, Exception]]) -> None:
-        retries = self._config.retry.get_retries()
+        retries = retries_of(self._config.retry)
         for lane, problem in failed:
             if 0 <= retries < lane.failures:
                 # What stands behind the failed ones has not left, whatever has become of those.

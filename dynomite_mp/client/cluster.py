@@ -19,6 +19,7 @@ from dynomite_mp.client.errors import LOGIN, TRANSPORT, DynoConnectError, NoAvai
 from dynomite_mp.client.health import State
 from dynomite_mp.client.hosts import Host, Topology
 from dynomite_mp.client.pool import Connect, HostPool
+from dynomite_mp.client.redis_versions import retries_of
 from dynomite_mp.client.ring import Rack, Ring
 from dynomite_mp.client.runtime import Runtime
 from dynomite_mp.client.stats import Stats
@@ -81,7 +82,7 @@ class Cluster:
     async def waits_after(self, failures: int) -> bool:
         """Whether there is another attempt; if so, after its back-off."""
         retry = self.config.retry
-        if 0 <= retry.get_retries() < failures:
+        if 0 <= retries_of(retry) < failures:
             return False
         if failures == 1:
             retry._backoff.reset()

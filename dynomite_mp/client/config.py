@@ -6,9 +6,10 @@ from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, Literal, Self, get_args
 from urllib.parse import urlsplit
 
-from redis.backoff import ExponentialWithJitterBackoff, NoBackoff
+from redis.asyncio.retry import Retry as AsyncRetry
+from redis.backoff import FullJitterBackoff, NoBackoff
 from redis.connection import parse_url
-from redis.retry import AbstractRetry, Retry
+from redis.retry import Retry
 
 from dynomite_mp.client.calls import Interceptor
 from dynomite_mp.client.hosts import CLIENT_PORT, Host
@@ -22,7 +23,7 @@ OtherDatacenters = Literal["never", "reads", "always"]
 
 
 def _usual_retry() -> Retry:
-    return Retry(ExponentialWithJitterBackoff(cap=0.25, base=0.005), 5)
+    return Retry(FullJitterBackoff(cap=0.25, base=0.005), 5)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,7 +54,7 @@ class DynoConfig:
     error_window_s: float = 10.0
     max_failovers: int = 3
     other_datacenters: OtherDatacenters = "reads"
-    retry: AbstractRetry[Any] = field(default_factory=_usual_retry)
+    retry: Retry | AsyncRetry = field(default_factory=_usual_retry)
     retry_writes: RetryWrites = "idempotent"
     batch_commands: int = 1000
     consistency: str = ""

@@ -64,6 +64,8 @@ class Discovery:
             if not (self._listed or self._config.seeds):
                 raise NoAvailableHostsError(f"the supplier gives no hosts: {problem!r}") from problem
             log.warning("the supplier gives no hosts: %r; going on with those that are known", problem)
+        if not (self._listed or self._config.seeds):
+            raise NoAvailableHostsError("the supplier lists no hosts; check the name of the service and the ACL token")
         return self._listed
 
     async def _ask(self, host: Host) -> Topology | None:

@@ -65,6 +65,23 @@ class MemcacheLine:
             raise redis.ConnectionError(f"{self._client.server}: {problem!r}") from problem
 
 
+def _with_gat(library_client: type[Any]) -> type[Any]:
+    """Add gat and gats to pymemcache's Client, which does not have them in version 4.0."""
+
+    class Client(library_client):  # type: ignore[misc]
+        def gat(self, key: Key, expire: int = 0, default: Any = None) -> Any:
+            return self._get_and_touch(b"gat", key, expire).get(key, default)
+
+        def gats(self, key: Key, expire: int = 0, default: Any = None, cas_default: Any = None) -> Any:
+            return self._get_and_touch(b"gats", key, expire).get(key, (default, cas_default))
+
+        def _get_and_touch(self, verb: bytes, key: Key, expire: int) -> Any:
+            command = b"%b %b" % (verb, self._check_integer(expire, "expire"))
+            return self._fetch_cmd(command, [key], verb == b"gats", key_prefix=self.key_prefix)
+
+    return library_client if hasattr(library_client, "gat") else Client
+
+
 def _keyed(method: str) -> Callable[..., Any]:
     def call(self: "DynoMemcache", key: Key, *args: Any, **options: Any) -> Any:
         return self._call(method, key, *args, **options)
@@ -88,9 +105,10 @@ class DynoMemcache:
             raise DynoUnsupportedError("ignore_exc would hide what fails over, and memcached's levels are the nodes'")
         timeouts = {"timeout": config.socket_timeout, "connect_timeout": config.socket_connect_timeout}
         options = {"default_noreply": False, "no_delay": True, **timeouts, **options}
-        prefix = Client((host, 0), **options).key_prefix
-        self._cluster = Cluster(config, lambda *at: MemcacheLine(Client(at, **options), exceptions), Threads)
-        self._gateway = Gateway(self._cluster, MemcachePlans(prefix, config.connect_to_datastore))
+        kind = _with_gat(Client)
+        self._template = kind((host, 0), **options)  # never connects
+        self._cluster = Cluster(config, lambda *at: MemcacheLine(kind(at, **options), exceptions), Threads)
+        self._gateway = Gateway(self._cluster, MemcachePlans(self._template.key_prefix, config.connect_to_datastore))
         weakref.finalize(self, self._cluster.stop)
 
     @classmethod
@@ -105,13 +123,28 @@ class DynoMemcache:
 
     def set_many(self, values: Mapping[Key, Any], *args: Any, **options: Any) -> list[Key]:
         """The keys that were not stored."""
+        self._checked(values)
         return list(self._call("set_many", values, *args, **options))
 
     def delete_many(self, keys: Iterable[Key], *args: Any, **options: Any) -> bool:
-        return bool(self._call("delete_many", list(keys), *args, **options))
+        return bool(self._call("delete_many", self._checked(keys), *args, **options))
 
-    def flush_all(self, delay: int = 0) -> bool:
-        return bool(self._call("flush_all", delay=delay))
+    def flush_all(self, delay: int = 0, noreply: bool | None = None) -> bool:
+        return bool(self._call("flush_all", delay=delay, noreply=noreply))
+
+    def check_key(self, key: Key, key_prefix: bytes) -> bytes:
+        return bytes(self._template.check_key(key, key_prefix))
+
+    def __getitem__(self, key: Key) -> Any:
+        if (value := self.get(key)) is None:
+            raise KeyError(key)
+        return value
+
+    def __setitem__(self, key: Key, value: Any) -> None:
+        self.set(key, value)
+
+    def __delitem__(self, key: Key) -> None:
+        self.delete(key)
 
     def version(self) -> bytes:
         return bytes(self._call("version"))
@@ -138,6 +171,13 @@ class DynoMemcache:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def _checked(self, keys: Iterable[Key]) -> list[Key]:
+        """Validate all keys before any host is sent its share, so that a bad key leaves nothing half written."""
+        found = list(keys)
+        for key in found:
+            self.check_key(key, self._template.key_prefix)
+        return found
+
     def _call(self, *args: Any, **options: Any) -> Any:
         return finish(self._gateway.one(args, options, None))
 
@@ -145,3 +185,4 @@ class DynoMemcache:
     set, add, replace, cas, delete = map(_keyed, ("set", "add", "replace", "cas", "delete"))
     append, prepend, incr, decr = map(_keyed, ("append", "prepend", "incr", "decr"))
     get_multi, set_multi, delete_multi = get_many, set_many, delete_many
+    quit = disconnect_all = close

@@ -74,8 +74,10 @@ class MemcachePlans:
         keys = (key for args, _ in commands for key in SHAPES[args[0]].keys_in(args))
         return next((self._of_key(ring, key) for key in keys), None) or ring.of_any()
 
-    def _of_key(self, ring: Ring, key: str | bytes) -> Replicas:
-        return ring.of_key(self._prefix + (key.encode() if isinstance(key, str) else key))
+    def _of_key(self, ring: Ring, key: object) -> Replicas:
+        if not isinstance(key, str | bytes):
+            return ring.of_any()  # the library will refuse it with its own error
+        return ring.of_key(self._prefix + (key.encode(errors="replace") if isinstance(key, str) else key))
 
 
 def _in_order(keys: Args, shares: list[Any], replies: list[Any]) -> tuple[Any, ...]:

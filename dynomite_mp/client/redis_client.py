@@ -18,6 +18,7 @@ from dynomite_mp.client.health import State
 from dynomite_mp.client.hosts import Host
 from dynomite_mp.client.pool import Asked, Lease
 from dynomite_mp.client.redis_plans import RedisPlans
+from dynomite_mp.client.redis_versions import CONNECT_HOOK, MAJOR, is_connected, reconnect_options
 from dynomite_mp.client.roaming import Roaming
 from dynomite_mp.client.runtime import Threads, finish
 
@@ -39,7 +40,7 @@ class RedisLine:
 
     async def is_stale(self) -> bool:
         try:
-            return not self.connection.is_connected or bool(self.connection.can_read())
+            return not is_connected(self.connection) or bool(self.connection.can_read())
         except TRANSPORT:
             return True
 
@@ -72,12 +73,29 @@ def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type
         async def _connect_there(self) -> Any:
             return super()._connect()
 
-        def on_connect_check_health(self, check_health: bool = True) -> None:
-            super().on_connect_check_health(check_health)
+        def _log_in(self, *args: Any, **options: Any) -> None:
+            getattr(super(), CONNECT_HOOK)(*args, **options)
             if consistency:
                 self.send_command("DYNO_CONFIG:CONN_CONSISTENCY", consistency, check_health=False)
                 self.read_response()
 
+        if MAJOR < 8:  # a subscription of these versions does not reconnect on request
+
+            def _leave_drained_host(self) -> None:
+                if self._connect_callbacks and roaming.must_move(self):
+                    self.disconnect()
+                    self.connect()
+
+            def can_read(self, *args: Any, **options: Any) -> Any:
+                self._leave_drained_host()
+                return super().can_read(*args, **options)
+
+            def read_response(self, *args: Any, **options: Any) -> Any:
+                if options.get("push_request"):
+                    self._leave_drained_host()
+                return super().read_response(*args, **options)
+
+    setattr(RoamingConnection, CONNECT_HOOK, RoamingConnection._log_in)
     return RoamingConnection
 
 
@@ -95,8 +113,9 @@ class DynoPool(redis.ConnectionPool):
             return RedisLine(connection_class(host=host, port=port, **of_lines), config.consistency)
 
         self.cluster = Cluster(config, connect, Threads)
-        kind = _roaming(connection_class, Roaming(self.cluster, database), config.consistency)
-        super().__init__(kind, config.max_connections, retry=config.retry, **options)
+        self._roaming = Roaming(self.cluster, database)
+        kind = _roaming(connection_class, self._roaming, config.consistency)
+        super().__init__(kind, config.max_connections, retry=config.retry, **options | reconnect_options())
         self.plans = RedisPlans(self.get_encoder(), database, config.connect_to_datastore)
         self.gateway = Gateway(self.cluster, self.plans)
         self.leases: dict[Any, Lease] = {}
@@ -108,8 +127,10 @@ class DynoPool(redis.ConnectionPool):
 
     def release(self, connection: Any) -> None:
         if lease := self.leases.pop(connection, None):
-            finish(lease.pool.give_back(lease, connection.is_connected))
+            finish(lease.pool.give_back(lease, is_connected(connection)))
         else:
+            if self._roaming.must_move(connection):
+                connection.disconnect()
             super().release(connection)
 
     def disconnect(self, inuse_connections: bool = True) -> None:

@@ -3,15 +3,13 @@
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from redis.maint_notifications import MaintNotificationsConfig
-
 from dynomite_mp.client.calls import Command
 from dynomite_mp.client.config import SETTINGS, DynoConfig
 from dynomite_mp.client.errors import DynoUnsupportedError
 from dynomite_mp.client.hosts import CLIENT_PORT
 from dynomite_mp.client.pool import Asked
+from dynomite_mp.client.redis_versions import connection_options
 
-NO_MAINTENANCE: Final = MaintNotificationsConfig(enabled=False)  # redis-py would move connections to other hosts
 OF_THE_TEMPLATE: Final = ("maint_", "orig_", "maintenance_", "oss_cluster_")
 
 
@@ -33,7 +31,7 @@ def of_pool(pool: Any) -> dict[str, Any]:
 
 def of_connections(config: DynoConfig, options: dict[str, Any]) -> dict[str, Any]:
     timeouts = {"socket_timeout": config.socket_timeout, "socket_connect_timeout": config.socket_connect_timeout}
-    return options | timeouts | {"maint_notifications_config": NO_MAINTENANCE}
+    return options | timeouts | connection_options()
 
 
 def of_lines(options: dict[str, Any]) -> dict[str, Any]:

@@ -8,7 +8,9 @@ from typing import Any
 from dynomite_mp.client.batches import NOBODY
 from dynomite_mp.client.cluster import Cluster
 from dynomite_mp.client.errors import NoAvailableHostsError
+from dynomite_mp.client.health import State
 from dynomite_mp.client.pool import HostPool
+from dynomite_mp.client.redis_versions import MAJOR
 
 
 class Roaming:
@@ -16,9 +18,11 @@ class Roaming:
         self._cluster = cluster
         self._database = database
         self._places: weakref.WeakKeyDictionary[Any, HostPool] = weakref.WeakKeyDictionary()
-        cluster.on_drain = self._leave
+        if MAJOR >= 8:
+            cluster.on_drain = self._leave
 
     async def connect(self, connection: Any, connect_there: Callable[[], Awaitable[Any]]) -> Any:
+        self._places.pop(connection, None)
         ring = await self._cluster.ring()
         replicas = ring.of_database(self._database) if self._database else ring.of_any()
         tried: set[HostPool] = set()
@@ -35,6 +39,11 @@ class Roaming:
                 self._places[connection] = pool
                 return made
         raise problem
+
+    def must_move(self, connection: Any) -> bool:
+        """Return whether the host of this connection is being drained."""
+        pool = self._places.get(connection)
+        return pool is not None and pool.state is State.DRAINING
 
     def _leave(self, drained: HostPool) -> None:
         for connection, pool in list(self._places.items()):

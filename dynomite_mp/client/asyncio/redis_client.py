@@ -22,6 +22,7 @@ from dynomite_mp.client.health import State
 from dynomite_mp.client.hosts import Host
 from dynomite_mp.client.pool import Asked, Lease
 from dynomite_mp.client.redis_plans import RedisPlans
+from dynomite_mp.client.redis_versions import CONNECT_HOOK, can_read, reconnect_options, retries_of
 from dynomite_mp.client.roaming import Roaming
 
 
@@ -43,7 +44,7 @@ class RedisLine:
 
     async def is_stale(self) -> bool:
         try:
-            return not self.connection.is_connected or bool(await self.connection.can_read())
+            return not self.connection.is_connected or await can_read(self.connection)
         except TRANSPORT:
             return True
 
@@ -83,12 +84,19 @@ def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type
         async def _connect(self) -> None:
             await roaming.connect(self, super()._connect)
 
-        async def on_connect_check_health(self, check_health: bool = True) -> None:
-            await super().on_connect_check_health(check_health)
+        async def _log_in(self, *args: Any, **options: Any) -> None:
+            await getattr(super(), CONNECT_HOOK)(*args, **options)
             if consistency:
                 await self.send_command("DYNO_CONFIG:CONN_CONSISTENCY", consistency, check_health=False)
                 await self.read_response()
 
+        async def read_response(self, *args: Any, **options: Any) -> Any:
+            if options.get("push_request") and roaming.must_move(self):  # only a subscription asks for pushes
+                await self.disconnect()
+                await self.connect()
+            return await super().read_response(*args, **options)
+
+    setattr(RoamingConnection, CONNECT_HOOK, RoamingConnection._log_in)
     return RoamingConnection
 
 
@@ -107,9 +115,10 @@ class DynoPool(redis.asyncio.ConnectionPool):
             return RedisLine(connection_class(host=host, port=port, **of_lines), config)
 
         self.cluster = Cluster(config, connect, Tasks)
-        kind = _roaming(connection_class, Roaming(self.cluster, database), config.consistency)
-        retry = Retry(config.retry._backoff, config.retry.get_retries())  # the setting may be of either kind
-        super().__init__(kind, config.max_connections, retry=retry, **options)
+        self._roaming = Roaming(self.cluster, database)
+        kind = _roaming(connection_class, self._roaming, config.consistency)
+        retry = Retry(config.retry._backoff, retries_of(config.retry))  # the setting may be of either kind
+        super().__init__(kind, config.max_connections, retry=retry, **options | reconnect_options())
         self.plans = RedisPlans(self.get_encoder(), database, config.connect_to_datastore)
         self.gateway = Gateway(self.cluster, self.plans)
         self.leases: dict[Any, Lease] = {}
@@ -123,6 +132,8 @@ class DynoPool(redis.asyncio.ConnectionPool):
         if lease := self.leases.pop(connection, None):
             await lease.pool.give_back(lease, connection.is_connected)
         else:
+            if self._roaming.must_move(connection):
+                await connection.disconnect()
             await super().release(connection)
 
     async def disconnect(self, inuse_connections: bool = True) -> None:

@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from dynomite_mp.client import DynoConfig, DynoRedis, Host, State
 from dynomite_mp.client.config import options_of_url
 from dynomite_mp.client.hosts import described
+from dynomite_mp.client.redis_versions import retries_of
 from dynomite_mp.client.suppliers import ConsulHosts, DnsHosts, EurekaHosts, FileHosts, StaticHosts
 from tests.unit.client.played_nodes import CLOSE, pages
 
@@ -162,14 +163,15 @@ def test_dyno_18_tls_goes_to_the_secure_port(played, connect, tmp_path):
 def test_the_ways_to_write_settings():
     found = options_of_url("dyno://u:p%40@h1,[::1]:7/2?rack=r1&dc=dc1&max_failovers=1&token_aware=no&protocol=2")
     own = {"rack": "r1", "datacenter": "dc1", "max_failovers": 1, "token_aware": False, "seeds": ["h1:8102", "[::1]:7"]}
-    assert found == {"username": "u", "password": "p@", "db": 2, "protocol": 2, **own}
+    assert int(found.pop("protocol")) == 2  # redis-py 5 leaves it a string
+    assert found == {"username": "u", "password": "p@", "db": 2, **own}
     assert options_of_url("redis://h")["seeds"] == ["h:6379"]
     config = DynoConfig.from_env({"EC2_AVAILABILITY_ZONE": "z", "DYNO_SEEDS": "a,b:1", "DYNO_REFRESH_S": "2"})
     assert (config.rack, config.seeds, config.refresh_s) == ("z", ("a", "b:1"), 2.0)
     given = {"connection.maxConnsPerHost": 7, "connection.socketTimeout": "250", "retryPolicy": "RetryNTimes:2:true"}
     given |= {"compressionStrategy": "THRESHOLD", "config.lock.votingSize": 3}
     config = DynoConfig.from_properties({f"dyno.shop.{key}": value for key, value in given.items()}, "shop")
-    assert (config.max_connections, config.socket_timeout, config.retry.get_retries()) == (7, 0.25, 2)
+    assert (config.max_connections, config.socket_timeout, retries_of(config.retry)) == (7, 0.25, 2)
     made = DynoRedis("h", 9, 3, config=config, max_connections=8).connection_pool
     assert (made.config.seeds, made.config.max_connections, made.config.socket_timeout) == (("h:9",), 8, 0.25)
     assert (made.connection_kwargs["db"], len(made.config.interceptors)) == (3, 1)

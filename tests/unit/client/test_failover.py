@@ -224,7 +224,7 @@ def test_a_node_in_standby_is_left_until_it_is_back(played, connect):
 
 
 def test_dyno_9_a_host_that_hangs_holds_up_no_refresh(played, connect):
-    client, own = connect(), played.owners("k")[0]
+    client, own = connect(protocol=3), played.owners("k")[0]
     client.ping()
     own.stop()
     client.get("k")
@@ -243,6 +243,22 @@ def test_a_connection_that_is_kept_finds_another_host(played, connect):
     (first,) = wait_for(played.asked, 10, "the subscription")
     first.stop()
     wait_for(lambda: (subscriber.parse_response(block=False), played.asked())[1], 10, "the subscription elsewhere")
+    subscriber.reset() if isinstance(subscriber, redis.client.PubSub) else subscriber.aclose()
+
+
+def test_a_subscription_leaves_a_drained_host_and_keeps_its_level(played, connect):
+    client = connect(consistency="DC_QUORUM")
+    subscriber = client.pubsub()
+    subscriber.subscribe("news")
+    (first,) = wait_for(lambda: [node for node in played.nodes if [b"SUBSCRIBE", b"news"] in node.everything], 10)
+    assert client.drain(first.address)
+
+    def moved():
+        subscriber.parse_response(block=False)
+        return [node for node in played.nodes if node is not first and [b"SUBSCRIBE", b"news"] in node.everything]
+
+    (second,) = wait_for(moved, 10, "the subscription elsewhere")
+    assert [b"DYNO_CONFIG:CONN_CONSISTENCY", b"DC_QUORUM"] in second.everything
     subscriber.reset() if isinstance(subscriber, redis.client.PubSub) else subscriber.aclose()
 
 

@@ -1,0 +1,44 @@
+"""Hides the differences between redis-py 5.2 and redis-py 8 from the rest of the client."""
+
+import importlib
+from typing import Any, Final
+
+import redis
+
+MAJOR: Final = int(redis.__version__.partition(".")[0])
+CONNECT_HOOK: Final = "on_connect_check_health" if MAJOR >= 6 else "on_connect"
+"""The method of a connection that logs in and selects the database."""
+
+
+def connection_options() -> dict[str, Any]:
+    """Return the options that keep redis-py from moving a connection to another host on its own."""
+    if MAJOR < 7:
+        return {}
+    config = importlib.import_module("redis.maint_notifications").MaintNotificationsConfig
+    return {"maint_notifications_config": config(enabled=False)}
+
+
+def reconnect_options() -> dict[str, Any]:
+    """Return the options that make a subscription reconnect after an error, which is the default since redis-py 6."""
+    return {} if MAJOR >= 6 else {"retry_on_error": [redis.ConnectionError, redis.TimeoutError]}
+
+
+def retries_of(retry: Any) -> int:
+    """Return how often a Retry object allows a retry. A negative number means without limit."""
+    return int(retry._retries)
+
+
+def allows_retry(retry: Any, error: Exception) -> bool:
+    """Apply the `is_retryable` function of a Retry object, which only redis-py 8 has."""
+    is_retryable = getattr(retry, "is_retryable", None)
+    return is_retryable is None or bool(is_retryable(error))
+
+
+def is_connected(connection: Any) -> bool:
+    """Return whether a synchronous connection has a socket."""
+    return connection._sock is not None
+
+
+async def can_read(connection: Any) -> bool:
+    """Return whether an asyncio connection has unread data."""
+    return bool(await (connection.can_read() if MAJOR >= 8 else connection.can_read_destructive()))
