@@ -86,7 +86,7 @@ run: build $(addprefix $(VENV)/.engine-,$(filter-out valkey,$(ENGINE))) ## start
 # ---- tests -----------------------------------------------------------------------------------------------------------
 
 .PHONY: test
-test: build $(VENV)/.test-installed $(OLDEST_REDIS_PY)/.installed $(VENV)/.servers ## all tests; installs redis-server and memcached when root
+test: build $(VENV)/.test-installed $(OLDEST_REDIS_PY)/.installed $(VENV)/.servers ## all tests; installs redis-server, memcached and nftables when root
 	@$(PY) -m compileall -q -x '/test_|programs_as_written' tests
 	$(PYTEST) -q -n 2 --dist worksteal tests/test_*.py $(wildcard tests/unit tests/property tests/kit/tests tests/stress)
 	PYTHONPATH=$(OLDEST_REDIS_PY) $(PYTEST) -q -n 2 --dist worksteal tests/unit/client

@@ -18,11 +18,11 @@ from typing import Any
 
 from tests.bench import peers
 from tests.bench.peers import OTHER_TREE, Peer, PeerMissingError, environ_of_tree, first_line, node_command, other_tree
-from tests.kit.c_node import STORE_PORT, CNode, c_binary
+from tests.kit.c_node import CNode, c_binary
 from tests.kit.cluster import Cluster
 from tests.kit.load import process_tree
 from tests.kit.load.bare_store import BareStore
-from tests.kit.nodes import CLIENT_PORT, AddressBlock, Node, Nodes, seed_line
+from tests.kit.nodes import CLIENT_PORT, STORE_PORT, AddressBlock, Node, Nodes, seed_line
 
 TOKENS = 2**32
 QUIET_S = 0.05

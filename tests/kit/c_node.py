@@ -21,9 +21,8 @@ import psutil
 import pytest
 
 from tests.kit.load.bare_store import BareStore, die_with_parent
-from tests.kit.nodes import PEER_PORT, Node, Resp, conf_text, wait_for
+from tests.kit.nodes import PEER_PORT, STORE_PORT, Node, Resp, conf_text, wait_for
 
-STORE_PORT = 22122
 OUR_KEYS = {"data_dir", "runtime_dir", "io_workers", "datastore_persistence", "peer_silence_ms"}
 
 

@@ -1,4 +1,4 @@
-"""What the scripts about clusters share: starting one, who owns a key, what every replica holds.
+"""The cluster fixture: starts a cluster, knows who owns a key, and compares what the replicas hold.
 
     with running_cluster({"dc1": {"r1": "oo", "r2": "oc"}}) as cluster:      o: a node of ours, c: one of C Dynomite
         cluster.owners(b"key")                                               one node per rack of every datacenter
@@ -27,12 +27,24 @@ from dynomite_mp.enums import Role
 from dynomite_mp.ipc.slab import Slab
 from tests.kit.c_node import CNode
 from tests.kit.load.replies import uncounted
-from tests.kit.nodes import CLIENT_PORT, STATS_PORT, AddressBlock, Node, Nodes, Resp, seed_line, wait_for
+from tests.kit.nodes import CLIENT_PORT, STATS_PORT, AddressBlock, Node, Nodes, Resp, wait_for
 from tests.models import continuum_model, token_model
 
 Layout = Mapping[str, Mapping[str, str]]
 Address = tuple[str, int]
 TOKENS = 2**32
+LAYOUTS = {
+    "1x3": {"dc1": {"r1": "o", "r2": "o", "r3": "o"}},
+    "2x2": {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o", "r2": "o"}},
+    "1x5": {"dc1": {"r1": "o", "r2": "o", "r3": "o", "r4": "o", "r5": "o"}},
+    "1x2": {"dc1": {"r1": "o", "r2": "o"}},
+    "2x3": {"dc1": {"r1": "o", "r2": "o", "r3": "o"}, "dc2": {"r1": "o", "r2": "o", "r3": "o"}},
+    "2x2x2": {"dc1": {"r1": "oo", "r2": "oo"}, "dc2": {"r1": "oo", "r2": "oo"}},
+    "3x2": {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}},
+    "2x1x2": {"dc1": {"r1": "oo"}, "dc2": {"r1": "oo"}},
+}
+"""Datacenters x racks x nodes in a rack; but 3x2 is three racks of two nodes in one datacenter."""
+RESERVED, DATABASE_PREFIX = b"\xffdyno:", b"\xffdyno:db"
 LEVELS = ("DC_ONE", "DC_QUORUM", "DC_SAFE_QUORUM", "DC_EACH_SAFE_QUORUM")
 QUEUES = (
     "peer_in_queue", "peer_out_queue", "dnode_client_in_queue", "remote_peer_in_queue", "remote_peer_out_queue",
@@ -114,7 +126,7 @@ class Cluster:
 
     def owners(self, key: bytes, datacenter: str | None = None, database: int = 0) -> list[Node]:
         """The node of every rack that must hold the key, by the models."""
-        token = token_model.of_database(database) if database else token_of(key)
+        token = token_model.of_database(database) if database else token_of(self._hashed_part(key))
         found = []
         for (its_datacenter, _), nodes in self.racks.items():
             if datacenter in (None, its_datacenter):
@@ -122,6 +134,13 @@ class Cluster:
                 assert place is not None
                 found.append(nodes[place])
         return found
+
+    def _hashed_part(self, key: bytes) -> bytes:
+        marks = str(self.nodes[0].conf.get("hash_tag") or "").strip("\"'").encode()
+        if not marks:
+            return key
+        tag, closing, _ = key.partition(marks[:1])[2].partition(marks[1:])
+        return tag if tag and closing else key
 
     def key_of(self, node: Node, prefix: str = "key") -> bytes:
         """A key that this node owns in its rack."""
@@ -225,11 +244,16 @@ def queued(node: Node) -> int:
 # ---- what a datastore holds ------------------------------------------------------------------------------------------
 
 
+def is_user_key(key: bytes) -> bool:
+    """False for what a node stores for itself, which may differ between replicas."""
+    return not key.startswith(RESERVED) or key.startswith(DATABASE_PREFIX)
+
+
 def contents(node: Node, only_prefix: bytes = b"", database: int = 0) -> dict[bytes, tuple[Any, int]]:
     """Every key of a node's own datastore: its value in a form that compares, and when it expires (-1: never)."""
     with node.store() as store:
         raw(store, b"SELECT", b"%d" % database)
-        keys = [key for key in raw(store, b"KEYS", b"*") if key.startswith(only_prefix)]
+        keys = [key for key in raw(store, b"KEYS", b"*") if key.startswith(only_prefix) and is_user_key(key)]
         kinds = many(store, [(b"TYPE", key) for key in keys])
         kept = [(key, kind) for key, kind in zip(keys, kinds, strict=True) if kind in READ_WHOLE]
         values = many(store, [(READ_WHOLE[kind][0], key, *READ_WHOLE[kind][1:]) for key, kind in kept])
@@ -311,18 +335,11 @@ def has_level(node: Node, level: str) -> bool:
 
 def make_nodes(nodes: Nodes, layout: Layout, **conf: Any) -> list[Node]:
     """Nodes of both kinds that know each other as seeds; none runs yet."""
-    made: list[Node] = []
-    for datacenter, racks in layout.items():
-        for rack, kinds in racks.items():
-            for place, kind in enumerate(kinds):
-                token = TOKENS // len(kinds) * place
-                factory = {"o": Node, "c": CNode}[kind]
-                made.append(
-                    nodes.make(factory=factory, datacenter=datacenter, rack=rack, tokens=str(token), **conf)
-                )  # fmt: skip
-    for node in made:
-        node.conf["dyn_seeds"] = [seed_line(other) for other in made if other is not node]
-    return made
+    classes = {
+        datacenter: {rack: [{"o": Node, "c": CNode}[kind] for kind in kinds] for rack, kinds in racks.items()}
+        for datacenter, racks in layout.items()
+    }
+    return nodes.cluster(classes, **conf)
 
 
 def keep_logs(nodes: Nodes) -> None:

@@ -1,39 +1,43 @@
-"""The faults of the chaos script: what each does to a running cluster, and what undoes it.
+"""The catalogue of faults for real processes, and the cluster that they are injected into.
 
-    strike = FAULTS["cut"](stage, victim, rng)      something is broken now; strike.text says what
-    strike.mend()                                   it is whole again, as far as the cluster can be told so
+    with running_stage(LAYOUTS["3x2"]) as stage:
+        strike = FAULTS["partition"](stage, victim, rng)      the fault is in effect; strike.text describes it
+        strike.mend()                                         it has ended; strike.restarted may still be starting
 
-Cuts are nftables rules between two loopback addresses, both ways or one way; a node's outgoing connections to its peers
-are bound to its own address, and clients come from another one, so that a cut hurts nobody else. Where nftables cannot
-be used the cuts are left out; so is the full disk where no small file system can be mounted. What a fault kills is in
-`excused`: any other process that ends is a finding.
+Partitions are nftables rules between the loopback addresses of the cluster's nodes. A node connects to its peers from
+its own address and clients use another one, so clients still reach every node. Partitions and full disks need root;
+`stage.allows(name)` says whether a fault is possible here.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 import os
 import random
 import shutil
 import signal
 import subprocess
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 import psutil
 
 from dynomite_mp.config.settings import SETTINGS
-from tests.kit.cluster import Cluster
+from tests.kit.cluster import Cluster, Layout, rack_of, running_cluster
 from tests.kit.freezing import await_frozen
-from tests.kit.nodes import Node
+from tests.kit.load.bare_store import BareStore
+from tests.kit.nodes import STORE_PORT, Node, Resp
 
 WORKERS = ("io[0]", "replication", "gossip", "admin")
 EVERYTHING = "*"
 Words = tuple[str | int, ...]
 OFFSET_KEY = "debug_clock_offset_ms"
 OFFSET_MS_MOST = 2400  # two clocks are never max_clock_skew_ms apart
+_TABLES = itertools.count()
 
 
 @dataclass
@@ -43,7 +47,7 @@ class Strike:
     text: str
     mend: Callable[[], None]
     excused: set[tuple[str, str]] = field(default_factory=set)
-    """(host, name of the process), or EVERYTHING as the name."""
+    """The processes that it ends: (host, name of the process), or EVERYTHING as the name."""
     restarted: tuple[Node, ...] = ()
     alone: str = ""
     """Host of a node that reaches none of the others."""
@@ -51,11 +55,18 @@ class Strike:
 
 @dataclass
 class Stage:
+    """A running cluster and the means to inject faults into it."""
+
     cluster: Cluster
     cuts: Cuts
     disks: HintDisks
     newer: dict[str, list[str]] = field(default_factory=dict)
     """By host: folders with newer servers of the kind that is its datastore, the next one first."""
+    stores: dict[str, BareStore] = field(default_factory=dict)
+    """By host: external datastores. They keep running when their node is killed or paused."""
+    restart_offset_ms: int = 0
+    """A node that is restarted gets a random clock offset of at most this size."""
+    clock_jump_ms: int = OFFSET_MS_MOST
 
     def others(self, node: Node) -> list[Node]:
         return [other for other in self.cluster.nodes if other is not node]
@@ -65,12 +76,58 @@ class Stage:
         here = [other for other in self.cluster.nodes if other.conf["datacenter"] == node.conf["datacenter"]]
         return here, [other for other in self.cluster.nodes if other not in here]
 
+    def pid_of(self, node: Node, name: str) -> int:
+        return self.stores[node.host].pid if name == "datastore" and node.host in self.stores else node.pid_of(name)
+
+    def allows(self, name: str) -> bool:
+        """Whether this machine and this layout allow the fault."""
+        if name == "partition-datacenter" and len({datacenter for datacenter, _ in self.cluster.racks}) < 2:
+            return False
+        if name in ("partition-rack", "partition-partial") and len(self.cluster.racks) < 2:
+            return False
+        return self.cuts.is_usable if name in PARTITIONS else self.disks.is_usable or name != "fill-disks"
+
+
+@contextlib.contextmanager
+def running_stage(
+    layout: Layout,
+    *,
+    external_stores: bool = False,
+    hint_disks: bool = False,
+    prepare: Callable[[list[Node]], None] | None = None,
+    restart_offset_ms: int = 0,
+    **conf: Any,
+) -> Iterator[Stage]:
+    """Like running_cluster. `hint_disks` mounts the small file systems that the fault fill-disks needs."""
+    cuts, disks = Cuts(), HintDisks()
+    disks.is_usable &= hint_disks
+    stores: dict[str, BareStore] = {}
+
+    def prepare_all(nodes: list[Node]) -> None:
+        for node in nodes:
+            if external_stores:
+                stores[node.host] = BareStore(node.host, STORE_PORT)
+                node.conf["servers"] = [f"{node.host}:{STORE_PORT}:1"]
+                node.store = functools.partial(Resp, node.host, STORE_PORT)  # type: ignore[method-assign]
+            if hint_disks:
+                disks.mount(node)
+        if prepare:
+            prepare(nodes)
+
+    with contextlib.ExitStack() as stack:
+        stack.callback(cuts.remove)
+        stack.callback(lambda: [store.__exit__(None, None, None) for store in stores.values()])
+        stack.callback(disks.unmount)  # if the cluster fails to start
+        cluster = stack.enter_context(running_cluster(layout, prepare=prepare_all, **conf))
+        stack.callback(disks.unmount)  # before the nodes' directories are removed
+        yield Stage(cluster, cuts, disks, stores=stores, restart_offset_ms=restart_offset_ms)
+
 
 class Cuts:
     """A table of nftables that is ours alone; gone at the end."""
 
     def __init__(self) -> None:
-        self._table = f"inet dmp_chaos_{os.getpid()}"
+        self._table = f"inet dmp_chaos_{os.getpid()}_{next(_TABLES)}"
         self.is_usable = os.geteuid() == 0 and shutil.which("nft") is not None and self._make()
 
     def _make(self) -> bool:
@@ -138,8 +195,15 @@ def hint_folder(node: Node) -> Path:
     return Path(str(node.conf["data_dir"])) / "hints"
 
 
-def both_ways(left: Sequence[Node], right: Sequence[Node]) -> list[tuple[str, str]]:
-    return [pair for one in left for other in right for pair in ((one.host, other.host), (other.host, one.host))]
+Fault = Callable[[Stage, Node, random.Random], Strike]
+
+
+def nothing() -> None:
+    """The `mend` of a fault that the node recovers from by itself."""
+
+
+def no_fault(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    return Strike("no fault", nothing)
 
 
 # ---- processes -------------------------------------------------------------------------------------------------------
@@ -155,63 +219,102 @@ def signal_all(processes: Iterable[psutil.Process], number: int) -> None:
         await_frozen(*pids)
 
 
-def start_again(node: Node, rng: random.Random) -> None:
-    """With a clock of another offset, where there is such a setting."""
-    if OFFSET_KEY in SETTINGS:
-        node.conf[OFFSET_KEY] = rng.randint(-OFFSET_MS_MOST, OFFSET_MS_MOST)
+def start_again(stage: Stage, node: Node, rng: random.Random) -> None:
+    if stage.restart_offset_ms:
+        node.conf[OFFSET_KEY] = rng.randint(-stage.restart_offset_ms, stage.restart_offset_ms)
     node.start(wait=False)
 
 
 def kill_node(stage: Stage, victim: Node, rng: random.Random) -> Strike:
-    """All processes at once with the data in memory, as when a machine loses its power."""
+    """SIGKILL to all its processes at once, a managed datastore included."""
     signal_all(victim.processes(), signal.SIGKILL)
     victim.wait()
-    return Strike("killed", functools.partial(start_again, victim, rng), {(victim.host, EVERYTHING)}, (victim,))
+    return Strike("killed", functools.partial(start_again, stage, victim, rng), {(victim.host, EVERYTHING)}, (victim,))
 
 
 def kill_supervisor(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    def mend() -> None:
+        psutil.wait_procs(victim.processes(), timeout=15)
+        start_again(stage, victim, rng)
+
     victim.kill()
-    mend = functools.partial(_start_when_gone, victim, rng)
     return Strike("supervisor killed", mend, {(victim.host, EVERYTHING)}, (victim,))
 
 
-def _start_when_gone(victim: Node, rng: random.Random) -> None:
-    psutil.wait_procs(victim.processes(), timeout=15)
-    start_again(victim, rng)
-
-
-def restart(stage: Stage, victim: Node, rng: random.Random) -> Strike:
-    """In order: it drains, ends, and is started some time later."""
+def terminate_node(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    """SIGTERM: the node drains and exits."""
     victim.stop()
-    mend = functools.partial(start_again, victim, rng)
-    return Strike("stopped in order", mend, {(victim.host, EVERYTHING)}, (victim,))
+    mend = functools.partial(start_again, stage, victim, rng)
+    return Strike("stopped by SIGTERM", mend, {(victim.host, EVERYTHING)}, (victim,))
 
 
-def kill_worker(stage: Stage, victim: Node, rng: random.Random) -> Strike:
-    """One process; the supervisor starts it again."""
-    name = rng.choice(WORKERS)
+def kill_worker(stage: Stage, victim: Node, rng: random.Random, names: Sequence[str] = WORKERS) -> Strike:
+    """One of these processes; the supervisor starts it again."""
+    name = rng.choice(names)
     os.kill(victim.pid_of(name), signal.SIGKILL)
     return Strike(f"{name} killed", nothing, {(victim.host, name)})
 
 
-def lose_datastore(stage: Stage, victim: Node, rng: random.Random) -> Strike:
-    """With persistence it loses its last second at most, without it comes back empty."""
-    os.kill(victim.pid_of("datastore"), signal.SIGKILL)
-    kept = victim.conf.get("datastore_persistence", "aof_everysec")
-    return Strike(f"datastore killed (persistence {kept})", nothing, {(victim.host, "datastore")})
+def kill_io(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    return kill_worker(stage, victim, rng, _io_workers(victim))
 
 
-def stop_node(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+def _io_workers(node: Node) -> list[str]:
+    return [row["name"] for row in node.status()["processes"] if row["name"].startswith("io[")]
+
+
+def pause_node(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     processes = victim.processes()
     signal_all(processes, signal.SIGSTOP)
     return Strike("SIGSTOP to all processes", functools.partial(signal_all, processes, signal.SIGCONT))
 
 
-def stop_process(stage: Stage, victim: Node, rng: random.Random) -> Strike:
-    name = rng.choice(("io[0]", "replication", "datastore"))
-    process = psutil.Process(victim.pid_of(name))
-    process.send_signal(signal.SIGSTOP)
-    return Strike(f"SIGSTOP to {name}", functools.partial(signal_all, [process], signal.SIGCONT))
+def pause_process(
+    stage: Stage, victim: Node, rng: random.Random, names: Sequence[str] = ("io[0]", "replication", "datastore")
+) -> Strike:
+    name = rng.choice(names)
+    processes = [psutil.Process(stage.pid_of(victim, name))]
+    signal_all(processes, signal.SIGSTOP)
+    return Strike(f"SIGSTOP to {name}", functools.partial(signal_all, processes, signal.SIGCONT))
+
+
+def pause_io(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    return pause_process(stage, victim, rng, _io_workers(victim))
+
+
+def jump_clock(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    """The clock jumps ahead or back, and returns at the end. Each jump restarts the node unless the setting is live."""
+
+    def set_offset(offset_ms: object) -> None:
+        victim.conf[OFFSET_KEY] = offset_ms
+        if SETTINGS[OFFSET_KEY].live:
+            victim.write_conf()
+            victim.signal(signal.SIGHUP)
+        else:
+            victim.restart()
+
+    before, offset_ms = victim.conf.get(OFFSET_KEY, 0), rng.choice((-1, 1)) * stage.clock_jump_ms
+    set_offset(offset_ms)
+    excused = set() if SETTINGS[OFFSET_KEY].live else {(victim.host, EVERYTHING)}
+    return Strike(f"clock offset {offset_ms:+d} ms", functools.partial(set_offset, before), excused)
+
+
+# ---- datastores and disks --------------------------------------------------------------------------------------------
+
+
+def kill_datastore(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    """The supervisor restarts a managed datastore at once. An external one returns empty when the fault ends."""
+    os.kill(stage.pid_of(victim, "datastore"), signal.SIGKILL)
+    if victim.host not in stage.stores:
+        kept = victim.conf.get("datastore_persistence", "aof_everysec")
+        return Strike(f"datastore killed (persistence {kept})", nothing, {(victim.host, "datastore")})
+
+    def mend() -> None:
+        stage.stores[victim.host].__exit__(None, None, None)
+        stage.stores[victim.host] = BareStore(victim.host, STORE_PORT)
+
+    stage.stores[victim.host].process.wait()
+    return Strike("external datastore killed", mend)
 
 
 def fill_disks(stage: Stage, victim: Node, rng: random.Random) -> Strike:
@@ -244,7 +347,7 @@ def refuse_writes(
 
 def upgrade(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     """A restart in order, with the next newer datastore if there is one."""
-    strike = restart(stage, victim, rng)
+    strike = terminate_node(stage, victim, rng)
     newer = stage.newer.get(victim.host)
     if newer:
         victim.environ["PATH"] = f"{newer.pop(0)}:{os.environ['PATH']}"
@@ -252,51 +355,83 @@ def upgrade(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     return strike
 
 
-def nothing() -> None:
-    """What a fault needs that the node mends itself."""
-
-
 # ---- the network -----------------------------------------------------------------------------------------------------
 
 
-def cut_node(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+def one_way(senders: Sequence[Node], receivers: Sequence[Node]) -> list[tuple[str, str]]:
+    return [(sender.host, receiver.host) for sender in senders for receiver in receivers]
+
+
+def both_ways(left: Sequence[Node], right: Sequence[Node]) -> list[tuple[str, str]]:
+    return one_way(left, right) + one_way(right, left)
+
+
+def partition_node(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     stage.cuts.cut(both_ways([victim], stage.others(victim)))
-    return Strike("cut off from all other nodes", stage.cuts.heal, alone=victim.host)
+    return Strike("partitioned from all other nodes", stage.cuts.heal, alone=victim.host)
 
 
-def cut_link(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+def partition_rack(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    rack = stage.cluster.racks[rack_of(victim)]
+    stage.cuts.cut(both_ways(rack, [node for node in stage.cluster.nodes if node not in rack]))
+    return Strike("its rack partitioned from all others", stage.cuts.heal)
+
+
+def partition_one_way(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    """Packets are dropped in one direction. TCP then delivers what is in flight, and datagrams still pass one way."""
+    sides, text = rng.choice([
+        (([victim], stage.others(victim)), "its packets to other nodes are dropped"),
+        ((stage.others(victim), [victim]), "packets from other nodes to it are dropped"),
+    ])  # fmt: skip
+    stage.cuts.cut(one_way(*sides))
+    return Strike(text, stage.cuts.heal)
+
+
+def partition_partial(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    """Two racks cannot reach each other, and both still reach the remaining racks."""
+    racks = stage.cluster.racks
+    other = rng.choice([rack for rack in racks if rack != rack_of(victim)])
+    stage.cuts.cut(both_ways(racks[rack_of(victim)], racks[other]))
+    return Strike(f"its rack partitioned from {'/'.join(other)} only", stage.cuts.heal)
+
+
+def partition_link(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     """One other node, both ways or one way only."""
     other = rng.choice(stage.others(victim))
     pairs = both_ways([victim], [other])
     if rng.random() < 0.5:
         pairs = [rng.choice(pairs)]
     stage.cuts.cut(pairs)
-    return Strike(f"cut between it and {other.host}, {len(pairs)} way(s)", stage.cuts.heal)
+    return Strike(f"partitioned from {other.host}, {len(pairs)} way(s)", stage.cuts.heal)
 
 
-def cut_datacenter(stage: Stage, victim: Node, rng: random.Random) -> Strike:
-    here, there = stage.datacenter_of(victim)
-    stage.cuts.cut(both_ways(here, there))
-    return Strike("the datacenters cut from each other", stage.cuts.heal)
+def partition_datacenter(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    stage.cuts.cut(both_ways(*stage.datacenter_of(victim)))
+    return Strike("its datacenter partitioned from all others", stage.cuts.heal)
 
 
-Fault = Callable[[Stage, Node, random.Random], Strike]
 MAXMEMORY = ("CONFIG", "SET", "maxmemory")
 FAULTS: dict[str, Fault] = {
+    "none": no_fault,
     "kill-node": kill_node,
+    "term-node": terminate_node,
     "kill-supervisor": kill_supervisor,
-    "restart": restart,
     "kill-worker": kill_worker,
-    "lose-datastore": lose_datastore,
-    "stop-node": stop_node,
-    "stop-process": stop_process,
-    "cut": cut_node,
-    "cut-link": cut_link,
-    "cut-datacenter": cut_datacenter,
+    "kill-io": kill_io,
+    "kill-replication": functools.partial(kill_worker, names=["replication"]),
+    "kill-datastore": kill_datastore,
+    "pause-node": pause_node,
+    "pause-process": pause_process,
+    "pause-io": pause_io,
+    "pause-datastore": functools.partial(pause_process, names=["datastore"]),
+    "partition": partition_node,
+    "partition-rack": partition_rack,
+    "partition-one-way": partition_one_way,
+    "partition-partial": partition_partial,
+    "partition-link": partition_link,
+    "partition-datacenter": partition_datacenter,
+    "clock-jump": jump_clock,
     "fill-disks": fill_disks,
-}
-STORE_FAULTS: dict[str, Fault] = {
-    "lose-datastore": lose_datastore,
     "full": functools.partial(refuse_writes, text="datastore is full", begin=(*MAXMEMORY, 1), end=(*MAXMEMORY, 0)),
     "read-only": functools.partial(
         refuse_writes,
@@ -306,7 +441,8 @@ STORE_FAULTS: dict[str, Fault] = {
     ),
     "upgrade": upgrade,
 }
-"""What happens to datastores."""
-CUTS = frozenset({"cut", "cut-link", "cut-datacenter"})
-HALTS = frozenset({"kill-node", "kill-supervisor", "kill-worker", "stop-node", "stop-process", "fill-disks"})
-"""What the victim's own clients had just asked it gets no answer."""
+PARTITIONS = frozenset(name for name in FAULTS if name.startswith("partition"))
+HALTS = frozenset({
+    "kill-node", "kill-supervisor", "kill-worker", "kill-io", "pause-node", "pause-process", "pause-io", "fill-disks",
+})  # fmt: skip
+"""Faults that leave the last requests of the victim's own clients unanswered."""

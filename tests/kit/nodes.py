@@ -1,4 +1,4 @@
-"""Real nodes on loopback for the end-to-end tests.
+"""Real nodes on loopback for the e2e tests, the acceptance scripts and the benchmarks.
 
     block = AddressBlock.acquire()            127.A.B.0/24, ours alone until released (flock, so also after a crash)
     node = Node(block.take(), directory)      nothing runs yet; node.conf is a dict that may still be changed
@@ -33,13 +33,14 @@ from dynomite_mp.enums import ProcessState
 from dynomite_mp.figures import status
 from dynomite_mp.ipc.segment import forget, slab_name
 from dynomite_mp.ipc.slab import Slab, SlabError
+from dynomite_mp.local_cluster.addresses import CLIENT_PORT, PEER_PORT, STATS_PORT, port_is_free
 from dynomite_mp.local_cluster.addresses import LOCKS as BLOCKS
 from tests.kit.preloaded import Adopted, Preloaded
 
 T = TypeVar("T")
 
 REPO = Path(__file__).resolve().parents[2]
-CLIENT_PORT, PEER_PORT, STATS_PORT = 8102, 8101, 22222
+STORE_PORT = 22122  # of an external datastore
 POLL_S = 0.02
 STOOD_STILL_S = 2.0
 ORDERLY_END_S = 15.0
@@ -120,16 +121,6 @@ class AddressBlock:
 
     def __exit__(self, *exc: object) -> None:
         self.release()
-
-
-def port_is_free(host: str, port: int) -> bool:
-    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as sock:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            sock.bind((host, port))
-        except OSError:
-            return False
-    return True
 
 
 class Resp:
@@ -447,14 +438,15 @@ class Nodes:
     def start(self, **arguments: Any) -> Node:
         return self.make(**arguments).start()
 
-    def cluster(self, layout: Mapping[str, Mapping[str, int]], **conf: Any) -> list[Node]:
-        """Nodes of {datacenter: {rack: number of nodes}} that know each other as seeds; none runs yet."""
+    def cluster(self, layout: Mapping[str, Mapping[str, int | Sequence[type[Node]]]], **conf: Any) -> list[Node]:
+        """Nodes of {datacenter: {rack: number of nodes, or their classes}}, seeds of each other; none runs yet."""
         made: list[Node] = []
         for datacenter, racks in layout.items():
-            for rack, count in racks.items():
-                for place in range(count):
-                    token = (2**32 // count) * place
-                    made.append(self.make(datacenter=datacenter, rack=rack, tokens=str(token), **conf))
+            for rack, wanted in racks.items():
+                classes = [Node] * wanted if isinstance(wanted, int) else wanted
+                for place, factory in enumerate(classes):
+                    token = str(2**32 // len(classes) * place)
+                    made.append(self.make(factory=factory, datacenter=datacenter, rack=rack, tokens=token, **conf))
         for node in made:
             node.conf["dyn_seeds"] = [seed_line(other) for other in made if other is not node]
         return made

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from tests.kit.load import process_tree
 from tests.kit.load.bare_store import BareStore
-from tests.kit.nodes import CLIENT_PORT, AddressBlock, Node, wait_for
+from tests.kit.nodes import AddressBlock, Node, wait_for
 
 SKIPPED = 77
 MB = 1024 * 1024
@@ -43,11 +43,6 @@ def running_node(*, managed: bool = False, store: BareStore | None = None, **con
         stack.callback(node.destroy)
         node.start()
         yield node
-
-
-def target(node: Node) -> tuple[str, int]:
-    """Where its clients connect."""
-    return node.host, CLIENT_PORT
 
 
 def own_pids(node: Node) -> list[int]:

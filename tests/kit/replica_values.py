@@ -14,7 +14,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tests.kit.cluster import READ_WHOLE, TTL_TOLERANCE_MS, canonical, many
+from tests.kit.cluster import READ_WHOLE, TTL_TOLERANCE_MS, canonical, is_user_key, many
 from tests.kit.nodes import Node, Resp
 
 MISSING = -2  # what PEXPIRETIME says of a key that is not there
@@ -70,7 +70,7 @@ def differing(
     stores = [node.store() for node in nodes]
     try:
         if among is None:
-            among = {key for store in stores for key in many(store, [(b"KEYS", prefix + b"*")])[0]}
+            among = {key for store in stores for key in many(store, [(b"KEYS", prefix + b"*")])[0] if is_user_key(key)}
         keys = sorted(among)
         suspects: list[bytes] = []
         for start in range(0, len(keys), READ_KEYS):

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 
 from tests.kit.one_node import Findings, options
 from tests.kit.scenarios.failover import (
-    FAULTS,
+    CASES,
     run,
     running_stage,
 )
@@ -28,11 +28,11 @@ TITLE = "3: a node or its datastore killed or stopped for 5 s under load: no cli
 def main(argv: Sequence[str]) -> int:
     short = options(argv, TITLE).short
     findings = Findings()
-    for fault in FAULTS:
+    for case in CASES:
         with running_stage() as stage:
             rate_per_s, seconds = (1500.0, 2.0) if short else (5000.0, 5.0)
-            report = run(stage, fault, rate_per_s, seconds, after_s=seconds)
+            report = run(stage, case, rate_per_s, seconds, after_s=seconds)
         for text in report.details():
             print(text)
-        findings.check(report.is_good(), f"{fault.name}: {report.line()}")
+        findings.check(report.is_good(), f"{case.name}: {report.line()}")
     return findings.code

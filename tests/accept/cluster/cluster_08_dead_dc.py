@@ -24,12 +24,12 @@ from collections.abc import Iterator, Sequence
 
 from tests.bench.redis_benchmark import find_benchmark
 from tests.kit.cluster import Cluster, figures, running_cluster, target
+from tests.kit.faults import signal_all
 from tests.kit.load import process_tree
 from tests.kit.load.steady import SteadyLoad, SteadyPlan, SteadyResult
 from tests.kit.nodes import Node
 from tests.kit.one_node import MB, Findings, own_pids
 from tests.kit.scenarios.dead_datacenter import LAYOUT, here, there
-from tests.kit.scenarios.failover import signal_all
 
 TOPIC = "cluster"
 TITLE = "8: a dead remote datacenter under load: memory flat, local p99 <= 1.25 x undisturbed + 0.2 ms"

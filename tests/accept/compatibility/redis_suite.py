@@ -21,8 +21,7 @@ import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from tests.accept.faults.chaos import LAYOUTS
-from tests.kit.cluster import running_cluster
+from tests.kit.cluster import LAYOUTS, running_cluster
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import CLIENT_PORT, Node, Resp, wait_for
 from tests.kit.one_node import Findings

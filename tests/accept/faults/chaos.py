@@ -39,22 +39,19 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from dynomite_mp.config.settings import SETTINGS
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc.slab import Slab
-from tests.kit.cluster import is_normal, running_cluster, target, targets
+from tests.kit.cluster import LAYOUTS, is_normal, target, targets
 from tests.kit.faults import (
-    CUTS,
     EVERYTHING,
     FAULTS,
     HALTS,
     OFFSET_KEY,
     OFFSET_MS_MOST,
-    STORE_FAULTS,
-    Cuts,
-    HintDisks,
+    PARTITIONS,
     Stage,
     Strike,
+    running_stage,
 )
 from tests.kit.load.chaos_books import Books, Problem, counted
 from tests.kit.load.disk_store import Engines
@@ -66,14 +63,10 @@ from tests.kit.scenarios.full_load import all_differing, counted_wrong, empty
 
 TOPIC = "chaos"
 TITLE = "a cluster under random faults: nothing wrong, lost or doubled"
-LAYOUTS = {
-    "1x3": {"dc1": {"r1": "o", "r2": "o", "r3": "o"}},
-    "2x3": {"dc1": {"r1": "o", "r2": "o", "r3": "o"}, "dc2": {"r1": "o", "r2": "o", "r3": "o"}},
-    "2x2x2": {"dc1": {"r1": "oo", "r2": "oo"}, "dc2": {"r1": "oo", "r2": "oo"}},
-    "3x2": {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}},
-    "2x1x2": {"dc1": {"r1": "oo"}, "dc2": {"r1": "oo"}},
-}
-ALL_FAULTS = FAULTS | STORE_FAULTS
+KINDS = (
+    "kill-node", "kill-supervisor", "term-node", "kill-worker", "kill-datastore", "pause-node", "pause-process",
+    "partition", "partition-link", "partition-datacenter", "fill-disks",
+)  # fmt: skip
 CONVERGED_WITHIN_S = 60.0
 MEET_S = 1.0  # after a cut, until both sides know what the other one has counted
 MET_AGE_MS = 1000  # at full speed: no missed write is older, by the nodes' own account,
@@ -177,9 +170,9 @@ class Chaos:
             empty(self.stage.cluster)
         began, began_s = datetime.datetime.now(datetime.UTC), self.loads[0].now_s()
         for load in self.loads:
-            load.is_split = kind == "cut"
+            load.is_split = kind == "partition"
         with self._full() as full:
-            strike = ALL_FAULTS[kind](self.stage, victim, self.rng)
+            strike = FAULTS[kind](self.stage, victim, self.rng)
             time.sleep(lasts_s)
             strike.mend()
             mended_s = self.loads[0].now_s()
@@ -189,7 +182,7 @@ class Chaos:
                 load.go_home()
             time.sleep(self.options.calm)
             met_s = 0.0
-            if kind in CUTS:
+            if kind in PARTITIONS:
                 met_s = self._met(mended_s)
             elif kind in HALTS and self._is_only_rack(victim):
                 met_s = self._met(self.loads[0].now_s())
@@ -310,12 +303,8 @@ class Chaos:
 def main(argv: Sequence[str]) -> int:
     options = parsed(argv)
     findings = Findings()
-    with running_stage(options) as stage:
-        usable = [
-            kind
-            for kind in options.kinds
-            if (kind not in CUTS or stage.cuts.is_usable) and (kind != "fill-disks" or stage.disks.is_usable)
-        ]
+    with chaos_stage(options) as stage:
+        usable = [kind for kind in options.kinds if stage.allows(kind)]
         for kind in set(options.kinds) - set(usable):
             print(f"cannot be done here, left out: {kind}")
         options.kinds = usable
@@ -339,7 +328,7 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--longest", type=float, default=6.0, help="seconds that a fault may last")
     parser.add_argument("--calm", type=float, default=2.0, help="seconds of load after each fault")
     parser.add_argument("--patience", type=float, default=CONVERGED_WITHIN_S, help="seconds until replicas are equal")
-    parser.add_argument("--kinds", default=",".join(FAULTS), help="which faults, by comma")
+    parser.add_argument("--kinds", default=",".join(KINDS), help="which faults, by comma")
     parser.add_argument("--stores", default="", metavar="DIR:DIR,DIR", help="datastores of each rack, and its upgrades")
     parser.add_argument("--engines", default="", metavar="NAME,NAME", help="datastore_engine of each rack")
     parser.add_argument("--go-on", action="store_true", help="after a fault whose replicas do not become equal")
@@ -351,7 +340,7 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     options.kinds = options.kinds.split(",")
     options.is_full = options.rate == "full"
     options.rate = float(POLITE if options.is_full else options.rate)
-    if unknown := set(options.kinds) - ALL_FAULTS.keys():
+    if unknown := set(options.kinds) - FAULTS.keys():
         parser.error(f"no such fault: {', '.join(sorted(unknown))}")
     if options.memcached and options.is_full:
         parser.error("the load at full speed is one of Redis")
@@ -361,10 +350,10 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
 
 
 @contextlib.contextmanager
-def running_stage(options: argparse.Namespace) -> Iterator[Stage]:
+def chaos_stage(options: argparse.Namespace) -> Iterator[Stage]:
     """Clocks that differ and datastores that keep something or nothing, by the seed."""
     rng = random.Random(options.seed)
-    cuts, disks, engines = Cuts(), HintDisks(), Engines()
+    engines = Engines()
     stores = [folders.split(os.pathsep) for folders in options.stores.split(",") if folders]
     newer: dict[str, list[str]] = {}
 
@@ -377,21 +366,15 @@ def running_stage(options: argparse.Namespace) -> Iterator[Stage]:
             node.conf |= {"data_store": "memcache"} if options.memcached else {"datastore_persistence": kept}
             if options.engines:
                 engines.give(node, options.engines.split(","))
-            if OFFSET_KEY in SETTINGS:
-                node.conf[OFFSET_KEY] = rng.randint(-OFFSET_MS_MOST, OFFSET_MS_MOST)
-            if "fill-disks" in options.kinds:
-                disks.mount(node)
+            node.conf[OFFSET_KEY] = rng.randint(-OFFSET_MS_MOST, OFFSET_MS_MOST)
 
-    try:
-        with running_cluster(LAYOUTS[options.layout], prepare=prepare, enable_gossip=True, timeout=1000) as cluster:
-            try:
-                yield Stage(cluster, cuts, disks, newer)
-            finally:
-                disks.unmount()  # before their directories are removed
-    finally:
-        cuts.remove()
-        engines.close()
-        disks.unmount()
+    how = {"hint_disks": "fill-disks" in options.kinds, "prepare": prepare, "restart_offset_ms": OFFSET_MS_MOST}
+    with (
+        contextlib.closing(engines),
+        running_stage(LAYOUTS[options.layout], **how, enable_gossip=True, timeout=1000) as stage,
+    ):
+        stage.newer = newer
+        yield stage
 
 
 def _plan(stage: Stage, datacenter: str, options: argparse.Namespace, seed: int) -> SteadyPlan:

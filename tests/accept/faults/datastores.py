@@ -16,7 +16,6 @@ from pathlib import Path
 
 from tests.accept.__main__ import SKIPPED
 from tests.accept.faults import chaos
-from tests.kit.faults import STORE_FAULTS
 
 TOPIC = "datastores"
 TITLE = "datastores of different versions that are full, read-only, killed and upgraded"
@@ -40,7 +39,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--minutes", type=float, default=10.0)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--rate", default="2000", help="requests a second, or `full`")
-    parser.add_argument("--kinds", default=",".join(STORE_FAULTS), help="which faults, by comma")
+    parser.add_argument("--kinds", default="kill-datastore,full,read-only,upgrade", help="which faults, by comma")
     parser.add_argument("--keep-logs", default="/tmp", metavar="DIR")
     options = parser.parse_args(argv)
     if shutil.which("micromamba") is None:

@@ -1,7 +1,7 @@
 """Two clients take a random node of three racks for each request, while one node after the other stands still.
 
 It stands for less than `peer_silence_ms`, so that racks lag and none counts as failed (chaos has the failures). What
-the clients have heard is held against the promises of their level (tests.kit.load.history).
+the clients have heard is held against the promises of their level (tests.kit.scenarios.moving_clients_rules).
 """
 
 from __future__ import annotations

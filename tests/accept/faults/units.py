@@ -19,8 +19,7 @@ from typing import NamedTuple
 
 import hiredis
 
-from tests.accept.faults.chaos import LAYOUTS
-from tests.kit.cluster import Cluster, is_normal, many, running_cluster
+from tests.kit.cluster import LAYOUTS, Cluster, is_normal, many, running_cluster
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import Findings
 

@@ -20,13 +20,11 @@ from pathlib import Path
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.workers.replication.calls import PeerCalls
 from tests.kit.calls import address_of, with_calls
-from tests.kit.faults import Stage
 from tests.kit.load.full_load import KEYS
 from tests.kit.nodes import Node
 from tests.kit.one_node import Findings
 from tests.kit.scenarios.full_load import (
-    FAULTS,
-    LAYOUTS,
+    CASES,
     Outcome,
     run,
     running_stage,
@@ -35,6 +33,7 @@ from tests.kit.scenarios.full_load import (
 
 TOPIC = "full_load"
 TITLE = "1: one fault at a time under all writes that the nodes take"
+LAYOUTS = ("1x3", "2x2", "3x2")
 TIMES, SHORT_TIMES = 10, 1
 SHOWN = 6
 KNOWN, STATE_SHOWN = 3, 700  # keys of which nodes are asked what they know, and characters of an answer
@@ -60,14 +59,6 @@ def known_of(nodes: Sequence[Node], keys: Sequence[bytes]) -> list[str]:
     return found
 
 
-def is_possible(stage: Stage, name: str) -> bool:
-    if name == "fill-disks":
-        return stage.disks.is_usable
-    if name == "cut-datacenter":
-        return stage.cuts.is_usable and len({node.conf["datacenter"] for node in stage.cluster.nodes}) > 1
-    return stage.cuts.is_usable or not name.startswith("cut")
-
-
 def faults_on(layout: str, options: argparse.Namespace, findings: Findings) -> None:
     rng = random.Random(f"{options.seed} {layout}")
     left = [(name, through) for name in options.only for through in options.through for _ in range(options.times)]
@@ -75,7 +66,7 @@ def faults_on(layout: str, options: argparse.Namespace, findings: Findings) -> N
         with running_stage(layout, "fill-disks" in options.only, io_workers=options.io_workers) as stage:
             while left:
                 name, through = left.pop(0)
-                if not is_possible(stage, name):
+                if not stage.allows(CASES[name].fault):
                     print(f"{layout}: cannot be done here, left out: {name}", flush=True)
                     left = [line for line in left if line[0] != name]
                     continue
@@ -108,7 +99,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--short", action="store_true", help="each fault once, on the first layout")
     parser.add_argument("--layout", choices=list(LAYOUTS), help="default: all")
     parser.add_argument("--through", choices=("one", "all"), help="nodes that clients ask; default: both")
-    parser.add_argument("--only", default=",".join(FAULTS), metavar="FAULT[,FAULT]", help=", ".join(FAULTS))
+    parser.add_argument("--only", default=",".join(CASES), metavar="FAULT[,FAULT]", help=", ".join(CASES))
     parser.add_argument("--times", type=int, default=0, help=f"that each fault comes (default: {TIMES})")
     parser.add_argument("--keys", type=int, default=KEYS, help="of each kind")
     parser.add_argument("--seed", type=int, default=1)
@@ -116,7 +107,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--logs", metavar="FOLDER", help="where to keep those of nodes whose replicas differed")
     options = parser.parse_args(list(argv))
     options.only = options.only.split(",")
-    if unknown := set(options.only) - FAULTS.keys():
+    if unknown := set(options.only) - CASES.keys():
         parser.error(f"no such fault: {', '.join(sorted(unknown))}")
     options.times = options.times or (SHORT_TIMES if options.short else TIMES)
     options.through = [options.through] if options.through else ["one", "all"]

@@ -26,7 +26,7 @@ from tests.kit.faults import Stage
 from tests.kit.load.full_load import FullLoad
 from tests.kit.nodes import Node, Resp, wait_for
 from tests.kit.one_node import Findings, pss_mb
-from tests.kit.scenarios.full_load import FAULTS, all_differing, empty, running_stage
+from tests.kit.scenarios.full_load import CASES, all_differing, empty, running_stage
 
 TOPIC = "full_load"
 TITLE = "2: what a node missed in ten and sixty seconds of full load"
@@ -106,7 +106,7 @@ def outage(stage: Stage, way: str, seconds: float, goes_on: bool, findings: Find
         load = loading.enter_context(FullLoad(targets(others)))
         time.sleep(1)
         before = {node.host: figures(node)["missed_writes"] for node in others}
-        strike = FAULTS[way].act(stage, victim, rng)
+        strike = CASES[way].act(stage, victim, rng)
         time.sleep(seconds)
         missed = sum(figures(node)["missed_writes"] - before[node.host] for node in others)
         if not goes_on:

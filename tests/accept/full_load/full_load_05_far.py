@@ -13,8 +13,8 @@ import threading
 import time
 from collections.abc import Sequence
 
-from tests.accept.faults.chaos import FullLoad, targets
-from tests.kit.cluster import Cluster, running_cluster
+from tests.kit.cluster import Cluster, running_cluster, targets
+from tests.kit.load.full_load import FullLoad
 from tests.kit.nodes import Node
 from tests.kit.one_node import Findings
 from tests.kit.scenarios.full_load import wait_idle

@@ -18,7 +18,6 @@ from collections.abc import Sequence
 from tests.kit.one_node import Findings
 from tests.kit.scenarios.node_outage import (
     OUTAGES,
-    cut,
     run,
     running_stage,
 )
@@ -37,7 +36,7 @@ def main(argv: Sequence[str]) -> int:
         if chosen.only not in outage.name or (chosen.short and outage.seconds > 10):
             continue
         with running_stage() as stage:
-            if outage.break_it is cut and not stage.cuts.is_usable:
+            if not stage.allows(outage.fault):
                 print(f"{outage.name}: no nftables here, left out")
                 continue
             report = run(stage, outage, 1500.0 if chosen.short else 5000.0, outage.seconds)

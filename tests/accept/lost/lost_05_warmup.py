@@ -14,8 +14,8 @@ from collections.abc import Sequence
 
 from tests.accept.lost.warm_parts import Watch, fill, racks_and_spares, wait_alike
 from tests.kit.cluster import is_normal
+from tests.kit.faults import signal_all
 from tests.kit.nodes import Node, Nodes, seed_line, wait_for
-from tests.kit.scenarios.failover import signal_all
 
 TOPIC = "lost"
 TITLE = "5: an empty replacement node with a million keys under writes; its warm-up killed in the middle"

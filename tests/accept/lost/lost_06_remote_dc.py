@@ -20,9 +20,9 @@ from tests.accept.__main__ import SKIPPED
 from tests.kit.cluster import Cluster, target
 from tests.kit.faults import Cuts, both_ways
 from tests.kit.load.steady import SteadyLoad, SteadyPlan
-from tests.kit.nodes import Node, Resp
+from tests.kit.nodes import STORE_PORT, Node, Resp
 from tests.kit.one_node import Findings
-from tests.kit.scenarios.node_outage import STORE_PORT, running_stage
+from tests.kit.scenarios.node_outage import running_stage
 from tests.kit.scenarios.remote_datacenter import LAYOUT, fan_out_killed, seconds_until_equal
 
 TOPIC = "lost"

@@ -18,19 +18,17 @@ import signal
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from tests.kit.cluster import Cluster, lead_first, running_cluster
-from tests.kit.load.bare_store import BareStore
+from tests.kit.cluster import Cluster, lead_first
+from tests.kit.faults import running_stage, signal_all
 from tests.kit.nodes import Node, Resp
 from tests.kit.one_node import Findings, options, seconds_until
-from tests.kit.scenarios.failover import signal_all
 
 TOPIC = "lost"
 TITLE = "7: list elements are delivered once and locks have one winner, also while leads are killed"
 RACKS = ("rack1", "rack2", "rack3")
-STORE_PORT = 22122
 QUEUE = "queue"
 UNKNOWN = "outcome unknown"
 CONSUMERS_PER_NODE = 3
@@ -53,30 +51,14 @@ def main(argv: Sequence[str]) -> int:
     short = options(argv, TITLE).short
     findings = Findings()
     elements, rounds = (1000, 100) if short else (10_000, 1000)
-    with running_stage() as cluster:
+    with running_stage({"dc1": dict.fromkeys(RACKS, "o")}, external_stores=True) as stage:
+        cluster = stage.cluster
         queue_in_peace(cluster, elements, findings)
         locks(cluster, rounds, findings, "in peace", None)
         for seed in range(1 if short else 3):
             queue_under_kills(cluster, elements, findings, Killer(cluster, seed, 1.0 if short else 4.0))
         locks(cluster, rounds, findings, "leads killed", Killer(cluster, 7, 1.0 if short else 4.0))
     return findings.code
-
-
-@contextlib.contextmanager
-def running_stage() -> Iterator[Cluster]:
-    """Three racks of a node each; datastores that no node has started, so that they live on."""
-    with contextlib.ExitStack() as stack:
-        stores: list[BareStore] = []
-        stack.callback(lambda: [store.__exit__(None, None, None) for store in stores])
-
-        def with_store(nodes: list[Node]) -> None:
-            for node in nodes:
-                stores.append(BareStore(node.host, STORE_PORT))
-                node.store = lambda host=node.host: Resp(host, STORE_PORT)  # type: ignore[method-assign]
-                node.conf["servers"] = [f"{node.host}:{STORE_PORT}:1"]
-
-        layout = {"dc1": dict.fromkeys(RACKS, "o")}
-        yield stack.enter_context(running_cluster(layout, prepare=with_store))
 
 
 class Killer:

@@ -17,9 +17,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.kit.cluster import running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import Findings
-from tests.kit.scenarios.failover import signal_all
 from tests.kit.scenarios.hint_log import LAYOUT, VALUE, lane, past_the_bound, stop, stopped_replica, write
 
 TOPIC = "lost"

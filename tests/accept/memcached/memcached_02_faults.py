@@ -19,9 +19,20 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from tests.kit import faults as chaos_faults
 from tests.kit.cluster import Cluster, is_normal, running_cluster
-from tests.kit.faults import Cuts, HintDisks, Stage, Strike, signal_all
+from tests.kit.faults import (
+    OFFSET_MS_MOST,
+    Cuts,
+    HintDisks,
+    Stage,
+    Strike,
+    kill_supervisor,
+    kill_worker,
+    partition_link,
+    partition_node,
+    signal_all,
+    terminate_node,
+)
 from tests.kit.freezing import freeze
 from tests.kit.load.memcache_client import BareMemcached, Text
 from tests.kit.nodes import Node, wait_for
@@ -146,8 +157,8 @@ def of_chaos(stage: Stage, rng: random.Random) -> list[Fault]:
 
         return fault
 
-    cuts = (chaos_faults.cut_node, chaos_faults.cut_link) if stage.cuts.is_usable else ()
-    return list(map(fault_of, (chaos_faults.restart, chaos_faults.kill_supervisor, chaos_faults.kill_worker, *cuts)))
+    cuts = (partition_node, partition_link) if stage.cuts.is_usable else ()
+    return list(map(fault_of, (terminate_node, kill_supervisor, kill_worker, *cuts)))
 
 
 @contextlib.contextmanager
@@ -207,7 +218,7 @@ def main(argv: Sequence[str]) -> int:
     rng, end_s = random.Random(options.seed), time.monotonic() + options.minutes * 60
 
     def at_random() -> Iterator[tuple[Fault, Node]]:
-        faults = [*FAULTS, *of_chaos(Stage(cluster, cuts, HintDisks()), rng)]
+        faults = [*FAULTS, *of_chaos(Stage(cluster, cuts, HintDisks(), restart_offset_ms=OFFSET_MS_MOST), rng)]
         faults = [fault for fault in faults if fault.__name__.startswith(options.only)]
         while time.monotonic() < end_s:
             fault = rng.choice(faults)

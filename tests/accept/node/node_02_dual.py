@@ -11,11 +11,12 @@ import redis
 import redis.asyncio
 
 from tests.bench import redis_benchmark
+from tests.kit.cluster import target
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.command_rows import DEFAULT_GROUPS
 from tests.kit.load.dual_run import dual_run
 from tests.kit.nodes import Node
-from tests.kit.one_node import Findings, options, running_node, target
+from tests.kit.one_node import Findings, options, running_node
 
 TOPIC = "node"
 TITLE = "2: default clients work; dual run of random commands gives equal replies, also with io_workers: 2"

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from tests.kit.cluster import target
 from tests.kit.load import big_value, process_tree
 from tests.kit.load.bad_input import MemoryWatch
 from tests.kit.load.checked_load import LoadPlan, checked_load
-from tests.kit.one_node import MB, Findings, options, own_pids, running_node, target
+from tests.kit.one_node import MB, Findings, options, own_pids, running_node
 
 TOPIC = "node"
 TITLE = "3: 60 s of checked pipelines from 200 clients, 0 errors; a value of 512 MB goes in and out"

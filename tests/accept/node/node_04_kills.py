@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
+from tests.kit.cluster import target
 from tests.kit.load import process_tree
 from tests.kit.load.steady import SteadyLoad, SteadyPlan
 from tests.kit.nodes import Node, wait_for
@@ -24,7 +25,6 @@ from tests.kit.one_node import (
     pss_mb,
     running_node,
     seconds_until,
-    target,
     worker_pids,
 )
 

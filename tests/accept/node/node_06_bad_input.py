@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from tests.kit.cluster import target
 from tests.kit.load.bad_input import bad_input
-from tests.kit.one_node import MB, Findings, options, running_node, target
+from tests.kit.one_node import MB, Findings, options, running_node
 
 TOPIC = "node"
 TITLE = "6: bad input: clear errors, bounded memory, other clients unharmed"

@@ -19,11 +19,12 @@ from typing import Any
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.accept.node.info_fields import POOL, SERVER, TOP
+from tests.kit.cluster import target
 from tests.kit.load.bad_input import read_until_quiet
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.checked_load import LoadPlan, checked_load
 from tests.kit.nodes import STATS_PORT, Node, wait_for
-from tests.kit.one_node import MB, SKIPPED, Findings, is_running_anew, options, running_node, target
+from tests.kit.one_node import MB, SKIPPED, Findings, is_running_anew, options, running_node
 
 TOPIC = "node"
 TITLE = "9: promtool accepts /metrics, every counter moves, /info has every field of C Dynomite"

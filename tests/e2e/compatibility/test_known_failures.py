@@ -1,4 +1,4 @@
-"""What made C Dynomite and its peers crash or answer wrongly, done to a cluster; docs/known-failures.md lists it.
+"""What made C Dynomite and its peers crash or answer wrongly, done to a cluster; tests/known-failures.md lists it.
 
 All links between nodes are encrypted, as they were where most of it happened.
 

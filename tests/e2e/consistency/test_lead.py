@@ -12,9 +12,9 @@ import pytest
 
 from tests.e2e.commands.test_effects import cases, words_of
 from tests.kit.cluster import Cluster, figures, lead_first, leads, running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.freezing import freeze
 from tests.kit.nodes import Node, wait_for
-from tests.kit.scenarios.failover import signal_all
 
 
 @pytest.fixture(scope="module")

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 import pytest
 
 from tests.kit.cluster import Cluster, many, running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.load import process_tree
 from tests.kit.nodes import Node, Resp
 from tests.kit.one_node import MB, own_pids
 from tests.kit.scenarios.dead_datacenter import LAYOUT, here, there
-from tests.kit.scenarios.failover import signal_all
 
 KIB = 1024
 VALUE = b"v" * 4096

@@ -8,8 +8,8 @@ import re
 import signal
 
 from tests.kit.cluster import running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.nodes import Resp, wait_for
-from tests.kit.scenarios.failover import signal_all
 
 
 def refused(store: Resp) -> int:

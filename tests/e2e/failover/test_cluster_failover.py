@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.kit.scenarios.failover import FAULTS, Fault, Stage, run, running_stage
+from tests.kit.faults import Stage
+from tests.kit.scenarios.failover import CASES, Case, run, running_stage
 
 
 @pytest.fixture(scope="module")
@@ -14,9 +15,9 @@ def stage() -> Iterator[Stage]:
         yield running
 
 
-@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
-def test_clients_notice_nothing(stage: Stage, fault: Fault) -> None:
-    report = run(stage, fault, rate_per_s=600, outage_s=2.0, warm_s=0.5, after_s=0.7)
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
+def test_clients_notice_nothing(stage: Stage, case: Case) -> None:
+    report = run(stage, case, rate_per_s=600, outage_s=2.0, warm_s=0.5, after_s=0.7)
     stage.cluster.wait_connected()
     assert report.result.acknowledged > 500
     assert not report.details()

@@ -4,8 +4,8 @@ import signal
 from pathlib import Path
 
 from tests.kit.cluster import running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.nodes import Node, wait_for
-from tests.kit.scenarios.failover import signal_all
 
 COUNTERS, TIMES = 200, 5
 LOST_BYTES = 4000  # of the log; a command may break off in the middle

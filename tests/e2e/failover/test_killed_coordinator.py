@@ -7,9 +7,9 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.replication.calls import PeerCalls
 from tests.kit.calls import address_of, with_calls
 from tests.kit.cluster import running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.freezing import freeze
 from tests.kit.nodes import Resp, wait_for
-from tests.kit.scenarios.failover import signal_all
 
 WRITES = 100
 LARGE = b"x" * 3_000_000  # more than a record of a ring holds

@@ -6,14 +6,10 @@ import signal
 import urllib.request
 
 import hiredis
-import pytest
 
 from dynomite_mp.enums import ExitCode
 from tests.kit.freezing import freeze
 from tests.kit.nodes import Node, Nodes, wait_for
-
-pytest.importorskip("dynomite_mp.workers.io.worker")
-pytest.importorskip("dynomite_mp.workers.admin.worker")
 
 
 def http(node: Node, path: str, method: str = "GET") -> bytes:

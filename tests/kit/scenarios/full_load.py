@@ -5,27 +5,22 @@ from __future__ import annotations
 import contextlib
 import functools
 import random
-import signal
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 import psutil
 
 from dynomite_mp.enums import Role
 from dynomite_mp.supervisor.restart_policy import LIMITS
 from tests.kit import faults
-from tests.kit.cluster import Cluster, figures, lead_first, many, running_cluster, targets
-from tests.kit.faults import Cuts, HintDisks, Stage, Strike, nothing
+from tests.kit.cluster import LAYOUTS, Cluster, figures, lead_first, many, rack_of, targets
+from tests.kit.faults import FAULTS, OFFSET_MS_MOST, Stage, Strike
 from tests.kit.load.full_load import KEYS, PREFIX, FullLoad, Tally
 from tests.kit.nodes import Node, wait_for
 from tests.kit.replica_values import Difference, differing
 
-LAYOUTS = {
-    "1x3": {"dc1": {"r1": "o", "r2": "o", "r3": "o"}},
-    "2x2": {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o", "r2": "o"}},
-    "3x2": {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}},
-}
 EQUAL_S = 5.0
 MISSED = 500_000  # writes that may take as long again
 LOOK_ON_S = 60.0
@@ -37,56 +32,16 @@ WHOLE_MOST = 1000  # keys; to read more takes so long that others would have bee
 VALUE_OF = {b"count": (b"GET",), b"list": (b"LLEN",), b"zset": (b"ZSCORE", b"member")}
 
 
-# ---- faults ----------------------------------------------------------------------------------------------------------
-
-
-def kill(name: str) -> faults.Fault:
-    """One process; the supervisor starts it again."""
-
-    def strike(_stage: Stage, victim: Node, _rng: random.Random) -> Strike:
-        faults.os.kill(victim.pid_of(name), signal.SIGKILL)
-        return Strike(f"{name} killed", nothing)
-
-    return strike
-
-
-def pause(name: str) -> faults.Fault:
-    def strike(_stage: Stage, victim: Node, _rng: random.Random) -> Strike:
-        process = psutil.Process(victim.pid_of(name))
-        process.send_signal(signal.SIGSTOP)
-        return Strike(f"{name} stopped", functools.partial(faults.signal_all, [process], signal.SIGCONT))
-
-    return strike
-
-
-def both(first: str, second: str) -> faults.Fault:
-    """Two nodes are hurt at once."""
-
-    def strike(stage: Stage, victim: Node, rng: random.Random) -> Strike:
-        other = rng.choice([node for node in stage.others(victim) if same_rack(node, victim) is False])
-        strikes = [FAULTS[first].act(stage, victim, rng), FAULTS[second].act(stage, other, rng)]
-
-        def mend() -> None:
-            for one in strikes:
-                one.mend()
-
-        text = " and ".join(one.text for one in strikes)
-        return Strike(text, mend, restarted=tuple(node for one in strikes for node in one.restarted))
-
-    return strike
-
-
-def same_rack(node: Node, other: Node) -> bool:
-    return all(node.conf[name] == other.conf[name] for name in ("datacenter", "rack"))
-
-
-def calm(_stage: Stage, _victim: Node, _rng: random.Random) -> Strike:
-    return Strike("nothing", nothing)
+# ---- cases -----------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
-class Fault:
-    act: faults.Fault
+class Case:
+    """A fault of the catalogue, with its victim and its duration."""
+
+    fault: str
+    second: str = ""
+    """A fault that hits a node of another rack at the same time."""
     lasts_s: float = 2.7
     victim: str = "replica"
     """Of the nodes that clients do not ask, if there are any; else `lead` or `asked`."""
@@ -95,31 +50,44 @@ class Fault:
     ends_load: bool = False
     """No key is written again, which would make its replicas equal."""
 
+    def act(self, stage: Stage, victim: Node, rng: random.Random) -> Strike:
+        strikes = [FAULTS[self.fault](stage, victim, rng)]
+        if self.second:
+            other = rng.choice([node for node in stage.cluster.nodes if rack_of(node) != rack_of(victim)])
+            strikes.append(FAULTS[self.second](stage, other, rng))
 
-FAULTS: dict[str, Fault] = {
-    "none": Fault(calm),
-    "kill-replication": Fault(kill("replication")),
-    "kill-io": Fault(kill("io[0]")),
-    "kill-io-lead": Fault(kill("io[0]"), victim="lead"),
-    "kill-io-asked": Fault(kill("io[0]"), victim="asked"),
-    "stop-io": Fault(pause("io[0]")),
-    "stop-node": Fault(faults.stop_node),
-    "stop-lead": Fault(faults.stop_node, victim="lead"),
-    "stop-datastore": Fault(pause("datastore")),
-    "cut": Fault(faults.cut_node, takes_longer=True),
-    "cut-link": Fault(faults.cut_link, takes_longer=True),
-    "cut-datacenter": Fault(faults.cut_datacenter, takes_longer=True),
-    "restart": Fault(faults.restart, lasts_s=1.0, takes_longer=True),
-    "kill-node": Fault(faults.kill_node, lasts_s=1.0, takes_longer=True),
-    "lose-datastore": Fault(faults.lose_datastore, takes_longer=True),
-    "full": Fault(faults.STORE_FAULTS["full"], takes_longer=True),
-    "full-lead": Fault(faults.STORE_FAULTS["full"], victim="lead", takes_longer=True),
-    "read-only-lead": Fault(faults.STORE_FAULTS["read-only"], victim="lead", takes_longer=True),
-    "fill-disks": Fault(faults.fill_disks, takes_longer=True),
-    "kill-io-last": Fault(kill("io[0]"), lasts_s=0, victim="asked", ends_load=True),
-    "kill-node-last": Fault(faults.kill_node, lasts_s=0, victim="asked", takes_longer=True, ends_load=True),
-    "two-kills": Fault(both("kill-io", "kill-replication")),
-    "stop-and-kill": Fault(both("stop-node", "kill-io"), takes_longer=True),
+        def mend() -> None:
+            for one in strikes:
+                one.mend()
+
+        text = " and ".join(one.text for one in strikes)
+        return Strike(text, mend, restarted=tuple(node for one in strikes for node in one.restarted))
+
+
+CASES: dict[str, Case] = {
+    "none": Case("none"),
+    "kill-replication": Case("kill-replication"),
+    "kill-io": Case("kill-io"),
+    "kill-io-lead": Case("kill-io", victim="lead"),
+    "kill-io-asked": Case("kill-io", victim="asked"),
+    "stop-io": Case("pause-io"),
+    "stop-node": Case("pause-node"),
+    "stop-lead": Case("pause-node", victim="lead"),
+    "stop-datastore": Case("pause-datastore"),
+    "cut": Case("partition", takes_longer=True),
+    "cut-link": Case("partition-link", takes_longer=True),
+    "cut-datacenter": Case("partition-datacenter", takes_longer=True),
+    "restart": Case("term-node", lasts_s=1.0, takes_longer=True),
+    "kill-node": Case("kill-node", lasts_s=1.0, takes_longer=True),
+    "lose-datastore": Case("kill-datastore", takes_longer=True),
+    "full": Case("full", takes_longer=True),
+    "full-lead": Case("full", victim="lead", takes_longer=True),
+    "read-only-lead": Case("read-only", victim="lead", takes_longer=True),
+    "fill-disks": Case("fill-disks", takes_longer=True),
+    "kill-io-last": Case("kill-io", lasts_s=0, victim="asked", ends_load=True),
+    "kill-node-last": Case("kill-node", lasts_s=0, victim="asked", takes_longer=True, ends_load=True),
+    "two-kills": Case("kill-io", "kill-replication"),
+    "stop-and-kill": Case("pause-node", "kill-io", takes_longer=True),
 }
 
 
@@ -199,7 +167,7 @@ def counted_wrong(cluster: Cluster, tally: Tally) -> list[str]:
 
 def run(stage: Stage, name: str, victim: Node, asked: Sequence[Node], rng: random.Random, **load: object) -> Outcome:
     """From empty datastores; the fault comes at a random moment."""
-    cluster, fault = stage.cluster, FAULTS[name]
+    cluster, fault = stage.cluster, CASES[name]
     wait_steady(cluster)
     empty(cluster)
     before = missed_writes(cluster)
@@ -219,7 +187,7 @@ def run(stage: Stage, name: str, victim: Node, asked: Sequence[Node], rng: rando
     return outcome
 
 
-def end(stage: Stage, fault: Fault, strike: Strike) -> int:
+def end(stage: Stage, fault: Case, strike: Strike) -> int:
     """How many writes other datacenters had missed until then, too."""
     time.sleep(fault.lasts_s)
     rows = [row for node in stage.cluster.nodes if node.has_status() for row in node.status()["hints"]]
@@ -297,25 +265,13 @@ def count(node: Node) -> int:
 # ---- all of them -----------------------------------------------------------------------------------------------------
 
 
-@contextlib.contextmanager
-def running_stage(layout: str, disks_wanted: bool, **conf: object) -> Iterator[Stage]:
-    cuts, disks = Cuts(), HintDisks()
-
-    def prepare(nodes: list[Node]) -> None:
-        for node in nodes if disks_wanted else ():
-            disks.mount(node)
-
-    with contextlib.ExitStack() as stack:
-        stack.callback(disks.unmount)
-        stack.callback(cuts.remove)
-        cluster = stack.enter_context(running_cluster(LAYOUTS[layout], prepare=prepare, **conf))
-        stack.callback(disks.unmount)
-        yield Stage(cluster, cuts, disks)
+def running_stage(layout: str, disks_wanted: bool, **conf: Any) -> contextlib.AbstractContextManager[Stage]:
+    return faults.running_stage(LAYOUTS[layout], hint_disks=disks_wanted, restart_offset_ms=OFFSET_MS_MOST, **conf)
 
 
 def victim_of(stage: Stage, name: str, asked: Sequence[Node], rng: random.Random) -> Node:
     nodes = stage.cluster.nodes
-    wanted = FAULTS[name].victim
+    wanted = CASES[name].victim
     if wanted == "lead" and len(stage.cluster.racks) == len(nodes):
         here = [node for node in nodes if node.conf["datacenter"] == nodes[0].conf["datacenter"]]
         return lead_first(here)[0]

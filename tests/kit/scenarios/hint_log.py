@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from tests.kit.cluster import Cluster, running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import Findings
-from tests.kit.scenarios.failover import signal_all
 
 LAYOUT = {"dc1": {"a": "o", "b": "o"}}
 VALUE = "v" * 100

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import psutil
 
 from tests.kit.cluster import Cluster
-from tests.kit.load.history import CHECKERS, Op
+from tests.kit.scenarios.moving_clients_rules import CHECKERS, Op
 
 LEVELS = ("DC_ONE", "DC_ONE+WAIT", "DC_QUORUM", "DC_SAFE_QUORUM")
 COMMANDS = {

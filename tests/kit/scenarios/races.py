@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 import hiredis
 
 from tests.kit.cluster import Cluster, figures, running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.nodes import Node, Resp, wait_for
-from tests.kit.scenarios.failover import signal_all
 
 LAYOUT = {"dc1": {"r1": "o", "r2": "o", "r3": "o"}, "dc2": {"r1": "o", "r2": "o"}}
 KEYS = 25  # of each kind

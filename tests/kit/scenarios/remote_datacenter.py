@@ -6,11 +6,10 @@ import signal
 import time
 
 from tests.kit.cluster import Cluster, target
+from tests.kit.faults import signal_all
 from tests.kit.load.steady import SteadyLoad, SteadyPlan
-from tests.kit.nodes import wait_for
+from tests.kit.nodes import STORE_PORT, wait_for
 from tests.kit.one_node import Findings
-from tests.kit.scenarios.failover import signal_all
-from tests.kit.scenarios.node_outage import STORE_PORT
 
 LAYOUT = {"dc1": {"a": "o", "b": "o"}, "dc2": {"c": "o", "d": "o"}}
 GIVE_UP_S = 120.0

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.kit.load.history import CHECKERS, Op
+from tests.kit.scenarios.moving_clients_rules import CHECKERS, Op
 
 W, R = True, False
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-TABLE = ROOT / "docs" / "known-failures.md"
+TABLE = ROOT / "tests" / "known-failures.md"
 THREADS = {
     678, 540, 772, 422, 524, 475, 706, 139, 484, 308, 221, 809, 811, 812, 462, 435, 194, 336, 504, 550, 570, 338, 339,
     452, 56, 827, 156, 123, 460, 103,
