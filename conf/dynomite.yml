@@ -320,6 +320,10 @@ dyn_o_mite:
   # Whether stats_listen serves HTTPS in place of HTTP.
   #stats_tls: false
 
+  # Whether florida_provider is asked by HTTPS. Its certificate is checked against tls_ca_file, or else against the
+  # system's CAs.
+  #seed_provider_tls: false
+
   # Mutual TLS between nodes: off, accept (from nodes that use it), prefer (also use it towards nodes that accept
   # it) or require. Only require is secure. Switch a running cluster one step at a time.
   #peer_tls: off

@@ -289,6 +289,18 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: the datastore has only database 0 and ignores SELECT; use database 0, or a datastore that "
         "has databases",
     ),
+    ("unauthenticated_multibulk_length", "-ERR Protocol error: unauthenticated multibulk length"),
+    ("unauthenticated_bulk_length", "-ERR Protocol error: unauthenticated bulk length"),
+    ("unauthenticated_pipeline", "-ERR Protocol error: too many unauthenticated requests; send AUTH first"),
+    (
+        "request_too_large",
+        "-ERR dynomite-mp: the request is larger than client_hard_limit_bytes; raise that or send less at a time",
+    ),
+    (
+        "too_many_arguments",
+        "-ERR Protocol error: invalid multibulk length: the limit is 1048576 arguments; send fewer at a time",
+    ),
+    ("not_saved", "-ERR dynomite-mp: some nodes did not confirm ACL SAVE; run it again when they are back"),
 )
 
 

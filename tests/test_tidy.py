@@ -29,6 +29,10 @@ LONG_FILES: dict[str, str] = {
     "tests/test_architecture.py": "each import rule stands beside the test that shows it can fail",
     "dynomite_mp/config/reading.py": "one pass over a configuration, from text to checked values",
     "dynomite_mp/config/settings.py": "one table",
+    "dynomite_mp/figures/metrics.py": "one table of metric names, and the collector that reads it",
+    "dynomite_mp/workers/io/commands/connection.py": "a session, and the table of the commands that it answers",
+    "dynomite_mp/workers/links/peer_link.py": "the life of one link; its renewal shares the same state",
+    "dynomite_mp/workers/links/conn.pyx": "the epoll set and its connections share their fields, for speed",
 }
 FLAT_DISPATCH: set[str] = set()  # "path:function": one flat chain of cases
 

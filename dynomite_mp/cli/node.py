@@ -222,6 +222,14 @@ def version() -> None:
     click.echo("datastore " + (", ".join(found) or "none found"))
 
 
+@commands.command()
+def secret() -> None:
+    """Print 32 random bytes as text, for cluster_key or a password."""
+    import secrets
+
+    click.echo(secrets.token_hex(32))
+
+
 @commands.group()
 def conf() -> None:
     """Configuration files."""

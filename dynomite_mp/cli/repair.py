@@ -6,7 +6,6 @@ here: the comparison (workers/replication/repair/comparison.py). Interrupting th
 
 import http.client
 import json
-import socket
 import sys
 import time
 from typing import TYPE_CHECKING, Any
@@ -15,25 +14,13 @@ import click
 
 from dynomite_mp.cli.console import fail, load
 from dynomite_mp.enums import ExitCode
+from dynomite_mp.errors import ConfigError
 
 if TYPE_CHECKING:
     from dynomite_mp.config.reading import Config
 
 POLL_S = 0.5
 TIMEOUT_S = 10.0
-
-
-class _UnixConnection(http.client.HTTPConnection):
-    """HTTP over a unix socket."""
-
-    def __init__(self, path: str) -> None:
-        super().__init__("localhost", timeout=TIMEOUT_S)
-        self._path = path
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(TIMEOUT_S)
-        self.sock.connect(self._path)
 
 
 @click.command()
@@ -54,7 +41,7 @@ def repair(conf: str | None, stop: bool, as_json: bool) -> None:
         row = follow(config, started["run"], quiet=as_json)
     except OSError as error:
         fail(f"no answer at {config.stats_listen}: {error}", ExitCode.NOT_RUNNING)
-    except RefusedError as error:
+    except (RefusedError, ConfigError) as error:
         fail(str(error), ExitCode.FAILURE)
     click.echo(json.dumps(row) if as_json else outcome(row))
     is_equal = row["state"] == "done" and row["keys_mended"] == row["keys_differing"] and not row["text"]
@@ -67,12 +54,10 @@ class RefusedError(Exception):
 
 def ask(config: "Config", method: str, path: str) -> Any:
     """The answer as JSON; of an order that is answered with text, nothing."""
-    where = config.stats_listen
-    connection = (
-        _UnixConnection(where.path)
-        if where.path
-        else http.client.HTTPConnection(where.from_here.host, where.port, timeout=TIMEOUT_S)
-    )
+    from dynomite_mp.node.connections import admin_port
+
+    connection = http.client.HTTPConnection("localhost")
+    connection.sock = admin_port(config).connect(TIMEOUT_S)
     headers = {"Authorization": f"Bearer {config.admin_token}"} if config.admin_token else {}
     try:
         connection.request(method, path, headers=headers)

@@ -26,6 +26,7 @@ def node_text(status: NodeStatus, *, all_rings: bool = False) -> str:
     if status.peers:
         peers = sorted(status.peers, key=is_served)  # those that are not come first, with a mark
         parts.append(table(PEER_COLUMNS, [own_cells(status), *(peer_cells(row) for row in peers)]))
+    parts += tls_lines(status)
     if status.not_shown:
         parts.append(f"  and {status.not_shown} more rows than shared memory has room for")
     if len(status.datacenters) > 1:
@@ -49,9 +50,20 @@ def headline(status: NodeStatus) -> str:
     return (
         f"{identity.get('dc')}/{identity.get('rack')}  token {tokens}  {state}  dynomite-mp {identity.get('version')}\n"
         f"  clients {identity.get('listen')}  peers {identity.get('dyn_listen')}"
-        f"  http {identity.get('stats_listen')}\n"
+        f"  {'https' if identity.get('stats_tls') else 'http'} {identity.get('stats_listen')}\n"
         f"  datastore {identity.get('datastore')}  data {identity.get('data_dir')}"
     )
+
+
+def tls_lines(status: NodeStatus) -> list[str]:
+    address = status.identity.get("tls_listen")
+    lines = [f"  TLS clients {address}"] if address else []
+    if status.peer_tls != "off" or status.outdated_links:
+        links = f"{status.plain_links} plain links, {status.outdated_links} outdated links"
+        lines.append(f"  peer_tls {status.peer_tls}, {links}")
+    for row in status.certificates:
+        lines.append(f"  {row.setting} expires {time.strftime('%Y-%m-%d %H:%M', time.gmtime(row.expires_at_s))} UTC")
+    return lines
 
 
 def process_cells(row: ProcessRow) -> tuple[str, ...]:

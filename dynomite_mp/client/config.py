@@ -1,6 +1,7 @@
 """Every setting of the client, and the four ways to write them: keywords, a URL, the environment, Dyno's properties."""
 
 import os
+import ssl
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, Literal, Self, get_args
@@ -61,6 +62,7 @@ class DynoConfig:
     connect_to_datastore: bool = False
     datastore_port: int = 22122
     secure_ports: bool = False
+    admin_ssl_context: ssl.SSLContext | None = None
     interceptors: Sequence[Interceptor] = ()
     attempt_interceptors: Sequence[Interceptor] = ()
 

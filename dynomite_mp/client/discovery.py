@@ -84,9 +84,10 @@ class Discovery:
     def _by_http(self, host: Host) -> Topology | None:
         paths = {self._config.admin_port: "", self._config.manager_port: "/REST/v1/admin"}
         for port in filter(None, paths):
-            url = f"http://{replace(host, port=port).address}{paths[port]}/cluster_describe"
+            context = self._config.admin_ssl_context if port == self._config.admin_port else None
+            url = f"http{'s' if context else ''}://{replace(host, port=port).address}{paths[port]}/cluster_describe"
             try:
-                return described(fetch(url), host)
+                return described(fetch(url, context=context), host)
             except (OSError, ValueError, http.client.HTTPException) as problem:
                 log.debug("%s: %s", url, problem)
         return None
@@ -95,7 +96,8 @@ class Discovery:
         """Nodes know each other by their numbers, applications by their names."""
         if self.teller is None:
             names = _names_of(teller)
-            self.teller = next((host for host in topology.hosts if (host.host, host.port) in names), None)
+            named = (one for one in topology.hosts if names & {(one.host, one.port), (one.host, one.secure_port)})
+            self.teller = next(named, None)
         are_up = {name: host.is_up for host in listed for name in _names_of(host)}
         if not any((host.host, host.port) in are_up for host in topology.hosts):
             return topology  # it names a load balancer, or nobody

@@ -58,7 +58,8 @@ def described(document: bytes | str, asked: Host) -> Topology:
     except (KeyError, TypeError, IndexError, AttributeError) as problem:
         raise ValueError(f"{asked.address} describes no cluster: {problem!r}") from problem
     if len(topology.hosts) == 1:  # a lone node has no address for others, and may stand behind a mapped port
-        return replace(topology, hosts=(replace(topology.hosts[0], host=asked.host, port=asked.port),))
+        lone = replace(topology.hosts[0], host=asked.host, port=asked.port, secure_port=asked.secure_port)
+        return replace(topology, hosts=(lone,))
     return topology
 
 
@@ -70,7 +71,7 @@ def _nested(found: dict[str, Any], asked: Host) -> Topology:
         Host(
             one["host"], int(one.get("client_port", asked.port)), rack, datacenter,
             tuple(map(int, one.get("tokens") or [one["token"]])), one.get("state") not in RESTING,
-            one.get("state") == "DOWN",
+            one.get("state") == "DOWN", secure_port=int(one.get("secure_port") or 0),
         )
         for datacenter, rack, one in servers
     )  # fmt: skip

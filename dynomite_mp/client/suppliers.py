@@ -7,6 +7,7 @@ import base64
 import json
 import os
 import socket
+import ssl
 import urllib.request
 import zlib
 from collections.abc import Mapping, Sequence
@@ -21,7 +22,7 @@ HTTP_S: Final = 2.0
 DOCUMENT_BYTES: Final = 64 << 20
 
 
-def fetch(url: str, credentials: Mapping[str, str] | None = None) -> bytes:
+def fetch(url: str, credentials: Mapping[str, str] | None = None, context: ssl.SSLContext | None = None) -> bytes:
     """GET a JSON document. A login in the URL becomes basic authentication, and `credentials` are further headers.
 
     Neither is sent again after a redirect. A proxy from the environment is not used, because such a proxy is for
@@ -36,7 +37,8 @@ def fetch(url: str, credentials: Mapping[str, str] | None = None) -> bytes:
         request.add_unredirected_header("Authorization", f"Basic {base64.b64encode(pair).decode()}")
     for name, value in (credentials or {}).items():
         request.add_unredirected_header(name, value)
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=HTTP_S) as answer:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
+    with opener.open(request, timeout=HTTP_S) as answer:
         body = bytes(answer.read(DOCUMENT_BYTES))
         return _unzipped(body) if answer.headers.get("Content-Encoding", "").lower() == "gzip" else body
 

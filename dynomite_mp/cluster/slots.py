@@ -25,6 +25,7 @@ class Member:
     node: Node
     client_port: int
     is_there: bool
+    tls_port: int = 0
 
     @property
     def id(self) -> str:
@@ -92,4 +93,5 @@ def _described(member: Member, is_primary: bool) -> Reply:
     return {
         "id": member.id, "port": member.client_port, "ip": member.node.host, "endpoint": member.node.host,
         "role": "master" if is_primary else "replica", "replication-offset": 0, "health": "online",
+        **({"tls-port": member.tls_port} if member.tls_port else {}),
     }  # fmt: skip

@@ -49,6 +49,11 @@ class TlsFiles:
     """The name that the other side's certificate must carry."""
     expiries: tuple[Expiry, ...] = ()
 
+    def authorities(self) -> list[bytes]:
+        """Return the trusted certificates as DER."""
+        footer = "-----END CERTIFICATE-----"
+        return [ssl.PEM_cert_to_DER_cert(part.lstrip() + footer) for part in self.ca.decode().split(footer)[:-1]]
+
     def context(self, *, is_server: bool, verify: ssl.VerifyMode = ssl.CERT_REQUIRED) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = max(context.minimum_version, ssl.TLSVersion.TLSv1_2)
@@ -82,6 +87,7 @@ class Credentials:
     cluster_keys: tuple[str, ...] = field(default=("",), repr=False)
     reload_error: str = ""
     """Why newer files were refused."""
+    failed_reloads: int = 0
 
     @property
     def expiries(self) -> list[Expiry]:
@@ -101,6 +107,8 @@ def read_credentials(config: Config) -> Credentials:
         config.cluster_names,
         config.cluster_keys,
     )
+    if config.datastore_tls and config.is_on_disk:
+        datastore_files(config)  # only checked here: the MySQL driver reads them itself
     if config.peer_tls is PeerTls.REQUIRE and config.enable_gossip and "" in config.cluster_keys:
         raise ConfigError(
             "peer_tls: require needs a cluster_key, without the entry `none`, because unsigned gossip can claim tokens",
@@ -112,6 +120,17 @@ def read_credentials(config: Config) -> Credentials:
 def datastore_files(config: Config) -> TlsFiles:
     host = config.datastore.address.host if config.datastore else ""
     return _read_files(config, "datastore_", config.datastore_tls_name or host or "localhost")
+
+
+def datastore_paths(config: Config) -> dict[str, str | None]:
+    """Return the datastore's TLS files by path, for a database driver that reads them itself."""
+    paths = {
+        "ca": config.datastore_tls_ca_file or config.tls_ca_file,
+        "cert": config.datastore_tls_cert_file or config.tls_cert_file,
+        "key": config.datastore_tls_key_file or config.tls_key_file,
+    }
+    absolute = {name: str(path.absolute()) if path else None for name, path in paths.items()}
+    return absolute | {"password": config.tls_key_password}
 
 
 def node_files(config: Config, *, with_key: bool) -> TlsFiles:

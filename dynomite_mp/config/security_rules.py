@@ -23,6 +23,8 @@ def conflicts(config: Config) -> dict[str, str]:
             found["tls_client_user"] = "set tls_client_auth to optional or required"
     if config.datastore_tls and config.datastore is None and config.datastore_engine is not DatastoreEngine.MYSQL:
         found["datastore_tls"] = "a managed datastore is reached through a private unix socket"
+    if config.datastore_tls_name and config.datastore_engine is DatastoreEngine.MYSQL:
+        found["datastore_tls_name"] = "the certificate of MySQL must name the host in servers"
     return found
 
 

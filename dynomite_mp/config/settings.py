@@ -365,10 +365,6 @@ class Config:
     gos_interval: int = c_number(
         "gossip", "30000",
         "Interval at which the seed provider is polled and gossip is sent to Netflix Dynomite nodes.", unit="ms")
-    env: str = c_setting(
-        "gossip", read.read_text, "aws",
-        "Which environment variables name this node: aws (EC2_*) or anything else (PUBLIC_*).",
-        differs="Netflix Dynomite always uses EC2_*", pending=True)
 
     cluster_name: str | tuple[str, ...] | None = setting(
         "tls", read.read_name, None,
@@ -380,6 +376,11 @@ class Config:
         "Secret that all nodes share. It signs gossip, a node with another key is refused, and peer_tls can derive"
         " certificates from it. `dynomite-mp secret` makes one. While the key changes it is a list, like cluster_name.",
         shape="several", default_doc="none, gossip is not signed", example="secret", secret=True, live="supervisor")
+    env: str = c_setting(
+        "gossip", read.read_text, "aws",
+        "Which environment variables name this node: aws (EC2_*) or anything else (PUBLIC_*).",
+        differs="Netflix Dynomite always uses EC2_*", pending=True)
+
     tls_listen: Address | None = setting(
         "tls", read.read_listen, None, "Where clients connect with TLS. Without `listen` it is the only client port.",
         default_doc="none", example="127.0.0.1:8103")
@@ -399,6 +400,10 @@ class Config:
         "Which field of a client's certificate logs it in as the ACL user of that name: off, cn (the common name) or"
         " uri (a URI among the subject alternative names).", live="supervisor")
     stats_tls: bool = setting("tls", read.read_bool, "false", "Whether stats_listen serves HTTPS in place of HTTP.")
+    seed_provider_tls: bool = setting(
+        "tls", read.read_bool, "false",
+        "Whether florida_provider is asked by HTTPS. Its certificate is checked against tls_ca_file, or else against"
+        " the system's CAs.")
     peer_tls: read.PeerTls = setting(
         "tls", read.choice(read.PeerTls), "off",
         "Mutual TLS between nodes: off, accept (from nodes that use it), prefer (also use it towards nodes that accept"

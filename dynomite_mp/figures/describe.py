@@ -60,6 +60,7 @@ class ClusterDocument:
             "state": self._state_of(row).name,
             "hash": row.hash or self._who.hash,
             "hash_tag": row.hash_tag.decode(errors="replace") if row.hash else self._who.hash_tag,
+            **({"secure_port": self._tls_port(row)} if self._tls_port(row) else {}),
         }
 
     def _host(self, node: Node) -> str:
@@ -68,6 +69,9 @@ class ClusterDocument:
 
     def _client_port(self, row: NodeRow) -> int:
         return row.client_port or self._who.client_port
+
+    def _tls_port(self, row: NodeRow) -> int:
+        return row.tls_port if row.client_port else self._who.tls_port
 
     def _state_of(self, row: NodeRow) -> NodeState:
         return self._state if row.is_local else seen_state(row.state, self._seen.peer(row.host, row.port))
@@ -84,7 +88,7 @@ class ClusterDocument:
                 "hostname": self._host(node),
                 "ip": (node.is_local and self._who.public_address) or node.host,
                 "port": port,
-                "secure_port": port,
+                "secure_port": str(self._tls_port(row) or port),
                 "secure_storage_port": NO_PORT,
                 "peer_port": str(node.port),
                 "rack": node.rack,

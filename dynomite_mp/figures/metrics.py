@@ -29,7 +29,7 @@ from dynomite_mp.figures.command_kinds import memcache_requests
 from dynomite_mp.figures.health import node_state
 from dynomite_mp.figures.node import NodeFigures, ProcessFigures, RingFigures
 from dynomite_mp.figures.processes import SystemFigures
-from dynomite_mp.ipc.counter_table import COMMAND_CLASSES, COUNTERS, Counter, Kind
+from dynomite_mp.ipc.counter_table import COMMAND_CLASSES, COUNTERS, REFUSAL_REASONS, Counter, Kind
 from dynomite_mp.ipc.slab import HistogramValues, RingValues
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
@@ -169,6 +169,11 @@ METRICS: Final[Mapping[str, str]] = {
     "key_copies_pending": "key_copies_pending",
     "key_copies": "key_copies",
     "key_copies_failed": "key_copies_failed",
+    "tls_handshakes": "tls_handshakes",
+    "tls_reload_failures": "tls_reload_failures",
+    "peer_tls_mode": "peer_tls_mode",
+    "peer_plain_links": "peer_plain_links",
+    "peer_outdated_links": "peer_outdated_links",
     "loop_turns": "loop_turns",
     "loop_busy_ns": "loop_busy_seconds",
     "loop_lag_ns": "loop_lag_seconds",
@@ -199,7 +204,7 @@ NOT_FED: Final = frozenset(
         "server_timedout",
     }
 )
-DERIVED: Final = frozenset({"node_state", "catching_up"})
+DERIVED: Final = frozenset({"node_state", "catching_up", *(f"refused_{reason}" for reason in REFUSAL_REASONS)})
 """Rows that are one of several things a metric is made of."""
 
 # Rows of all workers that only some of them move.
@@ -240,6 +245,7 @@ class SlabCollector(Collector):
         yield from _peers(given.node)
         yield from _datacenters(given.node)
         yield from _hints(given.node)
+        yield from _security(given.node)
         yield from _processes(given)
         yield from _rings(given.node.rings)
 
@@ -382,6 +388,18 @@ def _hints(node: NodeFigures) -> Iterator[Metric]:
         dirty.add_metric(labels, bool(row.dirty))
         lost.add_metric(labels, row.lost)
     yield from (records, size, oldest, dirty, lost)
+
+
+def _security(node: NodeFigures) -> Iterator[Metric]:
+    doc = "connections that failed TLS or the cluster identity check, by reason: " + ", ".join(REFUSAL_REASONS)
+    refused = _counter("refused_connections", doc, ("reason",))
+    for reason in REFUSAL_REASONS:
+        refused.add_metric((reason,), node.total(f"refused_{reason}"))
+    doc = "Unix time at which the first certificate in a TLS file expires"
+    expiry = _gauge("tls_certificate_expiry_timestamp_seconds", doc, ("setting",))
+    for setting, at_s in {row.setting: row.expires_at_s for row in node.cluster.certificates}.items():
+        expiry.add_metric((setting,), at_s)
+    yield from (refused, expiry)
 
 
 def _processes(given: MetricsInput) -> Iterator[Metric]:

@@ -41,6 +41,7 @@ class NodeIdentity:
     version: str = __version__
     started_at_s: float = 0.0
     has_slots: bool = False
+    tls_port: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +120,7 @@ def identity_of(config: Config, started_at_s: float, environ: Mapping[str, str])
         public_name=environ.get("EC2_PUBLIC_HOSTNAME", ""),
         started_at_s=started_at_s,
         has_slots=config.cluster_mode is ClusterMode.SLOTS,
+        tls_port=config.tls_listen.port if config.tls_listen else 0,
     )
 
 

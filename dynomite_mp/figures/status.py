@@ -17,12 +17,13 @@ import psutil
 
 from dynomite_mp.cluster.places import DISAGREES
 from dynomite_mp.config.reading import Config
+from dynomite_mp.config.values import PeerTls
 from dynomite_mp.enums import NodeState, ProcessState, Role
 from dynomite_mp.figures.cluster import DatacenterStatus, PeerStatus, datacenters_of, peers_of
 from dynomite_mp.figures.command_kinds import memcache_requests
 from dynomite_mp.figures.health import NO_DATASTORE, node_state, ready
 from dynomite_mp.figures.node import NodeFigures, NodeIdentity, read_node
-from dynomite_mp.ipc.bulletin import HintRow, RepairRow
+from dynomite_mp.ipc.bulletin import REFUSED, CertificateRow, HintRow, RepairRow
 from dynomite_mp.ipc.slab import SHM_DIRECTORY, ProcessValues, RingValues, Slab, SlabError
 from dynomite_mp.node.lock import LOCK_NAME, holder
 from dynomite_mp.node.paths import NodePaths
@@ -98,6 +99,10 @@ class NodeStatus:
     doubtful_keys: int = 0  # whose replicas may differ, until they are compared
     doubtful_seconds: int = 0  # about how long that will take
     memcached_requests: Mapping[str, int] = field(default_factory=dict)  # by command, since the start
+    peer_tls: str = "off"
+    plain_links: int = 0  # to and from other nodes
+    outdated_links: int = 0  # of those: made with credentials that have been replaced
+    certificates: tuple[CertificateRow, ...] = ()
 
 
 def find(config: Config) -> str | None:
@@ -160,6 +165,10 @@ def collect(slab_name: str, interval_s: float = 0.25) -> NodeStatus:
         doubtful_keys=totals.get("doubtful_keys", 0),
         doubtful_seconds=totals.get("doubtful_keys_seconds", 0),
         memcached_requests=memcache_requests(node.commands),
+        peer_tls=list(PeerTls)[totals.get("peer_tls_mode", 0)].value,
+        plain_links=totals.get("peer_plain_links", 0),
+        outdated_links=totals.get("peer_outdated_links", 0),
+        certificates=node.cluster.certificates,
     )
 
 
@@ -277,7 +286,17 @@ def find_more(rows: tuple[ProcessRow, ...], node: NodeFigures, peers: tuple[Peer
         for reason in ready(node, time.monotonic_ns()).reasons
         if not any(reason.startswith(name + " ") for name in known)
     ]
-    return found + misplaced(peers)
+    return found + misplaced(peers) + security_problems(node, peers)
+
+
+def security_problems(node: NodeFigures, peers: Iterable[PeerStatus]) -> list[str]:
+    refused = [f"connection to {one.address} {one.last_error}" for one in peers if one.last_error.startswith(REFUSED)]
+    expired = [
+        f"the certificate in {row.setting} has expired; replace the file"
+        for row in node.cluster.certificates
+        if row.expires_at_s < time.time()
+    ]
+    return [*node.cluster.alerts, *refused, *expired]
 
 
 def misplaced(peers: Iterable[PeerStatus]) -> list[str]:

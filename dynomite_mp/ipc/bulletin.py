@@ -23,6 +23,7 @@ from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.layout import BULLETIN_BYTES
 
 ERROR_CHARACTERS: Final = 60
+REFUSED: Final = "refused: "  # how the last error of a peer begins if TLS or the cluster identity keeps the nodes apart
 _ENVELOPE_BYTES: Final = 256  # keys, list heads and the number of rows left out
 
 
@@ -124,6 +125,15 @@ class RepairRow:
 
 
 @dataclass(frozen=True, slots=True)
+class CertificateRow:
+    """The certificate of a TLS file that expires first."""
+
+    setting: str
+    subject: str = ""
+    expires_at_s: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class Bulletin:
     members: tuple[MemberRow, ...] = ()
     peers: tuple[PeerRow, ...] = ()
@@ -131,20 +141,23 @@ class Bulletin:
     left_out: int = 0
     hints: tuple[HintRow, ...] = ()
     repairs: tuple[RepairRow, ...] = ()
+    certificates: tuple[CertificateRow, ...] = ()
+    alerts: tuple[str, ...] = ()
+    """Refused peers and refused certificates, as sentences."""
 
     def peer(self, host: str, port: int) -> PeerRow | None:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
 
 
-Row = MemberRow | PeerRow | LagRow | HintRow | RepairRow
-RowT = TypeVar("RowT", MemberRow, PeerRow, LagRow, HintRow, RepairRow)
+Row = MemberRow | PeerRow | LagRow | HintRow | RepairRow | CertificateRow
+RowT = TypeVar("RowT", MemberRow, PeerRow, LagRow, HintRow, RepairRow, CertificateRow)
 
 
 def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
-    """At most `limit_bytes`; repairs, datacenters and hints are kept first, then the peers, then the members."""
+    """At most `limit_bytes`; rows are kept in the order of `keys`, so members are left out first."""
     room = limit_bytes - _ENVELOPE_BYTES
     left_out = bulletin.left_out
-    keys = ("repairs", "datacenters", "hints", "peers", "members")
+    keys = ("alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members")
     document: dict[str, Any] = {key: [_plain(row) for row in getattr(bulletin, key)] for key in keys}
     packed: bytes = msgpack.packb(document | {"left_out": left_out})
     if len(packed) <= room:
@@ -174,10 +187,14 @@ def decode(value: bytes) -> Bulletin:
         document.get("left_out", 0),
         _rows(HintRow, document.get("hints", ())),
         _rows(RepairRow, document.get("repairs", ())),
+        certificates=_rows(CertificateRow, document.get("certificates", ())),
+        alerts=tuple(text for text, *_ in document.get("alerts", ())),
     )
 
 
-def _plain(row: Row) -> list[Any]:
+def _plain(row: Row | str) -> list[Any]:
+    if isinstance(row, str):
+        return [row]
     kind: type = type(row)
     return list(_reader_of(kind)(row))
 
@@ -228,6 +245,8 @@ def merged(bulletins: Sequence[Bulletin]) -> Bulletin:
         sum(bulletin.left_out for bulletin in bulletins),
         tuple(row for bulletin in bulletins for row in bulletin.hints),
         tuple(row for bulletin in bulletins for row in bulletin.repairs),
+        certificates=tuple(dict.fromkeys(row for bulletin in bulletins for row in bulletin.certificates)),
+        alerts=tuple(dict.fromkeys(text for bulletin in bulletins for text in bulletin.alerts)),
     )
 
 

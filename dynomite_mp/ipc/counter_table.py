@@ -23,6 +23,18 @@ _PEERS = (Role.IO, Role.REPLICATION)
 _WORKERS = (Role.GOSSIP, Role.REPLICATION, Role.ADMIN, Role.IO)
 GROUPS: Final = ("resp2", "resp3")
 
+REFUSAL_REASONS: Final = {
+    "untrusted": "the certificate is not from a trusted CA",
+    "expired": "the certificate is not valid now",
+    "name": "the certificate has the wrong name",
+    "no_certificate": "no certificate was presented",
+    "rejected": "the other side rejected this node's certificate",
+    "plain_text": "plain text where encryption is required",
+    "identity": "cluster_name or cluster_key differs",
+    "timeout": "the handshake took too long",
+    "other": "another TLS error, or too many TLS clients",
+}
+
 COMMAND_CLASSES: Final = ("none", "read", "overwrite", "commute", "ordered", "lead")
 
 
@@ -217,6 +229,13 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _gauge("key_copies_pending", "keys still to be copied from other nodes", _REPLICATION),
     _count("key_copies", "keys copied from other nodes", _REPLICATION),
     _count("key_copies_failed", "keys that could not be copied", _REPLICATION),
+    # TLS and cluster identity
+    _count("tls_handshakes", "TLS handshakes completed with clients and nodes", _PEERS),
+    *(_count(f"refused_{reason}", f"connections refused: {doc}", _WORKERS) for reason, doc in REFUSAL_REASONS.items()),
+    _latest("tls_reload_failures", "times new certificates or keys were refused", kind=Kind.COUNTER),
+    _latest("peer_tls_mode", "peer_tls in force: 0 off, 1 accept, 2 prefer, 3 require"),
+    _gauge("peer_plain_links", "connections to and from other nodes that do not use TLS", _PEERS),
+    _gauge("peer_outdated_links", "connections between nodes still to be replaced after a reload", _PEERS),
     # loop
     _count("loop_turns", "iterations of the event loop", _WORKERS),
     _count("loop_busy_ns", "time the event loop was busy", _WORKERS),

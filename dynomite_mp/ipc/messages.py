@@ -92,8 +92,8 @@ _ROWS = (
         "supervisor > worker",
         ("verb", "arg"),
         1,
-        "what a worker is told: drain (arg: deadline_ms), reload, reopen_logs, set (arg: [key, value])",
-        verbs=("drain", "reload", "reopen_logs", "set"),
+        "what a worker is told: drain (arg: deadline_ms), reload, reopen_logs, set (arg: [key, value]), credentials",
+        verbs=("drain", "reload", "reopen_logs", "set", "credentials"),
     ),
     Message(
         COMMAND_RESULT,

@@ -10,6 +10,7 @@ import asyncio
 import socket
 import ssl
 from dataclasses import dataclass, replace
+from typing import Any
 
 from dynomite_mp.config.credentials import datastore_files, node_files
 from dynomite_mp.config.reading import Address, Config
@@ -41,14 +42,10 @@ class Destination:
 
     async def open(self, limit_bytes: int = 65536) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Open asyncio streams."""
-        where, name = self.address, self.server_name if self.context else None
-        if where.path is not None:
-            return await asyncio.open_unix_connection(
-                where.path, limit=limit_bytes, ssl=self.context, server_hostname=name
-            )
-        return await asyncio.open_connection(
-            where.host, where.port, limit=limit_bytes, ssl=self.context, server_hostname=name
-        )
+        tls: dict[str, Any] = {"ssl": self.context, "server_hostname": self.server_name} if self.context else {}
+        if self.address.path is not None:
+            return await asyncio.open_unix_connection(self.address.path, limit=limit_bytes, **tls)
+        return await asyncio.open_connection(self.address.host, self.address.port, limit=limit_bytes, **tls)
 
 
 def client_port(config: Config, other: Address | None = None) -> Destination:

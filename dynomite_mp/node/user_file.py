@@ -23,6 +23,8 @@ from dynomite_mp.proto.redis.users import DEFAULT, WORD, User, default_user, gue
 log = logging.getLogger("dynomite_mp.supervisor")
 
 IN_FORCE: Final = "users-in-force.acl"
+CHANGES: Final = "user-changes"  # see user_changes
+NO_ACLFILE: Final = "this node has no file of users", "set aclfile and restart it"
 
 Users = dict[bytes, User]
 
@@ -48,7 +50,8 @@ def begin(config: Config, *, inherits_password: bool) -> None:
         log.warning("the datastore has a password and clients need none; set inherit_password to true or false")
         users = unguarded()
     try:
-        (config.runtime_dir / IN_FORCE).unlink(missing_ok=True)
+        for name in (IN_FORCE, CHANGES):
+            (config.runtime_dir / name).unlink(missing_ok=True)
         if users:  # else the aclfile is read until it has one, as nobody could say ACL LOAD
             _write(config.runtime_dir / IN_FORCE, users)
     except OSError as failure:
@@ -70,8 +73,20 @@ def changing(config: Config) -> Iterator[Users]:
         _write(config.runtime_dir / IN_FORCE, users)
 
 
+def load_into(config: Config, users: Users) -> None:
+    """Replace the users by those of the aclfile. After a ConfigError they are unchanged."""
+    if config.aclfile is None:
+        raise ConfigError(*NO_ACLFILE)
+    found = read_users(config)
+    if not found:  # nobody could log in to repair that
+        raise ConfigError("the aclfile names no user", "write one into it")
+    users.clear()
+    users |= found
+
+
 def save(config: Config, users: Users) -> None:
-    assert config.aclfile is not None
+    if config.aclfile is None:
+        raise ConfigError(*NO_ACLFILE)
     if config.requirepass:
         if users.get(DEFAULT) != default_user(config.requirepass):
             raise ConfigError("the user default is not as requirepass describes it", "describe it in the aclfile alone")

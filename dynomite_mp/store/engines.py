@@ -36,6 +36,8 @@ class DiskOptions:
     user: str | None = None
     password: str | None = field(default=None, repr=False)
     database: str = ""
+    tls: dict[str, str | None] | None = field(default=None, repr=False)
+    """For MySQL: the paths `ca`, `cert` and `key`, and the key's `password`. None: no TLS is required."""
 
     @property
     def engine_directory(self) -> Path:

@@ -25,9 +25,10 @@ import shutil
 import signal
 import sys
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
+from dynomite_mp.config.credentials import datastore_paths
 from dynomite_mp.config.process_title import process_title
 from dynomite_mp.config.settings import Config
 from dynomite_mp.errors import StoreError
@@ -128,6 +129,7 @@ def prepare_disk(
         str(config.servers[0].address) if config.servers else "",
         config.datastore_user, config.datastore_password, config.datastore_database,
     )  # fmt: skip
+    options = replace(options, tls=datastore_paths(config)) if config.datastore_tls else options
     Path(options.socket_path).unlink(missing_ok=True)
     options_path = runtime_dir / "datastore.json"
     options_path.touch(0o600)

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from dynomite_mp import log
 from dynomite_mp.config import reading as configuration
+from dynomite_mp.config.credentials import Credentials
 from dynomite_mp.config.process_title import process_title
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import DataStore, ExitCode
@@ -72,6 +73,7 @@ class Boot:
     pid_file: LockedFile | None = None
     store: ManagedStore | None = None
     identity: NodeIdentity = field(default_factory=lambda: NodeIdentity(1, 1))
+    credentials: Credentials = field(default_factory=Credentials)  # as at the start
 
     @property
     def lock_fds(self) -> frozenset[int]:
@@ -112,11 +114,12 @@ def prepare(options: StartOptions) -> Boot:
     config = read_config(options)
     set_up_log(options, config)
     try:
-        checks.check(config)
+        credentials = checks.check(config)
     except DynomiteError as error:
         raise BootError(ExitCode.CONFIG_INVALID, str(error)) from error
     listeners = Listeners(config.listen, config.dyn_listen, config.backlog)
-    boot = Boot(options, config, NodePaths.of(config), Notifier(), listeners)
+    listeners.tls_listen = config.tls_listen if config.has_plain_listener else None
+    boot = Boot(options, config, NodePaths.of(config), Notifier(), listeners, credentials=credentials)
     try:
         raise_file_limit()
         boot.paths.make()

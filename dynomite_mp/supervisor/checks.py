@@ -9,7 +9,7 @@ import os
 from collections.abc import Mapping
 
 from dynomite_mp.cluster.view import configured_topology
-from dynomite_mp.config.credentials import read_credentials
+from dynomite_mp.config.credentials import Credentials, read_credentials
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import DataStore, SecureServerOption
 from dynomite_mp.node.paths import NodePaths
@@ -17,11 +17,11 @@ from dynomite_mp.node.user_file import read_users
 from dynomite_mp.store import managed
 
 
-def check(config: Config, environ: Mapping[str, str] = os.environ) -> None:
-    """Returns when the node can start as far as its configuration and this machine's programs go."""
+def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credentials:
+    """Returns the checked credentials when the node can start as far as its configuration and this machine go."""
     configured_topology(config)
     read_users(config)
-    read_credentials(config)
+    credentials = read_credentials(config)
     if config.secure_server_option is not SecureServerOption.NONE:
         from dynomite_mp.workers.links.peer_cipher import node_key  # memory that the supervisor else has no use for
 
@@ -33,3 +33,4 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> None:
             managed.find_workbench(NodePaths.of(config).data_dir, config.datastore_engine.value, environ)
         else:
             managed.find(NodePaths.of(config).data_dir, config.datastore_persistence.value, environ)
+    return credentials

@@ -28,7 +28,7 @@ class ListenFailed(DynomiteError):
 
 @dataclass(slots=True)
 class Listeners:
-    """Sockets by use; `clients` and `peers` hold one per io worker, which gets them in this order."""
+    """Sockets by use; `clients`, `peers` and `tls_clients` hold one per io worker, which gets them in this order."""
 
     listen: Address
     dyn_listen: Address
@@ -36,33 +36,37 @@ class Listeners:
     clients: list[socket.socket] = field(default_factory=list)
     peers: list[socket.socket] = field(default_factory=list)
     stats: list[socket.socket] = field(default_factory=list)
+    tls_listen: Address | None = None  # a second client port
+    tls_clients: list[socket.socket] = field(default_factory=list)
 
     def bind(self, stats_listen: Address, io_workers: int) -> None:
         """All or nothing. Raises ListenFailed, which names the key and the address."""
         try:
             self.clients = bind_address("listen", self.listen, io_workers, self.backlog)
             self.peers = bind_address("dyn_listen", self.dyn_listen, io_workers, self.backlog)
+            if self.tls_listen is not None:
+                self.tls_clients = bind_address("tls_listen", self.tls_listen, io_workers, self.backlog)
             self.stats = bind_address("stats_listen", stats_listen, 1, self.backlog)
         except ListenFailed:
             self.close()
             raise
 
     def of(self, role: Role, index: int) -> list[socket.socket]:
-        """What a worker inherits: io its client socket, then its peer socket; admin the one for statistics."""
+        """What a worker inherits: io its client socket, its peer socket and any TLS socket; admin its HTTP socket."""
         if role is Role.IO:
-            return [self.clients[index], self.peers[index]]
+            return [self.clients[index], self.peers[index], *self.tls_clients[index : index + 1]]
         return list(self.stats) if role is Role.ADMIN else []
 
     def keep_only(self, role: Role, index: int) -> None:
         """In a worker, which closes the descriptors of others by number: these objects must never do it again."""
         own = self.of(role, index)
-        for sock in (*self.clients, *self.peers, *self.stats):
+        for sock in (*self.clients, *self.peers, *self.tls_clients, *self.stats):
             if sock not in own:
                 sock.detach()
 
     def close_io(self, index: int) -> None:
         """Nobody serves here any more: refuse instead of letting clients queue. A shared unix socket stays."""
-        for sockets in (self.clients, self.peers):
+        for sockets in filter(None, (self.clients, self.peers, self.tls_clients)):
             if sockets[index].family != socket.AF_UNIX or len(sockets) == 1:
                 sockets[index].close()
 
@@ -71,12 +75,13 @@ class Listeners:
         for key, address, sockets in (
             ("listen", self.listen, self.clients),
             ("dyn_listen", self.dyn_listen, self.peers),
+            ("tls_listen", self.tls_listen, self.tls_clients),
         ):
-            if sockets[index].fileno() < 0:
+            if address is not None and sockets[index].fileno() < 0:
                 (sockets[index],) = bind_address(key, address, 1, self.backlog, reuse_port=len(sockets) > 1)
 
     def close(self) -> None:
-        for sock in (*self.clients, *self.peers, *self.stats):
+        for sock in (*self.clients, *self.peers, *self.tls_clients, *self.stats):
             if sock.fileno() >= 0 and sock.family == socket.AF_UNIX:
                 with contextlib.suppress(OSError):
                     Path(sock.getsockname()).unlink()

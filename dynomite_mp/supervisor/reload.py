@@ -11,7 +11,10 @@ from typing import Any
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS
+from dynomite_mp.config.values import ClientAuth, ClientUser, PeerTls
 from dynomite_mp.supervisor.boot import BootError, StartOptions, read_config
+
+UNCHANGED = "the node goes on as it was"
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +33,7 @@ def read_again(options: StartOptions, current: Config) -> Verdict:
     try:
         new = read_config(options)
     except BootError as error:
-        return Verdict((*str(error).splitlines(), "the node goes on as it was"), failed=True)
+        return Verdict((*str(error).splitlines(), UNCHANGED), failed=True)
     return compare(current, new)
 
 
@@ -40,7 +43,7 @@ def compare(current: Config, new: Config) -> Verdict:
     if not differing:
         return Verdict((f"{new.source}: nothing has changed",))
     acting = {key: getattr(new, key) for key in differing if SETTINGS[key].live}
-    lines = tuple(_line(key, getattr(current, key), getattr(new, key)) for key in differing)
+    lines = tuple(_line(key, getattr(current, key), getattr(new, key)) for key in differing) + new.warnings
     changes = {key: _word(value) for key, value in acting.items() if SETTINGS[key].live == "workers"}
     return Verdict(lines, changes, dataclasses.replace(current, **acting))
 
@@ -61,4 +64,4 @@ def _word(value: Any) -> Any:
 def _shown(value: Any) -> str:
     if isinstance(value, tuple):
         return "[" + ", ".join(map(_shown, value)) + "]"
-    return str(_word(value))
+    return str(value.value if isinstance(value, PeerTls | ClientAuth | ClientUser) else _word(value))

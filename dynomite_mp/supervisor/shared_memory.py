@@ -72,6 +72,8 @@ def _make_fabric(parts: Boot) -> Fabric:
         "listen": str(config.listen),
         "dyn_listen": str(config.dyn_listen),
         "stats_listen": str(config.stats_listen),
+        "tls_listen": str(config.tls_listen or ""),
+        "stats_tls": config.stats_tls,
         "data_dir": str(parts.paths.data_dir),
         "runtime_dir": str(parts.paths.runtime_dir),
         "conf": str(Path(parts.options.conf).absolute()) if parts.options.conf else "",

@@ -14,6 +14,7 @@ from dynomite_mp.enums import Role
 from dynomite_mp.ipc.segment import Fabric
 from dynomite_mp.supervisor import process
 from dynomite_mp.supervisor.boot import Boot
+from dynomite_mp.supervisor.credential_watch import CredentialWatch
 from dynomite_mp.supervisor.restart_policy import Child
 
 if TYPE_CHECKING:
@@ -30,7 +31,8 @@ ROLES: Mapping[Role, str] = {
 class Spawner:
     """Turns a Child that is to be started into a process."""
 
-    def __init__(self, parts: Boot, fabric: Fabric) -> None:
+    def __init__(self, parts: Boot, fabric: Fabric, watch: CredentialWatch) -> None:
+        self._watch = watch
         self._parts = parts
         self._fabric = fabric
         # Nobody ever writes: it is readable when the last writing end is closed, which is when the supervisor ends.
@@ -67,10 +69,12 @@ class Spawner:
                 data_dir=self._parts.paths.data_dir,
                 runtime_dir=self._parts.paths.runtime_dir,
                 slab_name=self._parts.paths.slab_name,
-                keep_fds=self._parts.lock_fds,
+                keep_fds=self._parts.lock_fds | {self._watch.fd},
                 settings=settings,
                 node_id=self._parts.identity.node_id,
                 node_boot=self._parts.identity.boot,
+                credentials=self._watch.credentials,
+                credentials_fd=self._watch.fd,
             )
             base.run(load(child.role), context)
 

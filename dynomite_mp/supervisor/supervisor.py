@@ -39,6 +39,7 @@ from dynomite_mp.store.probe import StoreProbe
 from dynomite_mp.supervisor import boot, process, reload
 from dynomite_mp.supervisor import restart_policy as policy
 from dynomite_mp.supervisor.boot import Boot, BootError, StartOptions
+from dynomite_mp.supervisor.credential_watch import CredentialWatch
 from dynomite_mp.supervisor.listeners import ListenFailed
 from dynomite_mp.supervisor.restart_policy import Child, Exit, Shutdown
 from dynomite_mp.supervisor.shared_memory import keep_for_next_start, make_memory
@@ -80,7 +81,8 @@ class Supervisor:
         self.port = self.fabric.port(Role.SUPERVISOR)
         self.proxies = Proxies(self.port, spill)
         self._receivers = receivers(self, self.port, spill)
-        self._spawner = Spawner(parts, self.fabric)
+        self._credentials = CredentialWatch(parts.credentials, self._announce_credentials, now_ms())
+        self._spawner = Spawner(parts, self.fabric, self._credentials)
         self._probe = StoreProbe()
         self.children = {
             endpoint: Child(endpoint.role, endpoint.index, policy.LIMITS[endpoint.role])
@@ -96,7 +98,7 @@ class Supervisor:
         set_title(process_title("supervisor", self.config))
         logger.info("dynomite-mp %s, %s/%s, starts", __version__, self.config.datacenter, self.config.rack)
         for note in self.config.notes:
-            logger.log(log.NOTICE, "configuration: %s", note)
+            logger.log(logging.WARNING if note in self.config.warnings else log.NOTICE, "configuration: %s", note)
         self._publish_self(ProcessState.STARTING)
         try:
             for child in self.children.values():
@@ -122,6 +124,7 @@ class Supervisor:
         self._drain_rings()
         self._reap()
         self._feel_pulses()
+        self._credentials.look(self.config, now_ms())
         is_over = self._decide()
         self._publish()
         return is_over
@@ -343,6 +346,8 @@ class Supervisor:
         self.parts.notifier.reloading(time.monotonic_ns() // 1000)
         self.reopen_logs()
         verdict = reload.read_again(self.parts.options, self.config)
+        if not verdict.failed and (problem := self._credentials.read(verdict.config or self.config)):
+            verdict = reload.Verdict((problem, reload.UNCHANGED), failed=True)
         for line in verdict.lines:
             logger.log(logging.ERROR if verdict.failed else log.NOTICE, "reload: %s", line)
         for key, value in verdict.changes.items():
@@ -354,6 +359,10 @@ class Supervisor:
         if self._has_served:
             self.parts.notifier.ready(f"serving clients on {self.config.listen}")
         return not verdict.failed, "; ".join(verdict.lines)
+
+    def _announce_credentials(self) -> None:
+        for role in WORKERS:
+            self._tell_role(role, "credentials", None)
 
     def reopen_logs(self) -> None:
         try:

@@ -36,6 +36,7 @@ from typing import Any, NoReturn
 import uvloop
 
 from dynomite_mp import log
+from dynomite_mp.config.credentials import Credentials
 from dynomite_mp.config.process_title import process_title, set_title
 from dynomite_mp.config.reading import Address, Config
 from dynomite_mp.enums import ExitCode, Role
@@ -45,7 +46,9 @@ from dynomite_mp.ipc.ring import RingCorrupt, SpscRing
 from dynomite_mp.ipc.segment import Port
 from dynomite_mp.ipc.spill import SpillDirectory
 from dynomite_mp.ipc.wiring import Endpoint
+from dynomite_mp.node import credential_memory
 from dynomite_mp.store.dialect import DIALECTS, Dialect
+from dynomite_mp.workers.links.security import SECURITY
 
 TICK_S = 1.0
 DRAIN_LIMIT = 256  # records of one ring handled before the next ring has its turn
@@ -61,7 +64,11 @@ class DatastoreAddress:
     address: Address
     managed: bool
     user: str | None = None
-    password: str | None = None
+    password: str | None = field(default=None, repr=False)
+
+    def masked(self, error: str) -> str:
+        """Hide the password in an error of the datastore. One that does not know AUTH repeats its arguments."""
+        return error.partition(", with args")[0].replace(self.password, "...") if self.password else error
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +80,7 @@ class WorkerContext:
     boot: int  # 1 for the first process with this role and index in the life of the node
     config: Config
     port: Port
-    sockets: list[socket.socket]  # io: clients, peers; admin: stats; already listening and non-blocking
+    sockets: list[socket.socket]  # io: clients, peers, TLS clients; admin: stats; already listening and non-blocking
     lifeline_fd: int  # end of file when the supervisor is gone
     datastore: DatastoreAddress | None
     data_dir: Path
@@ -83,6 +90,8 @@ class WorkerContext:
     settings: Mapping[str, Any] = field(default_factory=dict)  # put in force since the node started
     node_id: int = 1  # of this node, for as long as its data_dir lives
     node_boot: int = 1  # how many times the node was started
+    credentials: Credentials = field(default_factory=Credentials)  # at the fork
+    credentials_fd: int = -1  # where later ones are: node.credential_memory
 
     @property
     def name(self) -> str:
@@ -145,6 +154,11 @@ class Worker:
 
     def on_control_reload(self, arg: Any) -> None:
         """The configuration was read again; what changed for this worker has come as `set` before."""
+
+    def on_control_credentials(self, arg: Any) -> None:
+        """Certificates, keys or the cluster identity have changed."""
+        if (credentials := credential_memory.read(self.context.credentials_fd)) is not None:
+            SECURITY.take(credentials, self.config, self.slab)
 
     def on_control_reopen_logs(self, arg: Any) -> None:
         log.reopen()
@@ -257,6 +271,7 @@ class WorkerLoop:
             self.worker.slab.count("log_lines_dropped", dropped)
         if self._retry is None:
             self._flush()
+        SECURITY.tick()
         self.worker.tick()
 
     # -- leaving -----------------------------------------------------------------------------------------------------
@@ -303,6 +318,7 @@ def run(worker_class: type[Worker], context: WorkerContext) -> NoReturn:
 
 
 async def _main(worker_class: type[Worker], context: WorkerContext) -> ExitCode:
+    SECURITY.take(context.credentials, context.config, context.port.slab)
     return await WorkerLoop(worker_class(context)).run()
 
 

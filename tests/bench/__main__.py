@@ -30,6 +30,8 @@ def start(name: str, place: int, part: Part, directory: Path) -> Contender:
     """One contender; PeerMissingError when this machine does not have it."""
     if part.loads[0].is_memcached:
         return memcached.STARTERS[name](directory, 21000 + 500 * place)
+    if part.loads[0].is_tls:
+        return peers.start_with_tls(name, directory, 21000 + 500 * place)
     if part.layout is None:
         return peers.STARTERS[name](directory, 21000 + 500 * place)
     return clusters.STARTERS[name](directory, part.layout)

@@ -17,6 +17,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.bench.redis_benchmark import TLS_PORT_STEP
+from tests.kit.certificates import Authority
 from tests.kit.load import process_tree
 from tests.kit.load.bare_store import BareStore, Child, free_port, own_address, wait_for_ping
 from tests.kit.load.memcache_client import BareMemcached
@@ -180,13 +182,30 @@ def start_other_tree(directory: Path, base_port: int) -> Peer:
 
 
 def _start_ours(name: str, version: str, command: list[str], directory: Path, base_port: int,
-                env: dict[str, str] | None = None) -> Peer:  # fmt: skip
+                env: dict[str, str] | None = None, tls: dict[str, str] | None = None) -> Peer:  # fmt: skip
     store = BareStore(port=free_port(own_address(), base_port))
     port, text = _dynomite_conf(own_address(), base_port, store.port)
+    if tls is not None:
+        settings = tls | {"tls_listen": f"{own_address()}:{port + TLS_PORT_STEP}"}
+        text += "".join(f"  {key}: {value}\n" for key, value in settings.items())
     conf = directory / f"{name}.yml"
     conf.write_text(f"{text}  data_dir: {directory / name}\n")
     return _start_proxy(name, version, [*command, "start", "--conf", str(conf)], directory, port, store,
                         death_signal=signal.SIGTERM, env=env)  # fmt: skip
+
+
+def start_with_tls(name: str, directory: Path, base_port: int) -> Peer:
+    """The node, or the datastore itself, with a TLS port beside the plain one. Neither asks for a certificate."""
+    files = Authority(directory, f"ca-{name}").settings(name, own_address())
+    if name == "redis":
+        port = free_port(own_address(), base_port)
+        options = ["--tls-port", str(port + TLS_PORT_STEP), "--tls-auth-clients", "no"]
+        options += ["--tls-cert-file", files["tls_cert_file"], "--tls-key-file", files["tls_key_file"]]
+        store = BareStore(port=port, options=options)
+        return Peer(name, first_line([store.command[0], "--version"]), store.host, store.port, store.pid, store)
+    command = node_command()
+    env = {**os.environ, **environ_of_tree(other_tree())} if name == OTHER_TREE else None
+    return _start_ours(name, first_line([*command, "version"]), command, directory, base_port, env, files)
 
 
 STARTERS: dict[str, Callable[[Path, int], Peer]] = {

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 
 VALUE_BYTES = 32
 KEYSPACE = 10_000
+TLS_PORT_STEP = 250
 
 
 @dataclass(frozen=True)
@@ -35,6 +36,7 @@ class Load:
     places: int = 1  # how many nodes have clients at once
     keyspace: int = KEYSPACE  # how many values __rand_int__ has
     is_memcached: bool = False  # then memcached.py puts it on
+    is_tls: bool = False  # then it goes to the port TLS_PORT_STEP above the plain one
 
 
 @dataclass(frozen=True)
@@ -95,8 +97,9 @@ def command_of(host: str, port: int, load: Load, requests: int, line: str) -> li
     if " ; " in line:
         numbers = map(str, (port, load.clients, requests, load.keyspace))
         return [sys.executable, "-m", "tests.bench.transactions", host, *numbers, line]
+    where = ["-p", str(port + TLS_PORT_STEP), "--tls", "--insecure"] if load.is_tls else ["-p", str(port)]
     return [
-        find_benchmark(), "-h", host, "-p", str(port), "-c", str(load.clients // max(1, len(load.lines))),
+        find_benchmark(), "-h", host, *where, "-c", str(load.clients // max(1, len(load.lines))),
         "-P", str(load.pipeline), "-n", str(requests), "-d", str(VALUE_BYTES), "-r", str(load.keyspace), "--csv",
         *(shlex.split(line) if line else ["-t", load.command.lower()]),
     ]  # fmt: skip

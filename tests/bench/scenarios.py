@@ -68,6 +68,8 @@ SINGLE_LOADS = (
     Load("GET -c 1", "GET", 1, 1, 20_000, 4_000),
 )
 
+TLS_LOADS = tuple(replace(load, name=f"{load.name}, TLS", is_tls=True) for load in SINGLE_LOADS if load.clients > 1)
+
 MEMCACHED_LOADS = tuple(
     Load(f"{command} {keys}".removesuffix(" 1"), command, 50, keys, requests, requests // 5, is_memcached=True)
     for keys, requests in ((1, 100_000), (16, 25_000))
@@ -152,6 +154,13 @@ SCENARIOS = {
             Goal("cpu_us", (QUORUM_PLAIN,), "dynomite-c", 0.65, 0.60),
             Goal("cpu_us", (FORWARDED,), "dynomite-c", 0.35, 0.30),
         ),
+    ),
+    "tls": Scenario(
+        name="tls",
+        what="clients with TLS; one node in front of one datastore",
+        peers=(NODE, "redis"),
+        parts=(Part(TLS_LOADS),),
+        goals=(Goal("cpu_us", ("GET, TLS",), "redis", 1.2),),
     ),
     "memcached": Scenario(
         name="memcached",

@@ -204,6 +204,7 @@ class Node:
         self.log_path = directory / "node.log"
         self.conf_path = directory / "node.yml"
         self.process: subprocess.Popen[bytes] | Adopted | None = None
+        self.outside_store: Any = None  # a tests.kit.tls.TlsStore, in place of the managed datastore
         directory.mkdir(parents=True, exist_ok=True)
 
     def __repr__(self) -> str:
@@ -341,7 +342,7 @@ class Node:
         raise AssertionError(f"{self} has no process {name}")
 
     def pid_of(self, name: str) -> int:
-        return int(self.row(name)["pid"])
+        return int(self.outside_store.pid if self.outside_store and name == "datastore" else self.row(name)["pid"])
 
     def accepts(self, port: int = CLIENT_PORT) -> bool:
         with socket.create_connection((self.host, port), timeout=2):
@@ -368,7 +369,7 @@ class Node:
 
     def store(self) -> Resp:
         """A connection to the managed datastore itself, past the node."""
-        return Resp(self.runtime_dir / "datastore.sock")
+        return Resp(self.outside_store.socket_path if self.outside_store else self.runtime_dir / "datastore.sock")
 
 
 def open_paths(pid: int) -> set[str]:

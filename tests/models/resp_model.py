@@ -113,7 +113,7 @@ def request(data: bytes, at: int) -> tuple[ModelRequest, int]:
         return ModelRequest(words(line), data[at : end + 1], True), end + 1
     count, at = number(data, at + 1, "protocol_multibulk_length")
     if count > MOST_ARGS:
-        raise Bad("protocol_multibulk_length")
+        raise Bad("too_many_arguments" if count < 2**31 else "protocol_multibulk_length")
     args = []
     for _ in range(count):
         if byte(data, at) != b"$":

@@ -17,7 +17,7 @@ Invariants: no datagram, whatever its bytes, raises; every method that takes `no
 packets and events since the last one; tick() called late blames nobody but this node.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -30,7 +30,7 @@ from dynomite_mp.cluster.gossip.exchange import Exchanger
 from dynomite_mp.cluster.gossip.failure import LAN, Suspicion, Timings
 from dynomite_mp.cluster.gossip.guests import Guest, Guests, records_of
 from dynomite_mp.cluster.gossip.own_record import Identity, OwnRecord
-from dynomite_mp.cluster.gossip.packets import BadMac, Kind, Packet, Writer, decode
+from dynomite_mp.cluster.gossip.packets import BadMac, Kind, Packet, Writer, decode_any
 from dynomite_mp.cluster.gossip.post import Figures, Happened, Outputs, Post
 from dynomite_mp.cluster.gossip.probe import NEVER_MS, Prober
 from dynomite_mp.cluster.gossip.record import Address, BadNews, Liveness, Member, News, Profile
@@ -64,7 +64,7 @@ class Membership:
         nobody and is asked by nobody: it knows its seeds, C gossip text and links."""
         self._timings = timings
         self._rng = rng
-        self._key = key
+        self._keys: Sequence[bytes | None] = (key,)
         self._secure = secure
         self._gossips = gossips
         self._now_ms = now_ms
@@ -78,6 +78,12 @@ class Membership:
         self._exchanger = Exchanger(self.own, self.view, self.prober, self._post, timings, rng, now_ms)
         self.guests = Guests(identity.profile.port, c_interval_ms)
         self._suspects: set[int] = set()
+        self.stranger: Address | None = None
+        """Where the last packet with a wrong signature came from."""
+
+    def set_keys(self, keys: Sequence[bytes | None]) -> None:
+        """Sign with the first key, and accept all. None stands for unsigned packets."""
+        self._keys, self.writer.key = keys, keys[0]
 
     # -- inputs --------------------------------------------------------------------------------------------------------
 
@@ -106,9 +112,10 @@ class Membership:
         figures = self._post.figures
         figures.packets_in += 1
         try:
-            packet = decode(data, self._key)
+            packet = decode_any(data, self._keys)
         except BadMac:
             figures.bad_signatures += 1
+            self.stranger = source
             return self._finish()
         except BadNews:
             figures.bad_packets += 1

@@ -20,6 +20,7 @@ Invariants: decode() returns a Packet whose header and body have the right shape
 are; rumours are only known to be a list. With a key, nothing without its HMAC is looked at.
 """
 
+import contextlib
 import hmac
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -113,6 +114,14 @@ def decode(data: bytes, key: bytes | None = None) -> Packet:
     except (ValueError, TypeError, OverflowError, msgpack.UnpackException) as problem:
         raise BadNews(f"not msgpack: {problem}") from problem
     return _check(plain)
+
+
+def decode_any(data: bytes, keys: Sequence[bytes | None]) -> Packet:
+    """Decode a datagram that is signed with any of these keys."""
+    for key in keys[:-1]:
+        with contextlib.suppress(BadMac):
+            return decode(data, key)
+    return decode(data, keys[-1])
 
 
 class BadMac(BadNews):

@@ -77,6 +77,7 @@ class Profile:
     version: str = ""
     claim: int = 0
     """Of two nodes with one place (datacenter, rack, tokens) the one with the higher claim has it."""
+    tls_port: int = 0
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "tokens", tuple(sorted(set(self.tokens))))
@@ -107,7 +108,7 @@ class Profile:
         tokens = b"".join(token.to_bytes(TOKEN_BYTES, "big") for token in self.tokens)
         return [
             self.dc, self.rack, tokens, self.host, self.port, self.client_port, self.stats_port,
-            self.hash, self.hash_tag, self.version, self.claim,
+            self.hash, self.hash_tag, self.version, self.claim, *([self.tls_port] if self.tls_port else []),
         ]  # fmt: skip
 
     @classmethod
@@ -119,12 +120,15 @@ class Profile:
             value = plain[place]
             if type(value) is not kind or (isinstance(value, int) and not 0 <= value <= LARGEST_NUMBER):
                 raise BadNews(f"a profile holds {value!r}")
-        dc, rack, tokens, host, port, client_port, stats_port, hash_name, hash_tag, version, claim, *_ = plain
+        dc, rack, tokens, host, port, client_port, stats_port, hash_name, hash_tag, version, claim, *more = plain
+        tls_port = more[0] if more and type(more[0]) is int and 0 <= more[0] <= 65535 else 0
         if len(tokens) % TOKEN_BYTES or len(hash_name) > NAME_LIMIT or len(hash_tag) > 2 or len(version) > NAME_LIMIT:
             raise BadNews("a profile's tokens or names have a wrong length")
         numbers = tuple(int.from_bytes(tokens[i : i + TOKEN_BYTES], "big") for i in range(0, len(tokens), TOKEN_BYTES))
         try:
-            return cls(dc, rack, numbers, host, port, client_port, stats_port, hash_name, hash_tag, version, claim)
+            return cls(
+                dc, rack, numbers, host, port, client_port, stats_port, hash_name, hash_tag, version, claim, tls_port
+            )
         except TopologyError as problem:
             raise BadNews(problem.detail) from problem
 

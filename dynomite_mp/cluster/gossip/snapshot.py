@@ -48,6 +48,7 @@ class NodeRow:
     version: str = ""
     hints: Mapping[int, int] = field(default_factory=dict)
     """Writes that this node keeps for others, by their node id."""
+    tls_port: int = 0
 
     @property
     def address(self) -> Address:
@@ -60,7 +61,7 @@ class NodeRow:
         return [
             self.dc, self.rack, self.host, self.port, list(self.tokens), self.is_local, self.secured, self.node_id,
             self.boot, int(self.state), self.flavour, self.client_port, self.stats_port, self.hash, self.hash_tag,
-            self.version, dict(self.hints),
+            self.version, dict(self.hints), self.tls_port,
         ]  # fmt: skip
 
     @classmethod
@@ -81,7 +82,7 @@ def member_row(member: Member, *, is_local: bool = False) -> NodeRow:
         profile.dc, profile.rack, profile.host, profile.port, profile.tokens, is_local,
         node_id=member.node_id, boot=member.boot, state=member.shown_state, flavour=OURS,
         client_port=profile.client_port, stats_port=profile.stats_port, hash=profile.hash, hash_tag=profile.hash_tag,
-        version=profile.version, hints=member.hints,
+        version=profile.version, hints=member.hints, tls_port=profile.tls_port,
     )  # fmt: skip
 
 

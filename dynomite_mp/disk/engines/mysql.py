@@ -7,6 +7,7 @@ That a write is on the disk when it has been committed is the server's `innodb_f
 """
 
 import logging
+import ssl
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -67,10 +68,18 @@ class Opened:
         where: dict[str, Any] = {"unix_socket": options.server}
         if not options.server.startswith("/"):
             where = {"host": host.strip("[]"), "port": int(port)}
-        return pymysql.connect(
+        if options.tls is not None:
+            where["ssl"] = context = ssl.create_default_context(cafile=options.tls["ca"])
+            if options.tls["cert"]:
+                context.load_cert_chain(options.tls["cert"], options.tls["key"], options.tls["password"] or "")
+        connection = pymysql.connect(
             **where, user=options.user, password=options.password or "", database=database, autocommit=True,
             read_timeout=SILENT_S, write_timeout=SILENT_S, init_command=f"SET wait_timeout = {IDLE_S}",
         )  # fmt: skip
+        if options.tls is not None and not connection.server_capabilities & pymysql.constants.CLIENT.SSL:
+            connection.close()  # older versions of PyMySQL go on in plain text
+            raise StoreError(f"MySQL at {options.server} does not offer TLS", "enable it, or remove datastore_tls")
+        return connection
 
     def _connect_first(self) -> Any:
         """A server that is away is waited for, as both may be starting with their machine."""

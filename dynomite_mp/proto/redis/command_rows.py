@@ -336,6 +336,7 @@ acl|getuser      3     -         -     answered   -     -     -         -       
 acl|help         2     -         -     answered   -     -     -         -                desk    -           -
 acl|list         2     -         -     answered   -     -     -         -                desk    -           -
 acl|load         2     -         -     answered   -     -     -         -                desk    -           -
+acl|log          -2    -         -     answered   -     -     -         -                desk    -           -
 acl|save         2     -         -     answered   -     -     -         -                desk    -           -
 acl|setuser      -3    -         -     answered   -     -     -         -                desk    -           -
 acl|users        2     -         -     answered   -     -     -         -                desk    -           -
@@ -348,7 +349,7 @@ command|getkeysandflags -3 -     -     answered   -     -     -         -       
 command|help     2     -         -     answered   -     -     -         -                -       -           -
 command|info     -2    -         -     answered   -     -     -         -                desk    -           sets
 command|list     -2    -         -     answered   -     -     -         -                desk    -           -
-config|get       -3    -         -     local_node -     -     -         -                -       always      map
+config|get       -3    -         -     local_node -     -     -         -                desk    always      map
 config|help      2     -         -     local_node -     -     -         -                -       always      -
 dbsize           1     -         read  answered   -     -     -         -                desk    always      -
 flushall         -1    -         write answered   -     -     lead      -                desk    before_send -
@@ -430,7 +431,6 @@ readonly        1     -        -      -
 readwrite       1     -        -      -
 restore-asking  -4    1:1:1    write  -
 @datastore_administration
-acl|log         -2    -        -      -
 bgrewriteaof    1     -        -      -
 bgsave          -1    -        -      -
 commandlog|get  4     -        -      -

@@ -28,9 +28,9 @@ Reply = Status | Error | str | bytes | int | None | Sequence["Reply"] | Mapping[
 def encode_reply(value: Reply, protocol: int) -> bytes:
     """The bytes of a reply for protocol 2 or 3; maps and sets become arrays in RESP2."""
     if isinstance(value, Status):
-        return b"+%s\r\n" % value.encode()
+        return b"+%s\r\n" % one_line(value.encode())
     if isinstance(value, Error):
-        return b"-%s\r\n" % value.encode(errors="replace")
+        return b"-%s\r\n" % one_line(value.encode(errors="replace"))
     if isinstance(value, str):
         value = value.encode(errors="surrogateescape")
     if isinstance(value, bytes):
@@ -46,6 +46,11 @@ def encode_reply(value: Reply, protocol: int) -> bytes:
         head = b"~%d\r\n" % len(value) if protocol == 3 else b"*%d\r\n" % len(value)
         return head + b"".join(encode_reply(Status(item), protocol) for item in sorted(value))
     return b"*%d\r\n" % len(value) + b"".join(encode_reply(item, protocol) for item in value)
+
+
+def one_line(text: bytes) -> bytes:
+    """Replace line ends by spaces, as Redis does, so that a user's text cannot end a status or an error early."""
+    return text.replace(b"\r", b" ").replace(b"\n", b" ")
 
 
 def error_line(row: str, name: bytes = b"") -> bytes:

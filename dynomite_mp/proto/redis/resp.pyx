@@ -41,7 +41,8 @@ from dynomite_mp.proto.command_lookup cimport (
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, SCAN_ARGS, arg_is
 
 cdef enum:
-    MOST_ARGS = 1024 * 1024
+    MOST_ARGS = 1024 * 1024     # Redis 6 would close the connection that all clients share
+    REDIS_MOST_ARGS = 2147483647
     LONGEST_INLINE = 64 * 1024
     MOST_DIGITS = 18            # a longer number is out of every range, and 18 digits fit int64
     SHORT_LINE = 32             # bytes of a line looked at one by one before memchr is worth its call
@@ -76,6 +77,7 @@ cdef int64_t MOST_VALUES = 1 << 60
 cdef int64_t MOST_COUNT = (1 << 32) - 1
 
 cdef uint16_t E_MULTIBULK = WIRE_ERRORS["protocol_multibulk_length"].code
+cdef uint16_t E_MANY_ARGS = WIRE_ERRORS["too_many_arguments"].code
 cdef uint16_t E_BULK = WIRE_ERRORS["protocol_bulk_length"].code
 cdef uint16_t E_NO_BULK = WIRE_ERRORS["protocol_expected_bulk"].code
 cdef uint16_t E_BULK_END = WIRE_ERRORS["protocol_bulk_end"].code
@@ -194,8 +196,10 @@ cdef inline int open_request(const char* p, size_t n, RequestScan* s) noexcept n
     s.pos = pos
     if got == NUMBER_MORE:
         return FRAME_MORE
-    if got == NUMBER_BAD or (s.number > MOST_ARGS and not s.negative):
+    if got == NUMBER_BAD or (s.number > REDIS_MOST_ARGS and not s.negative):
         return refuse(s, E_MULTIBULK)
+    if s.number > MOST_ARGS and not s.negative:
+        return refuse(s, E_MANY_ARGS)
     s.argc = 0 if s.negative else <int64_t>s.number
     s.phase = AT_BULK
     return FRAME_OK
@@ -248,6 +252,8 @@ cdef int next_request(const char* p, size_t n, RequestScan* s) noexcept nogil:
         s.argi += 1
         s.phase = AT_BULK
     s.pos = pos
+    if s.phase != AT_BYTES:
+        s.bulk_left = 0
     return FRAME_OK if s.argi == s.argc else FRAME_MORE
 
 

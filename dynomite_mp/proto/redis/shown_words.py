@@ -7,7 +7,10 @@ from dynomite_mp.proto.redis.migration import migration_of
 
 WORDS_MOST: Final = 32
 WORD_BYTES: Final = 128
-SECRET_SETTINGS: Final = (b"masteruser", b"masterauth", b"primaryuser", b"primaryauth", b"requirepass")
+SECRET_SETTINGS: Final = (
+    b"masteruser", b"masterauth", b"primaryuser", b"primaryauth", b"requirepass", b"tls-key-file-pass",
+    b"tls-client-key-file-pass",
+)  # fmt: skip
 
 
 def _behind_auth(words: list[bytes]) -> Iterable[int]:

@@ -85,6 +85,17 @@ class User:
         is_reserved = any(key.startswith(NAME_MARK) for key in found.keys)
         return "" if _all_match(allowed, found.keys) and not is_reserved else NO_KEY
 
+    def denied_part(self, row: Command, words: Sequence[bytes]) -> tuple[str, bytes]:
+        """Of a request that is denied, return the reason as ACL LOG names it, and the command, key or channel."""
+        if row.name not in self.commands:
+            return "command", row.name.encode()
+        if row.name in CHANNELS:
+            reason, names, allowed = "channel", list(words[CHANNELS[row.name]]), self.channels
+        else:
+            reason, names = "key", list(frame_keys(request(*words)).keys)
+            allowed = self.writable if row.access == "write" else self.readable
+        return reason, next((name for name in names if not _all_match(allowed, [name])), names[0] if names else b"")
+
     @property
     def flags(self) -> list[bytes]:
         return [b"on" if self.is_on else b"off", *([] if self.needs_password else [b"nopass"])]

@@ -33,6 +33,7 @@ from urllib.parse import unquote, urlsplit
 
 import h11
 
+from dynomite_mp.log import NOTICE
 from dynomite_mp.node.user_file import Users, may_administer, unguarded
 from dynomite_mp.workers.admin.routes import ROUTES, Answer, RestService, Route
 
@@ -254,6 +255,9 @@ class HttpServer:
         try:
             if refusal := refusal_of(route, is_local(transport), headers_of(request), self._admin_token, self._users):
                 return refusal
+            if route.mutating:
+                caller = transport.get_extra_info("peername") or ("this host",)
+                log.log(NOTICE, "audit: %s %s from %s", method, urlsplit(target).path, caller[0])
             async with asyncio.timeout(REQUEST_DEADLINE_S):
                 return await route.handler(self._service, words)
         except TimeoutError:
@@ -296,7 +300,7 @@ class HttpConnection(asyncio.Protocol):
     def eof_received(self) -> bool:
         """A client that has sent all may still read: the connection is kept while its answer is on the way."""
         self._read(b"")
-        return self.answering is not None
+        return self.answering is not None and self._transport.get_extra_info("ssl_object") is None  # TLS cannot
 
     def _read(self, data: bytes) -> None:
         if self.answering is not None or self._transport.is_closing():

@@ -27,6 +27,7 @@ from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource
 from dynomite_mp.workers.admin.routes import CommandRefused, RestService
 from dynomite_mp.workers.base import Worker, WorkerContext
+from dynomite_mp.workers.links.security import HANDSHAKE_S, SECURITY
 
 COMMAND_DEADLINE_S: Final = 5.0
 REFUSALS: Final = frozenset({401, 403, 503})
@@ -62,6 +63,17 @@ class SupervisorLink:
             waiting.set_result((done, detail))
 
 
+def _https() -> dict[str, Any]:
+    """Return the TLS arguments of a server. Each handshake switches to the context that is in force then."""
+
+    def use_current(session: Any, _name: str | None, _context: Any) -> None:
+        session.context = SECURITY.admin_context()
+
+    first = SECURITY.admin_context()
+    first.sni_callback = use_current  # called also for a client that names no server
+    return {"ssl": first, "ssl_handshake_timeout": HANDSHAKE_S}
+
+
 class AdminWorker(Worker):
     """The admin role."""
 
@@ -89,7 +101,7 @@ class AdminWorker(Worker):
         loop = asyncio.get_running_loop()
         for sock in self.context.sockets:
             serve = loop.create_unix_server if sock.family == socket.AF_UNIX else loop.create_server
-            self._listeners.append(await serve(self._http, sock=sock))
+            self._listeners.append(await serve(self._http, sock=sock, **(_https() if self.config.stats_tls else {})))
 
     async def drain(self, deadline_s: float) -> None:
         for listener in self._listeners:

@@ -26,7 +26,9 @@ from typing import Protocol
 
 from dynomite_mp.cluster.gossip import seeds, seeds_dns
 from dynomite_mp.cluster.gossip.seeds import SeedError, SeedList
+from dynomite_mp.config.credentials import TlsFiles
 from dynomite_mp.config.values import Seed
+from dynomite_mp.errors import ConfigError
 from dynomite_mp.log import fields
 
 FETCH_TIMEOUT_S = 5.0
@@ -80,8 +82,10 @@ class FileSource:
 class FloridaSource:
     """A small HTTP server beside the node, as dynomite-manager runs one."""
 
-    def __init__(self, environ: Mapping[str, str]) -> None:
+    def __init__(self, environ: Mapping[str, str], tls: Callable[[], TlsFiles] | None = None) -> None:
+        """`tls` reads the CA for HTTPS; it is called for each request, so a new file takes effect."""
         self._target = seeds.florida_target(environ)
+        self._tls = tls
 
     async def fetch(self) -> SeedList:
         host, port = self._target.address
@@ -94,7 +98,11 @@ class FloridaSource:
             raise SeedError(f"{host}:{port}: {problem.strerror or problem}", "is the seed server running?") from problem
 
     async def _ask(self, host: str, port: int) -> bytes:
-        reader, writer = await asyncio.open_connection(host, port)
+        try:
+            context = TlsFiles(ca=self._tls().ca).context(is_server=False) if self._tls else None
+        except ConfigError as problem:
+            raise SeedError(problem.detail, problem.hint) from problem
+        reader, writer = await asyncio.open_connection(host, port, ssl=context)
         try:
             writer.write(self._target.request)
             response = b""
@@ -218,10 +226,16 @@ async def addresses_of(host: str, family: int = socket.AF_UNSPEC) -> list[str]:
     return list(dict.fromkeys(str(address[0]) for *_, address in found))
 
 
-def source_of(provider: str, listed: Sequence[Seed], peer_port: int, environ: Mapping[str, str]) -> SeedSource:
+def source_of(
+    provider: str,
+    listed: Sequence[Seed],
+    peer_port: int,
+    environ: Mapping[str, str],
+    tls: Callable[[], TlsFiles] | None = None,
+) -> SeedSource:
     """The source that a seed provider's name stands for."""
     if provider == "florida_provider":
-        return FloridaSource(environ)
+        return FloridaSource(environ, tls)
     if provider == "dns_provider":
         return DnsSource(environ, peer_port)
     if provider == "file_provider":

@@ -21,12 +21,16 @@ from dynomite_mp.cluster.gossip.own_record import Identity
 from dynomite_mp.cluster.gossip.post import Event
 from dynomite_mp.cluster.gossip.record import Profile
 from dynomite_mp.cluster.gossip.seeds import SeedList
+from dynomite_mp.config.credentials import node_files
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import NodeState, Role
+from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.wiring import Endpoint
+from dynomite_mp.proto.dnode.introduction import ClusterIdentity, Refusal
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.gossip.seed_sources import environment, source_of
 from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets, advertised
+from dynomite_mp.workers.links.security import SECURITY
 
 TOPOLOGY_READERS = (Role.IO, Role.REPLICATION, Role.ADMIN)
 PROBE_EVERY = 10  # ticks
@@ -55,15 +59,16 @@ class GossipWorker(Worker):
         settings = GossipSettings(
             Identity(self.context.node_id, self.context.boot_id, profile, NodeState.NORMAL),
             listen,
-            key=config.cluster_keys[0].encode() or None,
             secure=config.secure_server_option,
             gossips=config.enable_gossip,
             interval_ms=config.gos_interval,
             first_version=self.context.boot * VERSIONS_PER_BOOT,
             base_seeds=base,
         )
-        source = source_of(config.dyn_seed_provider.value, config.dyn_seeds, listen[1], environment())
+        tls = (lambda: node_files(config, with_key=False)) if config.seed_provider_tls else None
+        source = source_of(config.dyn_seed_provider.value, config.dyn_seeds, listen[1], environment(), tls)
         self._sockets = GossipSockets(settings, source, self._on_topology, self._on_event)
+        self._sockets.membership.set_keys(signing_keys(SECURITY.identity))
         self.slab.set_gauge("node_state", NodeState.NORMAL)
         await self._sockets.start()
 
@@ -113,8 +118,20 @@ class GossipWorker(Worker):
             if self._sockets is not None:
                 self._sockets.set_state(state)
 
+    def on_control_credentials(self, arg: Any) -> None:
+        super().on_control_credentials(arg)
+        if self._sockets is not None:
+            self._sockets.membership.set_keys(signing_keys(SECURITY.identity))
+
+    def _report_strangers(self) -> None:
+        if self._sockets is not None and (source := self._sockets.membership.stranger):
+            self._sockets.membership.stranger = None
+            SECURITY.report(f"gossip from {source[0]}", Refusal("cluster_name or cluster_key differs"))
+        self.slab.post(encode(Bulletin(alerts=SECURITY.alerts())))
+
     def tick(self) -> None:
         """Now and then ask every reader whether it handles its ring; the answers are for the debug log."""
+        self._report_strangers()
         self._ticks += 1
         if self._ticks % PROBE_EVERY == 0:
             for endpoint, proxy in self.proxies:
@@ -129,6 +146,11 @@ class GossipWorker(Worker):
             super().on_ping_probe(sender, nonce, sent_ns, is_answer)
 
 
+def signing_keys(identity: ClusterIdentity) -> list[bytes | None]:
+    """Return the keys of gossip. The name is part of the key, so that a cluster with another name is not heard."""
+    return [(f"{name}\0{key}" if name else key).encode() or None for name in identity.names for key in identity.keys]
+
+
 def profile_of(config: Config, address: tuple[str, int]) -> Profile:
     """What this node says of itself."""
     return Profile(
@@ -141,4 +163,5 @@ def profile_of(config: Config, address: tuple[str, int]) -> Profile:
         hash=config.hash,
         hash_tag=config.hash_tag,
         version=__version__,
+        tls_port=config.tls_listen.port if config.tls_listen else 0,
     )

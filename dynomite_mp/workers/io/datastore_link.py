@@ -21,6 +21,7 @@ from dynomite_mp.workers.io.path.datastore_conn import DatastoreConn
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links import dialling
 from dynomite_mp.workers.links.hooks import GROUP_TYPED
+from dynomite_mp.workers.links.security import HANDSHAKE_S, SECURITY
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -104,7 +105,14 @@ class DatastoreLink:
             sock.close()
             return
         self._conn = DatastoreConn(self._path, self, self.group, self.index)
-        self._conn.open(sock)
+        self._conn.open(sock, SECURITY.to_datastore())
+        if self._conn.tls is not None:
+            self._loop.call_later(HANDSHAKE_S, self._give_up_tls, self._conn)
+
+    def _give_up_tls(self, conn: DatastoreConn) -> None:
+        if conn is self._conn and conn.tls is not None and not conn.tls.is_open:
+            self._refusal = "it does not answer the TLS handshake; check that the port in servers is its TLS port"
+            conn.close()
 
     def _retry(self, why: str) -> None:
         if self._is_closed:
@@ -141,6 +149,7 @@ class DatastoreLink:
     def on_handshake(self, conn: DatastoreConn, reply: bytes) -> None:
         what = self._awaited.pop(0)
         line = self._dialect.refusal(reply)
+        line = self._address.masked(line) if what == LOGIN else line
         if what == KEEP:
             self._loop.call_later(KEEP_S, self._keep, conn)
         elif what == PING:
@@ -210,6 +219,10 @@ class DatastoreLink:
         self.lost_by_error = bool(error)
         self._conn = None
         self._on_change(self)
+        if conn.tls is not None and conn.tls.failure is not None:
+            refusal = SECURITY.refusal_of(conn.tls.failure, is_peer=False)
+            SECURITY.count(f"refused_{refusal.kind}")
+            self._refusal = f"{refusal}; see the datastore_tls settings"
         why = self._refusal or (f"connection lost: {_error_text(error)}" if was_up else _error_text(error))
         self._refusal = ""
         self._retry(why)

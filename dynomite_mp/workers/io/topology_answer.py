@@ -53,5 +53,6 @@ class TopologyAnswer:
             node = row.node()
             if row.dc == self._identity.dc:
                 is_there = row.is_local or (node.address in heard and row.state is not NodeState.STANDBY)
-                found.append(Member(node, row.client_port or self._identity.client_port, is_there))
+                tls_port = row.tls_port if row.client_port else self._identity.tls_port
+                found.append(Member(node, row.client_port or self._identity.client_port, is_there, tls_port))
         return found

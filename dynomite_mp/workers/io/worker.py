@@ -46,6 +46,7 @@ from dynomite_mp.workers.io.wanted_keys import WantedKeys
 from dynomite_mp.workers.links.hooks import GROUP_BASIC, GROUP_TYPED
 from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, count_peer_change, peer_rows
+from dynomite_mp.workers.links.security import SECURITY
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -124,7 +125,7 @@ class IoWorker(Worker):
         context = self.context
         self._sessions.has_slots = self.config.cluster_mode is ClusterMode.SLOTS
         self._sessions.members = lambda: self._topology_answer.members(self._mesh.links)
-        self._doors = Doors(self._path, self._gauges, self._key, context.index, self.config)
+        self._doors = Doors(self._path, self._gauges, self._key, context.index, self.config, self._sessions)
         self._hearing = Hearing(self._path, self._on_call, self.config.io_workers)
         desk = DESKS[self.config.data_store]
         self._desk = desk(self._path, self._sessions, self._hearing, self.config, context.datastore)
@@ -267,7 +268,7 @@ class IoWorker(Worker):
         """Clients are accepted from now on; those that came before have waited in the socket's queue."""
         if not self._accepts_clients and not self._is_draining:
             self._accepts_clients = True
-            self._doors.open_to_clients(self.context.sockets[0])
+            self._doors.open_to_clients(self.context.sockets[0], *self.context.sockets[2:])
 
     async def drain(self, deadline_s: float) -> None:
         """Stop accepting, let go of clients between two requests, answer what has come, close."""
@@ -299,9 +300,11 @@ class IoWorker(Worker):
         self._topology_answer.forget()
         self._path.missed.ask_again()
         self._desk.tick()
+        self._doors.tick()
         self._hearing.expire()
         # Who is in the cluster is the same for all io workers; the first one says it.
-        self.slab.post(encode(Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._mesh.links))))
+        links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._mesh.links))
+        self.slab.post(encode(replace(links, alerts=SECURITY.alerts(), certificates=SECURITY.certificates())))
         self._tell_ready(again=True)
         self.proxies.flush()
 

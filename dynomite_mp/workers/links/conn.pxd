@@ -4,6 +4,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.workers.links.socket_calls cimport SocketCalls
+from dynomite_mp.workers.links.tls_layer cimport TlsLayer
 
 cdef extern from "<sys/epoll.h>" nogil:
     enum:
@@ -34,6 +35,9 @@ cdef class PollSet:
     cdef list ready                 # connections with whole requests left in their buffer
     cdef list postponed             # connections whose output waits for the next turn
     cdef list graveyard             # closed in this turn, freed at its end
+    cdef object urgent_handshakes   # deque of connections whose TLS handshake can do a step: peers and datastores
+    cdef object handshakes          # the same for clients
+    cdef bint has_handshakes
     cdef dict conns                 # fd -> Conn: the one strong reference
     cdef uint64_t now_ns            # CLOCK_MONOTONIC, read once a turn
     cdef uint64_t chores_ns         # for the orchestrator: when it has more to do than requests; 0: at once
@@ -81,6 +85,8 @@ cdef class PollSet:
     cdef void put_first(self, int count) noexcept
     cdef int serve_events(self, int count) except -1
     cdef int serve_ready(self) except -1
+    cdef int queue_handshake(self, Conn conn) except -1
+    cdef int serve_handshakes(self) except -1
     cdef int guarded_feed(self, Conn conn) except -1
     cdef int before_flush(self) except -1
     cdef int after_flush_turn(self) except -1
@@ -111,7 +117,8 @@ cdef class Conn:
     cdef ssize_t got                # bytes, or -errno
     cdef bint reads_much            # the last read filled the room it had: give the next one more
     cdef uint64_t window            # of PollSet, in which it asked for something last
-    cdef uint64_t bytes_in
+    cdef readonly TlsLayer tls      # None: plain text
+    cdef uint64_t bytes_in          # plain bytes, also with TLS
     cdef uint64_t bytes_out
 
     cdef int feed(self) except -1
@@ -136,6 +143,33 @@ cdef class Conn:
 
     @cython.final
     cdef int after_send(self, ssize_t sent, size_t n) except -1
+
+    @cython.final
+    cdef int arrived(self) except -1
+
+    @cython.final
+    cdef int after_decrypt(self) except -1
+
+    @cython.final
+    cdef int shake_hands(self) except -1
+
+    @cython.final
+    cdef size_t unsent_bytes(self) noexcept
+
+    @cython.final
+    cdef int encrypt(self) except -1
+
+    @cython.final
+    cdef int flush_encrypted(self) except -1
+
+    @cython.final
+    cdef Buf* shared_output(self) except? NULL
+
+    @cython.final
+    cdef int end_tls(self) except -1
+
+    @cython.final
+    cdef int swap_socket(self, Conn other) except -1
 
 
 cpdef uint64_t rest_for_pieces(uint64_t window_ns, uint64_t sources, uint64_t reads, uint64_t requests) noexcept

@@ -2,6 +2,8 @@ import socket
 from collections.abc import Callable
 from typing import Any
 
+from dynomite_mp.workers.links.tls_layer import TlsLayer
+
 def rest_for_pieces(window_ns: int, sources: int, reads: int, requests: int) -> int: ...
 def rest_after(window_ns: int, sources: int, reads: int, requests: int, sent_on: int) -> int:
     """How long to rest before a turn, ns, when in a window of that length so many sources asked for something.
@@ -36,6 +38,10 @@ class Conn:
     @property
     def fd(self) -> int:
         """-1 once it is closed."""
+    @property
+    def tls(self) -> TlsLayer | None: ...
+    def accept_tls(self, layer: TlsLayer) -> None:
+        """Be the server side of TLS. Input that has come already is the start of the handshake."""
 
 class Listener(Conn):
     """Calls `on_accept(fd, address)` for each new connection; address is what socket.accept() gives."""

@@ -1,4 +1,4 @@
-"""Plain TCP and unix sockets on an epoll set of our own, below uvloop.
+"""TCP and unix sockets, plain or with TLS, on an epoll set of our own, below uvloop.
 
 What it is: `PollSet` owns an epoll fd that uvloop watches by `add_reader`; when it is readable, `turn()` runs once.
 `Conn` is a socket with an input and an output buffer. What the bytes mean is the business of its subclasses (io_path).
@@ -11,6 +11,7 @@ What it is not: it knows no protocol, no request and no peer.
         ready     feed() of connections that stopped at the request limit
         readable  recv <= 64 KB into inbuf -> feed()     (<= 512 requests)
         writable  flush()
+        TLS       handshakes for up to HANDSHAKES_NS, those of peers first
         again     with several events: send() to clients, epoll_wait, readable and writable once more
         dirty     one send() per connection that has output
         graveyard connections closed in this turn are freed
@@ -25,6 +26,7 @@ Invariants:
   of the input has come with it: see look_once_more();
 - a Conn pointer held by epoll or by the dirty list stays valid until the end of the turn: closed connections
   wait in the graveyard;
+- with TLS, what is encrypted counts as sent: a request that may have left must never be reported as not executed;
 - buffers are never moved per send; they have read and write offsets;
 - the GIL is kept over system calls: giving it back would cost more than they do. Only a lingering turn waits or rests,
   until its timer at the latest; another thread of this process (a name look-up) then waits as long.
@@ -34,9 +36,10 @@ import errno
 import logging
 import os
 import socket as socket_module
+from collections import deque
 
 cimport cython
-from libc.errno cimport EAGAIN, EINTR, EMFILE, ENFILE, ENOBUFS, ENOMEM, errno as c_errno
+from libc.errno cimport EAGAIN, EINTR, EMFILE, ENFILE, ENOBUFS, ENOMEM, EPROTO, errno as c_errno
 from libc.stdlib cimport free, malloc, realloc
 from libc.stdint cimport uint32_t, uint64_t
 from posix.time cimport CLOCK_MONOTONIC, timespec
@@ -44,11 +47,12 @@ from posix.unistd cimport close as c_close, read as c_read
 
 from dynomite_mp.ipc.clock cimport monotonic_ns
 from dynomite_mp.proto.buffer cimport (
-    buf_consume, buf_free, buf_init, buf_len, buf_ptr, buf_reserve, buf_shrink_idle,
+    Buf, buf_clear, buf_consume, buf_free, buf_init, buf_len, buf_ptr, buf_reserve, buf_shrink_idle,
 )
 from dynomite_mp.workers.links.socket_calls cimport (
     CALLS_MOST, MSG_DONTWAIT, MSG_MORE, MSG_NOSIGNAL, SocketCalls, c_recv, c_send,
 )
+from dynomite_mp.workers.links.tls_layer cimport TlsLayer
 
 cdef extern from "<sys/epoll.h>" nogil:
     enum:
@@ -106,6 +110,9 @@ cdef enum:
     LONG_REST_NS = 100000           # the same where pipelined requests go to peers
     PIECES_REST_NS = 200000         # or are answered in pieces
     AWAITED_MS = 2                  # two windows: behind a wait that has run out, none follows
+    HANDSHAKES_NS = 2000000         # of a turn: clients that all reconnect must not make this node look unresponsive
+    ENCRYPTED_BYTES = 262144        # at a time
+    ENCRYPTED_SENDS = 4             # of that size for one connection in one turn
     TIMER_SLACK_NS = 1000           # how late the kernel may end a rest; its default is as long as a rest
 
 
@@ -124,6 +131,7 @@ cdef class PollSet:
         self.ready = []
         self.postponed = []
         self.graveyard = []
+        self.urgent_handshakes, self.handshakes = deque(), deque()
         self.conns = {}
         self.read_clock()
 
@@ -262,6 +270,8 @@ cdef class PollSet:
             self.serve_ready()
         if count > 0:
             self.serve_events(count)
+        if self.has_handshakes:
+            self.serve_handshakes()
         if count > 1 and self.dirty_count > 1:
             self.look_again()
         if self.postponed:
@@ -274,7 +284,7 @@ cdef class PollSet:
             self.after_flush_turn()
         finally:
             self.in_turn = False
-        if self.ready:
+        if self.ready or self.has_handshakes:
             self.want_turn()
         self.busy_ns += self.read_clock() - started
 
@@ -309,7 +319,7 @@ cdef class PollSet:
         cdef Conn conn
         for i in range(first, first + count):
             conn = <Conn>self.events[i].data.ptr
-            if conn.shares_calls and conn.fd >= 0 and (
+            if conn.shares_calls and conn.fd >= 0 and (conn.tls is None or conn.tls.is_open) and (
                     self.events[i].events & (EPOLLIN | EPOLLERR | EPOLLHUP) == EPOLLIN):
                 conn.room = conn.make_room()
                 if conn.room:
@@ -318,7 +328,8 @@ cdef class PollSet:
         for i in range(self.calls.run() if self.calls.count else 0):
             conn = <Conn>conns[i]
             conn.got = self.calls.results[i]
-            conn.inbuf.tail += <size_t>max(conn.got, 0)
+            if conn.got > 0:
+                conn.arrived()
         return 0
 
     cdef size_t send_together(self, size_t first) except? 0:
@@ -326,6 +337,8 @@ cdef class PollSet:
         their output before any acts on it, which may give output to another."""
         cdef void* conns[CALLS_MOST]
         cdef size_t sizes[CALLS_MOST]
+        cdef Buf* outputs[CALLS_MOST]
+        cdef Buf* output
         cdef size_t at = first
         cdef int i, count
         cdef Conn conn
@@ -333,10 +346,14 @@ cdef class PollSet:
             conn = <Conn>self.dirty[at]
             if not conn.shares_calls or conn.fd < 0 or buf_len(&conn.outbuf) == 0:
                 break
+            output = &conn.outbuf if conn.tls is None else conn.shared_output()
+            if output == NULL:
+                break
             at += 1
             conn.is_dirty = False
-            conns[self.calls.count], sizes[self.calls.count] = <void*>conn, buf_len(&conn.outbuf)
-            self.calls.send(conn.fd, buf_ptr(&conn.outbuf), buf_len(&conn.outbuf))
+            conns[self.calls.count], sizes[self.calls.count] = <void*>conn, buf_len(output)
+            outputs[self.calls.count] = output
+            self.calls.send(conn.fd, buf_ptr(output), buf_len(output))
         if at == first:
             conn.is_dirty = False
             if conn.fd >= 0:
@@ -345,8 +362,9 @@ cdef class PollSet:
         count = self.calls.run()
         for i in range(count):
             conn = <Conn>conns[i]
-            conn.bytes_out += <uint64_t>max(self.calls.results[i], 0)
-            buf_consume(&conn.outbuf, <size_t>max(self.calls.results[i], 0))
+            if conn.tls is None:
+                conn.bytes_out += <uint64_t>max(self.calls.results[i], 0)
+            buf_consume(outputs[i], <size_t>max(self.calls.results[i], 0))
         for i in range(count):
             conn = <Conn>conns[i]
             if conn.fd >= 0:
@@ -411,6 +429,30 @@ cdef class PollSet:
             if conn.fd >= 0 and not conn.is_paused:
                 self.guarded_feed(conn)
 
+    cdef int queue_handshake(self, Conn conn) except -1:
+        """The connection is not read until its handshake has done the next step."""
+        if not conn.tls.is_queued:
+            conn.tls.is_queued, conn.tls.queued_ns = True, self.now_ns
+            (self.urgent_handshakes if conn.tls.is_urgent else self.handshakes).append(conn)
+            self.has_handshakes = True
+            if not self.in_turn:
+                self.want_turn()
+        return 0
+
+    cdef int serve_handshakes(self) except -1:
+        cdef Conn conn
+        cdef uint64_t until_ns = self.read_clock() + HANDSHAKES_NS
+        while self.has_handshakes and self.read_clock() < until_ns:
+            conn = (self.urgent_handshakes or self.handshakes).popleft()
+            self.has_handshakes = bool(self.urgent_handshakes or self.handshakes)
+            try:
+                if conn.fd >= 0:
+                    conn.shake_hands()
+            except Exception:
+                log.exception("connection %r failed and is closed", conn)
+                conn.close_now(0)
+        return 0
+
     cdef int guarded_feed(self, Conn conn) except -1:
         """feed() outside the event loop's own guard: an exception closes this connection, no other."""
         try:
@@ -453,7 +495,7 @@ cdef class PollSet:
         cdef Conn conn
         cdef size_t total = 0
         for conn in self.conns.values():
-            total += conn.inbuf.cap + conn.outbuf.cap
+            total += conn.inbuf.cap + conn.outbuf.cap + (0 if conn.tls is None else conn.tls.wire.cap)
         return total
 
     def shrink_idle(self):
@@ -463,6 +505,8 @@ cdef class PollSet:
         for conn in self.conns.values():
             buf_shrink_idle(&conn.inbuf, FIRST_READ_BYTES if now_ns - conn.window < ASKING_NS else 0)
             buf_shrink_idle(&conn.outbuf, 0)
+            if conn.tls is not None:
+                buf_shrink_idle(&conn.tls.wire, 0)
 
     def close_all(self):
         """Close every connection; the set itself stays usable."""
@@ -576,6 +620,8 @@ cdef class Conn:
     cdef int readable(self) except -1:
         if self.room:
             return self.received()
+        if self.tls is not None and self.tls.is_queued:
+            return 0
         self.room = self.make_room()
         if self.room == 0:
             self.close_now(ENOMEM)
@@ -583,9 +629,17 @@ cdef class Conn:
         self.got = c_recv(self.fd, self.inbuf.data + self.inbuf.tail, self.room, MSG_DONTWAIT)
         if self.got < 0:
             self.got = -c_errno
-        else:
-            self.inbuf.tail += <size_t>self.got
+        elif self.got > 0:
+            self.arrived()
         return self.received()
+
+    @cython.final
+    cdef int arrived(self) except -1:
+        """Take what the last recv has put behind the tail of inbuf. Nothing may touch inbuf in between."""
+        if self.tls is not None:
+            return self.tls.decrypt(&self.inbuf, <size_t>self.got)
+        self.inbuf.tail += <size_t>self.got
+        return 0
 
     @cython.final
     cdef int received(self) except -1:
@@ -597,8 +651,10 @@ cdef class Conn:
             self.reads_much = is_full or (self.reads_much and got > FIRST_READ_BYTES)
             if self.edge and (is_full or self.has_ended):
                 self.look_once_more()
-            self.bytes_in += <uint64_t>got
             self.poll.receives += 1
+            if self.tls is not None:
+                return self.after_decrypt() if self.tls.is_open else self.poll.queue_handshake(self)
+            self.bytes_in += <uint64_t>got
             return self.feed()
         if got == 0:
             self.is_eof = True
@@ -618,6 +674,8 @@ cdef class Conn:
         cdef size_t skip = self.kept if keeps else 0
         cdef size_t n = buf_len(self.sendbuf) - skip - self.withheld
         cdef ssize_t sent
+        if self.tls is not None:
+            return self.flush_encrypted()
         if n == 0:
             if self.send_blocked:
                 self.send_blocked = False
@@ -653,6 +711,125 @@ cdef class Conn:
             self.send_blocked = False
             self.update_mask()
         self.after_flush()
+
+    # ---- TLS
+
+    def accept_tls(self, TlsLayer layer not None):
+        self.tls = layer
+        if buf_len(&self.inbuf):
+            layer.incoming.write(buf_ptr(&self.inbuf)[:buf_len(&self.inbuf)])
+            buf_clear(&self.inbuf)
+            self.bytes_in = 0
+            self.poll.queue_handshake(self)
+
+    @cython.final
+    cdef int shake_hands(self) except -1:
+        cdef TlsLayer tls = self.tls
+        tls.is_queued = False
+        tls.waited_ns += self.poll.now_ns - tls.queued_ns
+        tls.handshake(&self.inbuf)
+        if tls.on_handshake is not None and (tls.is_open or tls.failure is not None):
+            tls.on_handshake(self)
+        if self.fd < 0:
+            return 0
+        if self.edge:
+            self.look_once_more()                   # it was not read while it was queued
+        self.poll.mark_dirty(self)
+        return self.after_decrypt()
+
+    @cython.final
+    cdef int after_decrypt(self) except -1:
+        cdef TlsLayer tls = self.tls
+        if tls.failure is not None:
+            return self.close_now(EPROTO)
+        if buf_len(&tls.wire):
+            self.poll.mark_dirty(self)
+        if tls.decrypted:
+            self.bytes_in += tls.decrypted
+            tls.decrypted = 0
+            self.feed()
+        if tls.has_ended and self.fd >= 0 and not self.is_eof:
+            self.is_eof = True
+            self.update_mask()
+            self.on_eof()
+        return 0
+
+    @cython.final
+    cdef size_t unsent_bytes(self) noexcept:
+        """Plain bytes that may be encrypted now."""
+        return buf_len(&self.outbuf) - (self.kept if self.keeps_sent else 0) - self.withheld
+
+    @cython.final
+    cdef int encrypt(self) except -1:
+        cdef size_t n = min(self.unsent_bytes(), <size_t>ENCRYPTED_BYTES)
+        self.tls.encrypt(buf_ptr(&self.outbuf) + (self.kept if self.keeps_sent else 0), n)
+        self.bytes_out += n
+        if self.keeps_sent:
+            self.kept += n
+        else:
+            buf_consume(&self.outbuf, n)
+        return 0
+
+    @cython.final
+    cdef Buf* shared_output(self) except? NULL:
+        """Valid as long as the connection: all its output, encrypted. NULL: it needs a flush() of its own."""
+        if not self.tls.is_open or buf_len(&self.tls.wire) or buf_len(&self.outbuf) > ENCRYPTED_BYTES:
+            return NULL
+        self.encrypt()
+        return &self.tls.wire if self.tls.failure is None else NULL
+
+    @cython.final
+    cdef int flush_encrypted(self) except -1:
+        """Encrypt more only when `wire` is empty, so that a slow reader holds little beside outbuf."""
+        cdef TlsLayer tls = self.tls
+        cdef size_t n
+        cdef ssize_t sent
+        cdef int _
+        for _ in range(ENCRYPTED_SENDS):
+            if tls.is_open and buf_len(&tls.wire) == 0:
+                self.encrypt()
+            if tls.failure is not None:
+                return self.close_now(EPROTO)
+            n = buf_len(&tls.wire)
+            sent = c_send(self.fd, buf_ptr(&tls.wire), n, MSG_NOSIGNAL | MSG_DONTWAIT) if n else 0
+            if sent < 0:
+                sent = -c_errno
+                if sent != -EAGAIN and sent != -EINTR and sent != -ENOBUFS:
+                    buf_clear(&tls.wire)            # on_unsent() may flush again
+                return self.after_send(sent, n)
+            buf_consume(&tls.wire, <size_t>sent)
+            if <size_t>sent < n or self.unsent_bytes() == 0:
+                return self.after_send(sent, n)
+            if not tls.is_open:                     # the output waits for the end of the handshake
+                self.send_blocked = False
+                self.update_mask()
+                return 0
+        self.send_blocked = True                    # other connections get their turn; EPOLLOUT brings the next one
+        self.update_mask()
+        self.look_once_more()
+        return 0
+
+    @cython.final
+    cdef int end_tls(self) except -1:
+        """Send close_notify or an alert, if the socket takes it at once."""
+        self.tls.close()
+        if buf_len(&self.tls.wire) and not self.send_blocked:
+            c_send(self.fd, buf_ptr(&self.tls.wire), buf_len(&self.tls.wire), MSG_NOSIGNAL | MSG_DONTWAIT)
+        buf_clear(&self.tls.wire)
+        return 0
+
+    @cython.final
+    cdef int swap_socket(self, Conn other) except -1:
+        """Exchange sockets, with their TLS. Neither may have a message half sent or half received."""
+        cdef Conn conn
+        self.fd, other.fd = other.fd, self.fd
+        self.tls, other.tls = other.tls, self.tls
+        for conn in (self, other):
+            self.poll.conns[conn.fd] = conn
+            conn.look_once_more()                   # epoll learns whose socket it is
+        return 0
+
+    # ---- epoll
 
     cdef void set_mask(self, uint32_t mask) noexcept:
         cdef epoll_event event
@@ -693,6 +870,8 @@ cdef class Conn:
         cdef int fd = self.fd
         if fd < 0:
             return 0
+        if self.tls is not None:
+            self.end_tls()
         self.fd = -1
         self.poll.graveyard.append(self)
         self.poll.conns.pop(fd, None)

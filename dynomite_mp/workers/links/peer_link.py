@@ -2,6 +2,13 @@
 
     down --connect--> connecting --PING, version 2--> up (reply's version 2: one of ours, else a C node) --lost--> down
 
+Before a link is up, the nodes check each other's cluster identity (proto/dnode/introduction.py). With
+`peer_tls: prefer` the link first asks in plain text whether the other node takes TLS, and then connects again. A failed
+TLS handshake never falls back to plain text.
+
+When credentials change, a `Renewal` opens a second connection. The link takes over its socket between two requests, so
+no request fails and the data path sees no change.
+
 What it is: the cold side of `PeerOutConn`. Not here: to which nodes a process is connected (io.peer_mesh,
 replication.calls, replication.datacenters.mesh).
 """
@@ -17,9 +24,9 @@ from typing import Any
 
 from dynomite_mp.cluster.places import contradiction
 from dynomite_mp.cluster.topology import Node
-from dynomite_mp.config.values import Address
+from dynomite_mp.config.values import Address, PeerTls
 from dynomite_mp.errors import ProtocolError
-from dynomite_mp.ipc.bulletin import LagRow, PeerRow, shortened
+from dynomite_mp.ipc.bulletin import REFUSED, LagRow, PeerRow, shortened
 from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.proto.dnode.header import (
     DNODE_VERSION_BATCHES,
@@ -28,10 +35,12 @@ from dynomite_mp.proto.dnode.header import (
     DNODE_VERSION_PLACES,
     DNODE_VERSION_UNITS,
 )
+from dynomite_mp.proto.dnode.introduction import NONCE_BYTES, PING, Claim, Greeting, Refusal, greeting_in
 from dynomite_mp.proto.dnode.questions import about_place, call_answered
 from dynomite_mp.workers.links import dialling
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
+from dynomite_mp.workers.links.security import SECURITY, PeerCertificate
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -40,7 +49,10 @@ BACKOFF_MAX_MS = 1000
 ANSWER_S = 0.2  # of a node that is there, in this datacenter
 HANDSHAKE_S = 5.0  # a machine that fails in between never ends the connection
 PEER_SETTING = "peer/"
-QUESTION = b"*1\r\n$4\r\nPING\r\n"
+QUESTION = PING
+RENEW_AGAIN_S = 5.0
+HOLD_FIRST_S = 0.05  # requests wait so long for a link to become idle; twice as long at each further attempt
+HOLD_MAX_S = {True: 0.2, False: 2.0}  # by whether the node is in the same datacenter
 
 Lag = tuple[int, int, int, int, int, int]
 
@@ -90,6 +102,18 @@ class PeerLink:
         self.has_lead = False  # whether it opens a second connection, for what the node is asked as a lead
         self.is_for_leads = False
         self.lead: PeerLink | None = None
+        self._is_upgrading = False  # the node takes TLS: the next connection uses it
+        self._hello: tuple[bytes, bytes] | None = None  # challenge and nonce, while DYNO HELLO is unanswered
+        self._identity = SECURITY.identity  # as presented on this connection
+        self._generation = SECURITY.generation
+        self._certificate: PeerCertificate | None = None
+        self._claim = Claim()
+        self._refusal: Refusal | None = None
+        self._renewal: Renewal | None = None
+        self._reviewed = SECURITY.generation  # for which a renewal was last begun
+        self._renew_at_s = 0.0
+        self._hold_s = HOLD_FIRST_S
+        SECURITY.links.add(self)
 
     def start(self) -> None:
         self._timer = None
@@ -147,7 +171,8 @@ class PeerLink:
 
     def hurry(self) -> None:
         """The node has just been heard of: it is there now, and what was sent to it before is lost."""
-        is_there = self.is_up or self._loop.time() < self._asked_s + ANSWER_S
+        patience_s = HANDSHAKE_S if self._is_answered and not SECURITY.is_blank else ANSWER_S  # more round trips
+        is_there = self.is_up or self._loop.time() < self._asked_s + patience_s
         if self.conn is None or not is_there or dialling.is_stuck(self.conn.fd):
             self.reset()
 
@@ -162,12 +187,15 @@ class PeerLink:
         if self._is_closed or self.is_resting:
             sock.close()
             return
-        cipher = self._key.new_link() if self._key is not None else None
+        uses_tls = SECURITY.peer_tls is PeerTls.REQUIRE or (SECURITY.peer_tls is PeerTls.PREFER and self._is_upgrading)
+        self._is_upgrading, self._hello, self._refusal = False, None, None
+        self._identity, self._generation = SECURITY.identity, SECURITY.generation
+        cipher = self._key.new_link() if self._key is not None and not uses_tls else None
         self.conn = PeerOutConn(self._path, self, self.place, self.index, self._same_dc, cipher)
         self.conn.is_for_leads = self.is_for_leads
         self._asked_s = self._loop.time()
         self._is_answered = False
-        self.conn.open(sock)
+        self.conn.open(sock, SECURITY.to_peer() if uses_tls else None)
         if self._same_dc:
             self._loop.call_later(ANSWER_S, self._ask_anew, self.conn)
 
@@ -204,6 +232,36 @@ class PeerLink:
         if self.is_up:
             self._hear_place(reply)
             return
+        try:
+            if self._hello is not None:
+                self._claim = self._identity.welcomed(reply, *self._hello)
+            elif not self._hear_greeting(conn, reply):
+                return
+        except Refusal as refusal:
+            self._refusal = refusal
+            conn.close()
+            return
+        self._go_up(conn)
+
+    def _hear_greeting(self, conn: PeerOutConn, reply: bytes) -> bool:
+        """Act on the reply to the first PING. Return whether the link is ready. Raise Refusal."""
+        greeting = greeting_in(reply)
+        if conn.tls is not None:
+            SECURITY.count("tls_handshakes")
+        elif greeting and greeting.takes_tls and SECURITY.peer_tls in (PeerTls.PREFER, PeerTls.REQUIRE):
+            self._is_upgrading = True
+            conn.close()
+            return False
+        self._certificate, self._claim = PeerCertificate.of(conn.tls), Claim()
+        SECURITY.check_transport(self._certificate)
+        if greeting is None and (self._identity.is_blank or conn.version_seen < DNODE_VERSION_UNITS):
+            self._identity.check(self._claim)
+            return True
+        self._hello = (greeting or Greeting()).challenge, os.urandom(NONCE_BYTES)
+        conn.send_handshake(self._identity.hello(*self._hello))
+        return False
+
+    def _go_up(self, conn: PeerOutConn) -> None:
         self.is_ours = conn.is_ours = conn.version_seen >= DNODE_VERSION_OURS
         self.knows_places = conn.version_seen >= DNODE_VERSION_PLACES
         self.is_older = conn.version_seen < DNODE_VERSION_UNITS
@@ -213,7 +271,9 @@ class PeerLink:
         self.is_up = True
         self.times_up += 1
         self.last_error = ""
-        log.info("peer %s is connected (%s)", self.node.address, "dynomite-mp" if self.is_ours else "C")
+        self._renew_at_s = self._loop.time() + RENEW_AGAIN_S if self._generation == SECURITY.generation else 0.0
+        how = ("dynomite-mp" if self.is_ours else "C") + (", TLS" if conn.tls else "")
+        log.info("peer %s is connected (%s)", self.node.address, how)
         conn.go_up()
         if self.knows_places and not self.is_for_leads:
             conn.ask_more(about_place())
@@ -253,6 +313,10 @@ class PeerLink:
     def on_lost(self, conn: PeerOutConn, error: int) -> None:
         was_up, self.is_up = self.is_up, False
         self.conn = None
+        self._end_renewal()
+        if self._is_upgrading:
+            self.start()
+            return
         if error == errno.ECONNREFUSED and self._was_heard:
             self._path.node_ended(self.node.address.encode())
         self._was_heard = was_up and not conn.is_silent
@@ -261,7 +325,105 @@ class PeerLink:
             return
         if was_up:
             self._on_change(self)
-        self._retry(os.strerror(error) if error else "closed by the peer" if self._is_answered else "no answer")
+        self._retry(self._why_lost(conn, error))
+
+    def _why_lost(self, conn: PeerOutConn, error: int) -> str:
+        tls = conn.tls
+        if tls is not None and tls.failure is not None:
+            self._refusal = SECURITY.refusal_of(tls.failure)
+        if self._refusal is not None:
+            SECURITY.count(f"refused_{self._refusal.kind}")
+            return f"{REFUSED}{self._refusal}"
+        if tls is not None and not tls.is_open and self._is_answered:
+            return f"{REFUSED}no TLS handshake; is peer_tls off there?"
+        return os.strerror(error) if error else "closed by the peer" if self._is_answered else "no answer"
+
+    # ---- when credentials change
+
+    @property
+    def is_plain(self) -> bool:
+        return self.is_up and self.conn is not None and self.conn.tls is None
+
+    @property
+    def is_outdated(self) -> bool:
+        return self.is_up and self._generation != SECURITY.generation
+
+    def review(self) -> None:
+        """Renew the connection if it was made with other credentials, or if TLS may have become possible."""
+        if not self.is_up or self._renewal is not None:
+            return
+        wants_tls = self.is_plain and self.is_ours and SECURITY.peer_tls is PeerTls.PREFER
+        is_due = self._loop.time() >= self._renew_at_s
+        if (self.is_outdated and (is_due or self._reviewed != SECURITY.generation)) or (wants_tls and is_due):
+            self._reviewed = SECURITY.generation
+            self._renewal = Renewal(self)
+            self._renewal.start()
+
+    def _on_renewed(self, renewal: "Renewal", fresh: PeerOutConn) -> None:
+        conn = self.conn
+        assert conn is not None
+        is_same = (self._identity.names[0], self._identity.keys[0]) == (
+            renewal._identity.names[0], renewal._identity.keys[0],
+        )  # fmt: skip
+        if conn.tls is None and fresh.tls is None and (is_same or renewal._claim.key is None):
+            self._adopt(renewal)  # the other node would learn nothing new from another socket
+            self._end_renewal()
+        elif self._key is not None and None in (conn.tls, fresh.tls):
+            conn.close()  # queued frames are sealed for one connection, so they cannot move to another
+        else:
+            conn.move_to(fresh)
+            self._loop.call_later(self._hold_s, self._on_still_busy, renewal)
+
+    def on_moved(self) -> None:
+        """The connection has taken over the socket of the renewal."""
+        assert self._renewal is not None and self.conn is not None
+        self._adopt(self._renewal)
+        self._renewal, self._hold_s = None, HOLD_FIRST_S
+        log.debug("peer %s has a new connection (%s)", self.node.address, "TLS" if self.conn.tls else "plain text")
+
+    def _adopt(self, renewal: "Renewal") -> None:
+        self._identity, self._generation = renewal._identity, renewal._generation
+        self._certificate, self._claim = renewal._certificate, renewal._claim
+        SECURITY.publish_soon(self._loop)
+
+    def _on_still_busy(self, renewal: "Renewal") -> None:
+        if self._renewal is renewal:
+            self._hold_s = min(2 * self._hold_s, HOLD_MAX_S[self._same_dc])
+            self._end_renewal(again_s=0.0)
+
+    def _on_renewal_failed(self, why: str) -> None:
+        self._end_renewal()
+        self._refusal = SECURITY.objection(self._certificate, self._claim)
+        if self._refusal is not None and self.conn is not None:
+            self.conn.close()
+        elif why.startswith(REFUSED):
+            SECURITY.report(f"a new connection to {self.node.address}", Refusal(why.removeprefix(REFUSED), ""))
+
+    def _end_renewal(self, again_s: float = RENEW_AGAIN_S) -> None:
+        renewal, self._renewal = self._renewal, None
+        if renewal is not None:
+            self._renew_at_s = self._loop.time() + again_s
+            renewal.close()
+            if self.conn is not None:
+                self.conn.move_to(None)
+
+
+class Renewal(PeerLink):
+    """One attempt at a second connection for a link that is up. The data path never learns of it."""
+
+    def __init__(self, link: PeerLink) -> None:
+        super().__init__(
+            link._path, link._loop, link.node, link.index, place=-1, same_dc=link._same_dc, bind_host=link._bind_host,
+            key=link._key, on_change=lambda _link: None,
+        )  # fmt: skip
+        self._link = link
+
+    def _go_up(self, conn: PeerOutConn) -> None:
+        self._link._on_renewed(self, conn)
+
+    def _retry(self, why: str) -> None:
+        if self._link._renewal is self:
+            self._link._on_renewal_failed(why)
 
 
 def count_peer_change(slab: SlabWriter, link: PeerLink, links: Sequence[PeerLink]) -> None:

@@ -48,6 +48,7 @@ cdef class PeerOutConn(TargetConn):
     cdef object cipher              # dnode_crypto.LinkCipher, None on a plain link
     cdef bint key_sent
     cdef Buf wire                   # encrypted bytes on their way; outbuf keeps the plain ones
+    cdef PeerOutConn successor      # whose socket this one takes over as soon as nothing is awaited; None: none
     cdef dict later                 # id: LaterReply, in the order in which they were asked
 
     cdef int tell_behind(self) except -1
@@ -60,6 +61,7 @@ cdef class PeerOutConn(TargetConn):
     cdef bint is_next(self, Request* request) noexcept
     cdef bint may_join(self, Request* request, size_t n) noexcept
     cdef void seal(self) noexcept
+    cdef bint changes_socket(self) except -1
     cdef bint gathers(self) noexcept
     cdef bint awaits_company(self) noexcept
     cdef void lead_replied(self, size_t asked) noexcept

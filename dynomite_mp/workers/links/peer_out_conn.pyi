@@ -30,6 +30,9 @@ class PeerOutConn(TargetConn):
     ) -> None: ...
     def ask_more(self, question: bytes) -> None:
         """A question of its owner, once it is up; on_handshake gets the answer."""
+    def move_to(self, successor: PeerOutConn | None) -> None:
+        """Hold new requests until all replies have come, then take over the socket of `successor`, call
+        `owner.on_moved()` and close the old socket. Neither connection may have a cipher. None: give that up."""
     @property
     def index(self) -> int: ...
     @property

@@ -189,7 +189,28 @@ cdef class PeerOutConn(TargetConn):
                              self.batch_bytes - self.batch_head_len)
             self.batch_bytes = 0
 
+    def move_to(self, PeerOutConn successor):
+        assert successor is None or (self.cipher is None and successor.cipher is None)
+        self.successor = successor
+        self.poll.mark_dirty(self)
+
+    cdef bint changes_socket(self) except -1:
+        """Take over the successor's socket if no reply is awaited. Return whether queued requests have to wait."""
+        cdef PeerOutConn successor = self.successor
+        if successor.fd < 0 or self.send_blocked:   # a request that is half sent must be finished
+            return False
+        if self.kept or self.later or buf_len(&self.inbuf):
+            return True
+        self.successor = None
+        self.swap_socket(successor)
+        self.last_activity_ns = self.poll.now_ns
+        self.owner.on_moved()
+        successor.close_now(0)
+        return False
+
     cdef int flush(self) except -1:
+        if self.successor is not None and self.changes_socket():
+            return 0
         if self.is_for_leads:
             if self.gathers():
                 return 0
@@ -288,6 +309,8 @@ cdef class PeerOutConn(TargetConn):
             self.has_head = False
         if self.is_for_leads:
             self.lead_replied(asked)
+        if self.successor is not None:
+            self.poll.mark_dirty(self)
         if self.inbuf.cap > KEEP_BYTES:
             buf_shrink_idle(&self.inbuf, 0)
         return 0

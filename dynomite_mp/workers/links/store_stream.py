@@ -4,9 +4,11 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
+from dynomite_mp.node.connections import Destination
 from dynomite_mp.store.dialect import Dialect
 from dynomite_mp.store.question import DatastoreUnreachable
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.links.security import SECURITY
 
 READ_BYTES: Final = 256 * 1024
 
@@ -14,16 +16,13 @@ READ_BYTES: Final = 256 * 1024
 async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """A connection, logged in."""
     where = address.address
-    if where.path:
-        reader, writer = await asyncio.open_unix_connection(where.path, limit=READ_BYTES)
-    else:
-        reader, writer = await asyncio.open_connection(where.host, where.port, limit=READ_BYTES)
+    reader, writer = await Destination(where, *SECURITY.datastore_context()).open(READ_BYTES)
     if login := dialect.login(address.user, address.password):
         try:
             writer.write(login)
             reply = await reader.readline()
             if not reply or dialect.refusal(reply):
-                why = dialect.refusal(reply) or "closed the connection"
+                why = address.masked(dialect.refusal(reply)) or "closed the connection"
                 raise DatastoreUnreachable(f"datastore at {where}: {why}", "see datastore_user and datastore_password")
         except BaseException:
             writer.close()

@@ -67,8 +67,10 @@ cdef class TargetConn(Conn):
     def __dealloc__(self):
         slots_free(&self.slots)
 
-    def open(self, sock):
-        """Takes over a socket whose non-blocking connect() has been called."""
+    def open(self, sock, tls=None):
+        """Takes over a socket whose non-blocking connect() has been called. With `tls`, what is queued waits for the
+        TLS handshake."""
+        self.tls = tls
         self.fd = sock.detach()
         self.is_connecting = True
         self.last_activity_ns = self.poll.read_clock()
@@ -108,6 +110,8 @@ cdef class TargetConn(Conn):
                 return 0
             self.is_connecting = False
             self.update_mask()
+            if self.tls is not None:
+                self.poll.queue_handshake(self)
             self.owner.on_connected(self)
         self.flush()
         if self.bytes_out > before:

@@ -165,7 +165,7 @@ class ReplicationWorker(Worker):
         self._store_copy: StoreCopy | None = None
         self._lending: StoreLending | None = None
         if replication := self.context.dialect.replication:
-            follower = None if config.is_on_disk else store
+            follower = None if config.is_on_disk or config.datastore_tls else store
             self._store_copy = StoreCopy(self.calls, follower, self._store, replication, self._tell_given)
             self._lending = StoreLending(
                 self.calls, store, self._store, replication, lambda: not self.returning.is_returning

@@ -15,6 +15,7 @@ nodes a rack; then the replicas of those keys are compared as well, and what was
 With `--memcached` that is the datastore and the protocol; it has no lists, and no counter is shared: of two increments
 on two sides one stays, so a client that changes sides begins a new counter. What a node that is cut off cannot reach is
 a miss there, where Redis' clients get an error.
+With `--tls` clients, nodes and datastores use TLS, and all nodes get new certificates during every fault.
 
 Counted against the run: values that are wrong, lost or doubled; processes that ended and were not meant to; replicas
 that never became equal. The share of requests that were acknowledged is printed: clients do not retry, but a client
@@ -34,6 +35,8 @@ import contextlib
 import datetime
 import os
 import random
+import signal
+import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
@@ -41,6 +44,8 @@ from pathlib import Path
 
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc.slab import Slab
+from tests.kit import tls
+from tests.kit.certificates import Authority
 from tests.kit.cluster import LAYOUTS, is_normal, target, targets
 from tests.kit.faults import (
     EVERYTHING,
@@ -173,6 +178,8 @@ class Chaos:
             load.is_split = kind == "partition"
         with self._full() as full:
             strike = FAULTS[kind](self.stage, victim, self.rng)
+            if self.options.tls:
+                self._renew_certificates(victim)
             time.sleep(lasts_s)
             strike.mend()
             mended_s = self.loads[0].now_s()
@@ -200,6 +207,13 @@ class Chaos:
         elif self._has_wide_racks():
             done.out_of_reach = sum(error.target == strike.alone for error in done.errors)
         return done
+
+    def _renew_certificates(self, victim: Node) -> None:
+        """The victim gets no signal: it finds the new files when it starts, or by watching them."""
+        for node in self.stage.cluster.nodes:
+            tls.issue(node, self.options.ca)
+            if node is not victim and node.states() == {"running"}:
+                node.signal(signal.SIGHUP)
 
     def _has_wide_racks(self) -> bool:
         return len(self.stage.cluster.nodes) > len(self.stage.cluster.racks)
@@ -312,6 +326,10 @@ def main(argv: Sequence[str]) -> int:
         chaos = Chaos(stage, options)
         chaos.run(options.minutes * 60)
         chaos.report(findings)
+        if options.tls:
+            reloads = sum(node.log().count("new certificates are in use") for node in stage.cluster.nodes)
+            plain = sum(node.status()["plain_links"] for node in stage.cluster.nodes)
+            findings.check(reloads and not plain, f"{reloads} certificate reloads, {plain} plain links")
         if findings.failed or options.keep_logs:
             for node in stage.cluster.nodes:
                 keep_log(node, options.keep_logs or "/tmp")
@@ -335,6 +353,7 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--persistence", default="mixed", choices=("none", "aof_everysec", "mixed"))
     parser.add_argument("--keep-logs", metavar="DIR", help="where the logs of all nodes go; of a failed run: /tmp")
     parser.add_argument("--memcached", action="store_true", help="not with `--rate full`")
+    parser.add_argument("--tls", action="store_true", help="on all links; not with `--rate full` or `--memcached`")
     parser.add_argument("--short", action="store_true", help="one minute")
     options = parser.parse_args(list(argv))
     options.kinds = options.kinds.split(",")
@@ -344,6 +363,8 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
         parser.error(f"no such fault: {', '.join(sorted(unknown))}")
     if options.memcached and options.is_full:
         parser.error("the load at full speed is one of Redis")
+    if options.tls and (options.is_full or options.memcached or options.engines or options.stores):
+        parser.error("--tls runs the usual load against redis-server")
     if options.short:
         options.minutes = 1.0
     return options
@@ -356,6 +377,8 @@ def chaos_stage(options: argparse.Namespace) -> Iterator[Stage]:
     engines = Engines()
     stores = [folders.split(os.pathsep) for folders in options.stores.split(",") if folders]
     newer: dict[str, list[str]] = {}
+    stack = contextlib.ExitStack()
+    options.ca = Authority(Path(stack.enter_context(tempfile.TemporaryDirectory()))) if options.tls else None
 
     def prepare(nodes: list[Node]) -> None:
         for place, node in enumerate(nodes):
@@ -364,12 +387,16 @@ def chaos_stage(options: argparse.Namespace) -> Iterator[Stage]:
                 node.environ["PATH"] = f"{first}:{os.environ['PATH']}"
             kept = ("none", "aof_everysec")[place % 2] if options.persistence == "mixed" else options.persistence
             node.conf |= {"data_store": "memcache"} if options.memcached else {"datastore_persistence": kept}
+            if options.tls:
+                tls.secure(node, options.ca)
+                stack.enter_context(tls.TlsStore(node, options.ca, "--appendonly", "no" if kept == "none" else "yes"))
             if options.engines:
                 engines.give(node, options.engines.split(","))
             node.conf[OFFSET_KEY] = rng.randint(-OFFSET_MS_MOST, OFFSET_MS_MOST)
 
     how = {"hint_disks": "fill-disks" in options.kinds, "prepare": prepare, "restart_offset_ms": OFFSET_MS_MOST}
     with (
+        stack,
         contextlib.closing(engines),
         running_stage(LAYOUTS[options.layout], **how, enable_gossip=True, timeout=1000) as stage,
     ):
@@ -380,7 +407,7 @@ def chaos_stage(options: argparse.Namespace) -> Iterator[Stage]:
 def _plan(stage: Stage, datacenter: str, options: argparse.Namespace, seed: int) -> SteadyPlan:
     nodes = [node for node in stage.cluster.nodes if node.conf["datacenter"] == datacenter]
     return SteadyPlan(
-        tuple(target(node) for node in nodes),
+        tuple((node.host, tls.TLS_PORT) if options.tls else target(node) for node in nodes),
         clients=options.clients,
         rate_per_s=options.rate / len(LAYOUTS[options.layout]),
         timeout_s=2.0,
@@ -389,6 +416,7 @@ def _plan(stage: Stage, datacenter: str, options: argparse.Namespace, seed: int)
         shared=tuple(b"chaos:shared:%d" % n for n in range(0 if options.memcached else 4)),
         fail_over=True,
         is_memcache=options.memcached,
+        tls=options.ca.client_context() if options.tls else None,
     )
 
 

@@ -40,7 +40,7 @@ BAD_BYTES: tuple[BadBytes, ...] = (
     BadBytes("length with leading zeros", b"*1\r\n$0004\r\nPING\r\n", BULK, True),
     BadBytes("no dollar", b"*1\r\n+PING\r\n", b"-ERR Protocol error: expected '$', got '+'", True),
     BadBytes("a reply sent as request", b"*1\r\n:5\r\n", b"-ERR Protocol error: expected '$', got ':'", True),
-    BadBytes("512 MB announced, none sent", b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\n", b"", None),
+    BadBytes("15 MB announced, none sent", b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$15000000\r\n", b"", None),
     BadBytes("never-ending line", b"a" * LONG, b"-ERR Protocol error: too big inline request", True),
     BadBytes("never-ending count", b"*" + b"1" * LONG, TOO_MANY_DIGITS, True),
     BadBytes("never-ending length", b"*1\r\n$" + b"1" * LONG, TOO_MANY_DIGITS, True),

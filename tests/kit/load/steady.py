@@ -21,6 +21,7 @@ import asyncio
 import collections
 import random
 import select
+import ssl
 import sys
 import threading
 import time
@@ -61,6 +62,7 @@ class SteadyPlan:
     shared: tuple[bytes, ...] = ()  # counters that other loads increment too
     fail_over: bool = False  # a client whose connection is lost or refused goes to the next target, as Dyno does
     is_memcache: bool = False  # it has no lists
+    tls: ssl.SSLContext | None = None
 
 
 @dataclass(frozen=True)
@@ -296,7 +298,7 @@ class SteadyClient:
         host, port = self._target()
         loop = asyncio.get_running_loop()
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            _, link = await loop.create_connection(lambda: Link(self.plan.is_memcache), host, port)
+            _, link = await loop.create_connection(lambda: Link(self.plan.is_memcache), host, port, ssl=self.plan.tls)
             if self.plan.protocol == 3:
                 await link.ask(b"HELLO", b"3")
         self.link = link

@@ -78,7 +78,7 @@ def test_labels_are_only_those_of_the_design(node: FakeNode) -> None:
     node.fabric.publish_rings()
     node.writer(Role.IO).post(encode(CLUSTER))
     used = {label for _, labels in samples(node) for label, _ in labels}
-    assert used == {"role", "dc", "rack", "peer", "command_class", "le"}
+    assert used == {"role", "dc", "rack", "peer", "command_class", "le", "reason"}
 
 
 def test_each_peer_has_figures_of_its_own(node: FakeNode) -> None:

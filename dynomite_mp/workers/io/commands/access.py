@@ -1,4 +1,4 @@
-"""Whether a client may ask something, and the ACL commands. Users are those of this node (node.user_file).
+"""Whether a client may ask something, and the ACL commands. The users in force stand in node.user_file.
 
 Invariants: an io worker that cannot read the file at its start lets nobody in until it can; rights that a client has
 used for something that lasts, as a subscription, end with its connection.
@@ -12,16 +12,28 @@ from functools import partial
 from typing import Final
 
 from dynomite_mp.errors import ConfigError
-from dynomite_mp.node import user_file
+from dynomite_mp.node import user_changes, user_file
 from dynomite_mp.node.user_file import Users
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.categories import categories
 from dynomite_mp.proto.redis.commands import Command, command_of
-from dynomite_mp.proto.redis.replies import OK_LINE, Error, Reply, encode_reply, error_line
+from dynomite_mp.proto.redis.replies import (
+    OK_LINE,
+    Error,
+    Reply,
+    elements_of,
+    encode_reply,
+    error_line,
+    is_error,
+    text_of,
+)
 from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.proto.redis.shown_words import SECRET_SETTINGS
 from dynomite_mp.proto.redis.users import DEFAULT, FOR_ALL, WORD, User
+from dynomite_mp.workers.io.commands.acl_log import AclLog
 from dynomite_mp.workers.io.commands.connection import OK, Session, Sessions, help_of
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.user_sync import Answers, UserSync
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -48,14 +60,16 @@ class Access:
             "help": lambda *_: help_of("acl"),
         }
         self.handlers: Handlers = {f"acl|{name}": partial(_encoded, answer) for name, answer in answers.items()}
-        changes: dict[str, Change] = {
-            "load": self._read_file,
-            "save": self._write_file,
-            "setuser": _set_user,
-            "deluser": _delete_users,
+        self._sync = UserSync(reach, self._load)
+        self._log = AclLog(reach, sessions, lambda: self._sync.scope)
+        self.handlers |= {
+            "acl|load": lambda *_: Later(self._change(self._read_file, [], [])),
+            "acl|setuser": lambda _, words: Later(self._change(_set_user, words[2:], words[2:3])),
+            "acl|deluser": lambda _, words: Later(self._change(_delete_users, words[2:], words[2:])),
+            "acl|save": lambda *_: Later(self._save()),
+            "acl|log": self._log.answer,
+            "config|get": self._get_settings,
         }
-        self.handlers |= {f"acl|{name}": partial(self._begin, change) for name, change in changes.items()}
-        reach.hearing.handlers["load_users"] = self._load
         sessions.users = {}
         if problem := self._load():
             log.error("nobody can log in: %s", problem)
@@ -65,41 +79,66 @@ class Access:
         if session.user is None:
             return b"" if row.name in FOR_ALL else error_line("no_auth")
         why = "" if session.user.may_all else session.user.denial(row, words)
+        if why:
+            self._log.add(session, *session.user.denied_part(row, words), session.user.name)
         return b"-NOPERM %b\r\n" % why.encode() if why else b""
 
     def tick(self) -> None:
         if not self._sessions.users:  # nobody could say ACL LOAD
             self._load()
+        self._sync.tick(needs_login=self._sessions.guest is None)
 
-    def _begin(self, change: Change, _session: Session, words: list[bytes]) -> Later:
-        return Later(self._change(change, words[2:]))
-
-    async def _change(self, change: Change, args: list[bytes]) -> bytes:
+    async def _change(self, change: Change, args: list[bytes], names: list[bytes]) -> bytes:
+        """Change the users here, then at the other nodes. `names`: the users that are changed; none for ACL LOAD."""
         config = self._reach.config
         try:
             with user_file.changing(config) as users:
-                reply = change(users, args)
-            problems = await self._reach.hearing.ask(OWN_NODE, "load_users")
+                if is_error(reply := change(users, args)):
+                    return reply
+                recorded = user_changes.record(config, users, names, is_load=not names)
         except (ConfigError, OSError) as problem:
-            problems = [str(problem)]
-        if any(problems):
-            return encode_reply(Error("ERR " + " ".join(max(problems).split())), 2)
-        return reply if len(problems) == config.io_workers else error_line("call_lost")
+            return encode_reply(Error(f"ERR {problem}"), 2)
+        answers = await self._sync.spread(recorded)
+        if missing := self._unanswered(answers):
+            log.warning("%d nodes did not confirm a change of users; they get it when they can be reached", missing)
+        return self._problem_in(answers) or reply
 
     def _read_file(self, users: Users, _args: list[bytes]) -> bytes:
         if self._reach.config.aclfile is None:
             return error_line("no_aclfile")
-        users.clear()
-        users |= user_file.read_users(self._reach.config)
-        if not users:  # nobody could mend that
-            raise ConfigError("the aclfile names no user", "write one into it")
+        user_file.load_into(self._reach.config, users)
         return OK_LINE
 
-    def _write_file(self, users: Users, _args: list[bytes]) -> bytes:
+    async def _save(self) -> bytes:
         if self._reach.config.aclfile is None:
             return error_line("no_aclfile")
-        user_file.save(self._reach.config, users)
-        return OK_LINE
+        answers = await self._sync.save()
+        return self._problem_in(answers) or (error_line("not_saved") if self._unanswered(answers) else OK_LINE)
+
+    def _unanswered(self, answers: Answers) -> int:
+        return 0 if self._sync.scope == OWN_NODE else max(0, self._reach.nodes - len(dict(answers)))
+
+    def _problem_in(self, answers: Answers) -> bytes:
+        own = self._reach.hearing.place
+        for place, problem in answers:
+            if problem:
+                return encode_reply(Error(f"ERR {problem}" if place == own else f"ERR at node {place}: {problem}"), 2)
+        is_whole = sum(place == own for place, _ in answers) >= self._reach.config.io_workers
+        return b"" if is_whole else error_line("call_lost")
+
+    def _get_settings(self, session: Session, words: list[bytes]) -> Later:
+        return Later(self._without_secrets(session, words))
+
+    async def _without_secrets(self, session: Session, words: list[bytes]) -> bytes:
+        """CONFIG GET, with the datastore's passwords shown as empty."""
+        reply = await self._reach.ask(session, *words)
+        if is_error(reply):
+            return reply
+        parts = elements_of(reply)
+        for at in range(1, len(parts), 2):
+            if text_of(parts[at - 1]).lower() in SECRET_SETTINGS:
+                parts[at] = encode_reply(b"", 2)
+        return reply[: reply.index(b"\n") + 1] + b"".join(parts)
 
     def _load(self) -> str:
         """Why the users stay as they are, or nothing."""

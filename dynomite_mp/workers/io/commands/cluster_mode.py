@@ -1,5 +1,6 @@
 """CLUSTER and its like, for clients of Redis Cluster: served with `cluster_mode: slots`, else refused by the table."""
 
+from dataclasses import replace
 from typing import Final
 
 from dynomite_mp.cluster.slots import SLOTS, SlotMap
@@ -35,7 +36,12 @@ class ClusterCommands:
 
     def _map(self, session: Session) -> SlotMap:
         rack = session.name.removeprefix(RACK_HINT) if session.name.startswith(RACK_HINT) else b""
-        return SlotMap(self._sessions.members(), rack.decode())
+        members = self._sessions.members()
+        if session.conn is not None and session.conn.tls is not None:  # it can only use nodes that have a TLS port
+            members = [
+                replace(one, client_port=one.tls_port, is_there=one.is_there and one.tls_port > 0) for one in members
+            ]
+        return SlotMap(members, rack.decode())
 
     async def _keys_in(self, options: list[bytes]) -> bytes:
         """The slot, and how many of them to name. The datastore has no list by slot, so all its keys are looked at."""

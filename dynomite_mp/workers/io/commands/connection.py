@@ -153,6 +153,8 @@ class Sessions:
         self.users = {DEFAULT: default_user(None)}
         self.on_leaving: Callable[[Session], None] = lambda _session: None  # it has sent its last byte
         self.on_closed: Callable[[Session], None] = lambda _session: None
+        # A login has failed: reason, object and user name, as in ACL LOG.
+        self.on_denied: Callable[[Session, str, bytes, bytes], None] = lambda *_: None
         # Ids of different workers never meet.
         self._ids = itertools.count(worker_count + worker_index, worker_count)
         self.open_sessions: dict[int, Session] = {}
@@ -230,9 +232,18 @@ class Sessions:
 
     def _log_in(self, session: Session, name: bytes, password: bytes) -> Reply:
         if name not in self.users or not self.users[name].has_password(password):
+            self.on_denied(session, "auth", b"AUTH", name)
             return _error("wrong_password")
         session.user = self.users[name]
         return OK
+
+    def log_in_by_certificate(self, session: Session, names: list[str]) -> None:
+        """Log in as the first of these users that is on. If there is none, the client can still send AUTH."""
+        known = (self.users.get(name.encode()) for name in names)
+        if user := next((one for one in known if one and one.is_on), None):
+            session.user = user
+        else:
+            self.on_denied(session, "tls-cert", b"", names[0].encode())
 
     def hello(self, session: Session, args: list[bytes]) -> Reply:
         protocol = session.protocol

@@ -17,6 +17,7 @@ from dynomite_mp.proto.redis.key_specs import Described
 from dynomite_mp.proto.redis.replies import error_line
 from dynomite_mp.proto.redis.units import aborted
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands import audit
 from dynomite_mp.workers.io.commands.access import Access
 from dynomite_mp.workers.io.commands.administration import Administration
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
@@ -219,6 +220,11 @@ class Desk:
             return None
         if session.subscriptions and (reply := self._channels.to_subscriber(session, row.name, words)):
             return reply
+        if row.name in audit.AUDITED:
+            return audit.logged(self.reach, session, row.name, words, lambda: self._dispatch(session, row, words))
+        return self._dispatch(session, row, words)
+
+    def _dispatch(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
         if session.queued and row.name not in NEVER_QUEUED:
             return self._transactions.queue(session.queued, row, words)
         if isinstance(row, Described):

@@ -21,6 +21,7 @@ from dynomite_mp.proto.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.proto.redis.replies import elements_of, error_line, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands import audit
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
 from dynomite_mp.workers.io.commands.replica_count import ReplicaCount
@@ -101,6 +102,7 @@ class MemcacheDesk:
 
     async def _flush(self, session: Session, delay_s: int) -> bytes:
         reach = self.reach
+        audit.write(session, "flush_all", [b"flush_all", b"%d" % delay_s])
         if reach.is_alone:
             return await reach.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
         is_by_key = not (delay_s or await self._have_all_writes())

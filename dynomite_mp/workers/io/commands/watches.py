@@ -23,6 +23,7 @@ from dynomite_mp.workers.io.path.datastore_conn import DatastoreConn
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links import dialling
 from dynomite_mp.workers.links.hooks import GROUP_BASIC
+from dynomite_mp.workers.links.security import SECURITY
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -83,7 +84,7 @@ class LentConnection:
             self.close()
             return
         self._conn = DatastoreConn(path, self, GROUP_BASIC, 0)
-        self._conn.open(sock)
+        self._conn.open(sock, SECURITY.to_datastore())
         if self.is_lost:
             self.close()
 

@@ -11,6 +11,7 @@ from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 cdef class ClientConn(SourceConn):
     cdef RequestScan scan
     cdef bint is_attended           # the desk sees each of its requests
+    cdef bint is_anonymous          # it has to log in, and has not
     cdef int database
     cdef uint64_t overlap_tail      # position in the queue behind the last request that others need not wait for
     cdef bint is_lingering          # write side shut down, input is thrown away
@@ -21,4 +22,5 @@ cdef class ClientConn(SourceConn):
     cdef readonly int last_command  # its id; 0: none yet
     cdef readonly object session    # None until a command needs one
 
+    cdef bint is_over_limit(self, bint is_whole) except -1
     cdef int handle_in_manner(self) except -1

@@ -8,13 +8,19 @@ Invariant: after its last word (QUIT, protocol error, EOF) it is closed once eve
 protocol error it lingers until the other side closes, lest a reset take the error reply away.
 """
 
+import logging
+
 from dynomite_mp.ipc.clock cimport monotonic_ns
 from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_consume, buf_free, buf_len, buf_ptr, buf_shrink_idle
-from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, request_scan_reset
+from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, SCAN_ARGS, request_scan_reset
 from dynomite_mp.workers.links.conn cimport EPOLLET, EPOLLIN, EPOLLRDHUP, KEEP_BYTES, REQUESTS_PER_TURN
 from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_AWAITED, DataPath
 from dynomite_mp.workers.links.request cimport Request, queue_len
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
+
+from dynomite_mp.errors import WIRE_ERRORS
+
+log = logging.getLogger("dynomite_mp.io")
 
 cdef extern from "<sys/socket.h>" nogil:
     enum:
@@ -23,6 +29,9 @@ cdef extern from "<sys/socket.h>" nogil:
 
 cdef enum:
     LINGER_NS = 2000000000
+    ANONYMOUS_ARGS = 10             # limits of a client that has not logged in; the first two are those of Redis
+    ANONYMOUS_BULK_BYTES = 16384
+    ANONYMOUS_HELD_BYTES = 524288   # its input and its unread replies
 
 
 cdef class ClientConn(SourceConn):
@@ -56,12 +65,14 @@ cdef class ClientConn(SourceConn):
                 if buf_len(&self.inbuf) == 0:
                     break
                 framed = self.path.protocol.next_of_client(buf_ptr(&self.inbuf), buf_len(&self.inbuf), &self.scan)
-                if framed == FRAME_MORE:
-                    break
-                if framed == FRAME_ERROR:
+                if framed == FRAME_ERROR or (
+                        (framed == FRAME_MORE or self.is_anonymous or self.scan.pos > self.path.client_hard_bytes)
+                        and self.is_over_limit(framed != FRAME_MORE)):
                     buf_clear(&self.inbuf)
                     self.path.protocol_error(self, self.scan.error_code)
                     return 0
+                if framed == FRAME_MORE:
+                    break
                 self.has_whole = True
                 if self.path.foresees and buf_len(&self.inbuf) > self.scan.pos:
                     self.path.foresee(buf_ptr(&self.inbuf) + self.scan.pos, buf_len(&self.inbuf) - self.scan.pos)
@@ -91,6 +102,30 @@ cdef class ClientConn(SourceConn):
         if self.inbuf.cap > KEEP_BYTES:
             buf_shrink_idle(&self.inbuf, 0)
         return 0
+
+    cdef bint is_over_limit(self, bint is_whole) except -1:
+        """Judge the request at hand by what it announces. If it is too large, set the error code of the scan."""
+        cdef size_t size = self.scan.pos, longest = 0 if is_whole else max(self.scan.bulk_left - 2, 0)
+        cdef int i
+        if not is_whole and size <= buf_len(&self.inbuf):   # memcached's scan counts the missing data in `pos`
+            size += self.scan.bulk_left
+        for i in range(min(self.scan.argi, <int>SCAN_ARGS) if self.is_anonymous else 0):
+            longest = max(longest, self.scan.args[i].len)
+        if self.is_anonymous and not self.scan.is_inline and self.scan.argc > ANONYMOUS_ARGS:
+            error = "unauthenticated_multibulk_length"
+        elif self.is_anonymous and not self.scan.is_inline and longest > ANONYMOUS_BULK_BYTES:
+            error = "unauthenticated_bulk_length"
+        elif self.is_anonymous and buf_len(&self.inbuf) + buf_len(&self.outbuf) > ANONYMOUS_HELD_BYTES:
+            error = "unauthenticated_pipeline"
+        elif size > self.path.client_hard_bytes:
+            error = "request_too_large"
+            log.error("%s closed: a request of at least %d bytes, more than client_hard_limit_bytes (%d)",
+                      self.address, size, self.path.client_hard_bytes)
+            self.path.slab.add(self.path.cells.hard_limit, 1)
+        else:
+            return False
+        self.scan.error_code = WIRE_ERRORS[error].code
+        return True
 
     cdef int handle_in_manner(self) except -1:
         cdef int taken
@@ -137,6 +172,9 @@ cdef class ClientConn(SourceConn):
             SourceConn.after_flush(self)
         elif self.linger_until_ns == 0 and queue_len(&self.queue) == 0 and buf_len(&self.outbuf) == 0:
             # Closing with unread input would reset the connection and could take the error reply with it.
+            if self.tls is not None:
+                self.end_tls()
+                self.tls = None                     # the remaining input is thrown away, so it needs no decryption
             c_shutdown(self.fd, SHUT_WR)
             self.linger_until_ns = self.poll.now_ns + LINGER_NS
             self.is_eof = False

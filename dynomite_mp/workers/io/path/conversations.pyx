@@ -190,6 +190,7 @@ cdef class Conversations:
         client.write_level = session.write_consistency
         client.database = session.database
         client.is_attended = self.attends_all or session.is_attended
+        client.is_anonymous = session.user is None
         if session.is_closing:
             client.finish()
         return 0

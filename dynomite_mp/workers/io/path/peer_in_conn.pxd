@@ -17,6 +17,7 @@ cdef class PeerInConn(SourceConn):
     cdef bint has_head              # the header of the frame at the head of inbuf is read
     cdef RequestScan scan
     cdef object keys                # dnode_crypto.NodeKey, None: encrypted frames cannot be read
+    cdef public object gate         # links.peer_gate.PeerGate, until the other node is admitted; then None
     cdef object cipher              # made from the key in the first encrypted frame
     cdef bytes plain                # the decrypted payload of the frame at hand
     cdef size_t payload_len         # of the frame at hand, as it stands in inbuf
@@ -40,6 +41,7 @@ cdef class PeerInConn(SourceConn):
     cdef int open_secret(self, const char* p, size_t n) except -3
     cdef bint is_extension(self, const char* data) noexcept
     cdef int serve(self, const char* p, size_t n) except -1
+    cdef int screen(self, const char* p, size_t n) except -1
     cdef bint is_client(self) noexcept
     cdef int send_away(self) except -1
     cdef int read_head(self) except -3

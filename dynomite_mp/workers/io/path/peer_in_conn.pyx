@@ -49,6 +49,8 @@ cdef enum:
     BROKEN = -2
     DROPPED = 0
     WHOLE = 1
+    TLS_HANDSHAKE = 0x16            # the first byte of TLS, and of no frame
+    GREETING_BYTES = 65536          # no PING or introduction is longer
 
 
 cdef class PeerInConn(SourceConn):
@@ -78,12 +80,17 @@ cdef class PeerInConn(SourceConn):
         cdef const char* p = NULL
         cdef size_t n = 0
         if self.bytes_in == buf_len(&self.inbuf) and self.is_client():
+            if self.gate is not None and self.tls is None and buf_ptr(&self.inbuf)[0] == TLS_HANDSHAKE:
+                self.gate.on_tls()
+                return 0
             return self.send_away()
         while self.pause_bits == 0 and buf_len(&self.inbuf):
             framed = WHOLE if self.has_head else self.read_head()
             if framed == WHOLE:
                 framed = self.batched(&p, &n) if self.batch_left else self.payload(&p, &n)
             if framed == MORE:
+                if self.gate is not None and buf_len(&self.inbuf) > GREETING_BYTES:
+                    self.screen(b"", 0)             # a stranger is refused before its request fills the memory
                 break
             if framed == BROKEN:
                 log.error("peer %s sent a request that is none; the connection is closed", self.address)
@@ -94,7 +101,10 @@ cdef class PeerInConn(SourceConn):
                     self.poll.mark_ready(self)
                     break
                 budget -= 1
-                if (self.serve_batched(p) if self.batch_left else self.serve(p, n)) == HOLD:
+                if self.gate is not None and self.screen(p, n):
+                    if self.is_finishing:
+                        break
+                elif (self.serve_batched(p) if self.batch_left else self.serve(p, n)) == HOLD:
                     break
                 if self.fd < 0:
                     return 0
@@ -104,6 +114,30 @@ cdef class PeerInConn(SourceConn):
         if self.inbuf.cap > KEEP_BYTES:
             buf_shrink_idle(&self.inbuf, 0)
         return 0
+
+    def close(self):
+        self.close_now(0)
+
+    cdef int screen(self, const char* p, size_t n) except -1:
+        """Show the frame at hand to the gate. Return 1 if the gate has answered it, and 0 if it is to be served."""
+        cdef Request* request
+        cdef bytes reply
+        gate = self.gate
+        reply = gate.hear(p[:min(n, <size_t>GREETING_BYTES)], self.head.flags & DNODE_ENCRYPTED != 0,
+                          self.head.same_dc != 0)
+        if reply is None:
+            return 0
+        request = request_new()
+        if request == NULL:
+            raise MemoryError
+        request.refs, request.origin_id = 1, self.head.id
+        self.version_seen = self.head.version
+        self.emit(request, reply, len(reply))
+        request_release(request)
+        self.poll.mark_dirty(self)
+        if gate.is_refused:
+            self.finish()
+        return 1
 
     cdef bint is_client(self) noexcept:
         """By its first byte: a node begins with the head of a frame, for which this one would be searched for ever."""

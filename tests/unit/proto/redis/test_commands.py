@@ -53,7 +53,7 @@ def test_containers_are_refused_unless_they_are_commands_too() -> None:
         ("scripts_not_built", "script|debug script|show"),
         ("never_on_shared_connection", "sync psync"),
         ("replicas_by_level", "waitaof"),
-        ("datastore_administration", "shutdown debug replicaof slaveof migrate config|set acl|log"),
+        ("datastore_administration", "shutdown debug replicaof slaveof migrate config|set"),
         ("cluster_disabled", "cluster|info cluster|slots readonly asking"),
     ],
 )

@@ -1,0 +1,106 @@
+"""Brings changes of users to all nodes: at once by broadcast, and later by comparing digests.
+
+The first io worker of a node that knows of changes sends their digest every few seconds. A node with another digest
+answers with its own changes, and asks for the sender's in turn. A node that needs a login also asks just after it has
+started, because it has forgotten the changes.
+"""
+
+import logging
+from collections.abc import Callable
+from typing import Any, Final
+
+from dynomite_mp.config.values import AclScope
+from dynomite_mp.errors import ConfigError
+from dynomite_mp.node import user_changes, user_file
+from dynomite_mp.node.user_changes import Changes
+from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
+from dynomite_mp.workers.io.commands.reach import Reach
+
+log = logging.getLogger("dynomite_mp.io")
+
+COMPARE_TICKS: Final = 5
+FIRST_TICKS: Final = 3
+
+Answers = list[tuple[str, str]]  # of io workers: the node's place, and a problem or ""
+
+
+class UserSync:
+    """`load()` makes this io worker use the users in force, and returns a problem or ""."""
+
+    def __init__(self, reach: Reach, load: Callable[[], str]) -> None:
+        self._reach = reach
+        self._load = load
+        self._ticks = 0
+        self._is_behind = False
+        reach.hearing.handlers.update(
+            change_users=self._on_change, save_users=self._on_save, compare_users=self._on_compare
+        )
+
+    @property
+    def scope(self) -> str:
+        """The nodes that ACL commands reach."""
+        return ALL_NODES if self._reach.config.acl_scope is AclScope.CLUSTER else OWN_NODE
+
+    async def spread(self, change: Changes) -> Answers:
+        return await self._ask("change_users", change.packed())
+
+    async def save(self) -> Answers:
+        return await self._ask("save_users")
+
+    def tick(self, *, needs_login: bool) -> None:
+        reach = self._reach
+        if reach.is_alone or self.scope == OWN_NODE or not reach.conversations.is_first_worker:
+            return
+        self._ticks += 1
+        must_ask = self._is_behind or (needs_login and self._ticks <= FIRST_TICKS)
+        if must_ask or (self._ticks % COMPARE_TICKS == 0 and user_changes.read(reach.config).digest):
+            self._is_behind = False
+            reach.spawn(self._compare())
+
+    async def _compare(self) -> None:
+        known = user_changes.read(self._reach.config)
+        digest = known.digest
+        for packed in await self._reach.hearing.ask(ALL_NODES, "compare_users", digest):
+            known.merge(Changes.unpacked(packed))
+        if known.digest != digest:
+            log.info("changes of users have come from other nodes")
+            await self._reach.hearing.ask(OWN_NODE, "change_users", self._reach.hearing.place, known.packed())
+
+    async def _ask(self, verb: str, *args: Any) -> Answers:
+        answers = await self._reach.hearing.ask(self.scope, verb, self._reach.hearing.place, *args)
+        return [(place, problem) for place, problem in answers]
+
+    def _hears(self, sender: str) -> bool:
+        return self.scope == ALL_NODES or sender == self._reach.hearing.place
+
+    def _on_change(self, sender: str, packed: bytes) -> tuple[str, str] | None:
+        if not self._hears(sender):
+            return None
+        try:
+            problem = user_changes.take(self._reach.config, Changes.unpacked(packed))
+        except (ConfigError, OSError) as failure:
+            problem = str(failure)
+        if problem:
+            log.error("a change of users is not in force here: %s", problem)
+        return self._reach.hearing.place, self._load() or problem
+
+    def _on_save(self, sender: str) -> tuple[str, str] | None:
+        reach = self._reach
+        if not self._hears(sender):
+            return None
+        try:
+            if reach.conversations.is_first_worker:
+                with user_file.changing(reach.config) as users:
+                    user_file.save(reach.config, users)
+        except (ConfigError, OSError) as failure:
+            return reach.hearing.place, str(failure)
+        return reach.hearing.place, ""
+
+    def _on_compare(self, digest: bytes) -> bytes | None:
+        if self.scope == OWN_NODE or not self._reach.conversations.is_first_worker:
+            return None
+        known = user_changes.read(self._reach.config)
+        if known.digest == digest:
+            return None
+        self._is_behind = bool(digest)
+        return known.packed()
