@@ -130,20 +130,8 @@ cdef class RouteTable:
 
     # ---- for tests and the command line
 
-    def domain_of(self, token):
-        return self.domain(token)
-
-    def lead_order(self, token):
-        return self.leads.order(self.domain(token))
-
     def owner_of(self, rack, token):
         return self.owner(rack, token)
-
-    def plan_of(self, is_write, level, rack_only=False):
-        return self.plan(is_write, level, rack_only)
-
-    def signature_of(self, token, everywhere=False):
-        return self.signature(token, everywhere)
 
 
 def _sharing(RouteTable table):

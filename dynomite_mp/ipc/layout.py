@@ -29,7 +29,6 @@ LINE_BYTES = 128
 
 # --- ring ---
 RING_MAGIC = 0x31474E52504D4E44  # "DNMPRNG1", little-endian
-RING_LAYOUT_VERSION = 1
 RING_PRODUCER_OFFSET = 0
 RING_CONSUMER_OFFSET = 128
 RING_CONSTANT_OFFSET = 256
@@ -83,7 +82,6 @@ COMMAND_CELLS = 512
 HISTOGRAM_BUCKETS = 288
 HISTOGRAM_WORDS = 292
 HISTOGRAM_SUM = 288
-HISTOGRAM_COUNT = 289
 HISTOGRAM_MAX = 290
 
 # The bulletin: figures whose number is not fixed, as one value of at most this size that its process replaces whole.

@@ -54,11 +54,6 @@ cdef enum:
     MERGE_SUM = 2               # the sum of the parts' integers
     MERGE_OK = 3                # +OK when every part said so
 
-    # CommandRow.resend
-    RESEND_NEVER = 0
-    RESEND_BEFORE_SEND = 1      # only while no byte of it has left
-    RESEND_ALWAYS = 2
-
     # CommandRow.key_kind
     KEYS_NONE = 0
     KEYS_RANGE = 1              # first_key, last_key (negative: from the end), key_step
@@ -138,7 +133,6 @@ cdef struct CommandRow:
     uint8_t session
     uint8_t split
     uint8_t merge
-    uint8_t resend
     uint8_t options             # OPTIONS_*; not 0: ask request_refusal
     uint8_t is_unordered        # equal replies may list their elements in any order: members of sets
     uint8_t effect              # EFFECT_*

@@ -14,8 +14,7 @@ This is not a place that knows what a command means, and not the parser: the cal
 Invariants: rows and slots are written during import only; at most half of the slots are used, so a probe ends.
 """
 
-from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from dynomite_mp.errors import WIRE_ERRORS, InternalError
@@ -207,7 +206,6 @@ cdef _fill(CommandRow* out, uint32_t id, row):
     out.session = table.SESSIONS.index(row.session)
     out.split = table.SPLITS.index(row.split)
     out.merge = table.MERGES.index(row.merge)
-    out.resend = table.RESENDS.index(row.resend)
     out.options = _options(row, spec)
     out.is_unordered = row.resp3_shape in ("set", "set_opt")
     out.is_planned = row.name in table.PLANNED
@@ -293,7 +291,6 @@ def row_fields(id):
         "session": row.session,
         "split": row.split,
         "merge": row.merge,
-        "resend": row.resend,
         "options": row.options,
         "is_unordered": bool(row.is_unordered),
         "is_container": bool(row.is_container),
@@ -312,23 +309,3 @@ def longest_probe():
             home = _hash(SLOT[at].low, SLOT[at].high, SLOT[at].length, SLOT[at].container)
             worst = max(worst, ((at - home) & SLOT_MASK) + 1)
     return worst
-
-
-def time_lookup(names, rounds):
-    """Finds all names `rounds` times and returns how often one was found: for the benchmark, which keeps the time."""
-    cdef Py_ssize_t i, count = len(names)
-    cdef int64_t _, found = 0, times = rounds
-    cdef const char** words = <const char**>calloc(count, sizeof(const char*))
-    cdef size_t* sizes = <size_t*>calloc(count, sizeof(size_t))
-    if words == NULL or sizes == NULL:
-        raise MemoryError
-    for i in range(count):
-        words[i] = names[i]
-        sizes[i] = len(names[i])
-    with nogil:
-        for _ in range(times):
-            for i in range(count):
-                found += command_lookup(words[i], sizes[i]) != 0
-    free(words)
-    free(sizes)
-    return found

@@ -3,7 +3,7 @@
     nodes.make(factory=CNode, datacenter="dc1", rack="rack1", tokens="0")
 
 It is a Node to everybody who starts, stops, signals and asks it; what only our nodes have (status, slab) it has not.
-The binary is the one that DYNOMITE_BIN names; `needs_c_dynomite` skips a test without one.
+The binary is the one that DYNOMITE_BIN names.
 
 What a client of it may not do: HELLO, CLIENT SETINFO and everything else outside its own command table; it closes the
 connection instead of answering.
@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Any, Self
 
 import psutil
-import pytest
 
 from tests.kit.load.bare_store import BareStore, die_with_parent
 from tests.kit.nodes import PEER_PORT, STORE_PORT, Node, Resp, conf_text, wait_for
@@ -30,9 +29,6 @@ def c_binary() -> str | None:
     """Path of C Dynomite, or None."""
     named = os.environ.get("DYNOMITE_BIN", "")
     return named if named and Path(named).exists() else None
-
-
-needs_c_dynomite = pytest.mark.skipif(c_binary() is None, reason="DYNOMITE_BIN names no C Dynomite binary")
 
 
 class CNode(Node):

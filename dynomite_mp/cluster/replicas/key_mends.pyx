@@ -14,7 +14,7 @@
 When a cut has ended these are most of the keys that both sides have written, so all of this takes constant time: keys
 stand in slots of about a millisecond, by the time when they are looked at again.
 
-What it is not: it sends nothing (workers.publishing).
+What it is not: it sends nothing (workers.io.path.publishing).
 
 Invariants: a key rests between two times, a large one for longer, so that one that is written all the time in conflict
 costs little, and a conflict that goes on is mended again when the rest is over; a wanted key is due again until it is

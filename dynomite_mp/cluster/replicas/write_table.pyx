@@ -784,7 +784,3 @@ cdef WriteId id_of(id):
 
 def memory_bytes(recents=RECENTS):
     return room_for(recents)
-
-
-def hash_of(bytes key):
-    return key_hash(key, len(key))

@@ -12,7 +12,7 @@ Invariants: a framer gives each byte to at most one frame; after an error it giv
 
 from collections import namedtuple
 
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport uint64_t
 
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.proto.buffer cimport buf_append, buf_consume, buf_free, buf_init, buf_len, buf_ptr
@@ -22,12 +22,9 @@ from dynomite_mp.proto.dnode.header cimport (
     DNODE_HEADER_MOST,
     DNODE_JUNK,
     DNODE_PAYLOAD_LENGTH,
-    DNODE_REQ,
     DNODE_RES,
     DNODE_VERSION_C,
-    DNODE_VERSION_OURS,
     EXTENSION_MOST,
-    DnodeScan,
     Extension,
     decode_extension,
     dnode_payload_is_exact,
@@ -170,58 +167,3 @@ def whole_request(bytes payload) -> bool:
 def whole_reply(bytes payload) -> bool:
     """Whether these bytes are exactly one reply."""
     return is_one_reply(payload, len(payload))
-
-
-def time_headers(bytes data, int64_t rounds) -> int:
-    """Reads a buffer of frames with exact payload lengths `rounds` times; their number: for the benchmark."""
-    cdef const char* p = data
-    cdef size_t n = len(data)
-    cdef size_t at
-    cdef DnodeScan s
-    cdef int64_t _r, count = 0
-    with nogil:
-        for _r in range(rounds):
-            at = 0
-            while at < n:
-                dnode_scan_reset(&s)
-                if next_dnode(p + at, n - at, &s) != FRAME_OK:
-                    break
-                at += s.pos + s.payload_len
-                count += 1
-    return count
-
-
-def time_encode(uint64_t id, bytes data, int64_t rounds) -> int:
-    """Writes `rounds` headers; the bytes they take: for the benchmark."""
-    cdef char out[DNODE_HEADER_MOST + EXTENSION_MOST]
-    cdef const char* p = data
-    cdef size_t n = len(data)
-    cdef size_t total = 0
-    cdef int64_t r
-    if n > EXTENSION_MOST:
-        raise ProtocolError(f"a data field of {n} bytes")
-    with nogil:
-        for r in range(rounds):
-            total += encode_dnode(out, id + r, DNODE_REQ, 0, DNODE_VERSION_OURS, 1, p, n, 22)
-    return total
-
-
-def time_extension(fields, int64_t rounds, bint decode) -> int:
-    """Writes an extension `rounds` times, and reads each if told to; the bytes they take: for the benchmark."""
-    cdef char out[EXTENSION_MOST]
-    cdef Extension e
-    cdef Extension back
-    cdef size_t n = 0
-    cdef size_t total = 0
-    cdef int64_t _r
-    e.writes_len = 0
-    (e.fields, e.clock, e.flags, e.protocol, e.stamp, e.origin_node, e.origin_boot, e.origin_worker, e.sequence,
-     e.conflict_class, e.epoch, e.data_set, e.version, e.run, e.contained) = fields
-    with nogil:
-        for _r in range(rounds):
-            e.clock += 1
-            n = encode_extension(out, &e)
-            if decode and not decode_extension(out, n, &back):
-                break
-            total += n
-    return total

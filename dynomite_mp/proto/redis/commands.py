@@ -21,7 +21,7 @@ Columns
                effects.pyx)
   session      none | lease (a datastore connection of its own) | pin (state of the connection) | desk (what becomes
                of it depends on that state or on its arguments: workers.io.commands.desk)
-  resend       never | before_send | always: may it be sent a second time
+  resend       never | before_send | always: may the Python client send it a second time
   resp3_shape  same, or how a RESP2 reply becomes the RESP3 one: map, maps, set, sets, double, doubles, scores,
                scores_in (one level down), coords, verbatim, script; `_opt`: only with the option that asks for it
   tested_by    family of the end-to-end suite

@@ -6,10 +6,6 @@ from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport RequestScan
 
 
-cdef enum:
-    PROBES_MOST = 4             # requests that effect_probes appends at most
-
-
 # Class of a write, its options considered: CONFLICT_*. Of an effect, see effect_conflict.
 cdef int conflict_of(const CommandRow* row, const char* p, const RequestScan* s) noexcept nogil
 # The same where a request comes in: CONFLICT_LEAD also of writes whose order or reply matters, so that one place puts

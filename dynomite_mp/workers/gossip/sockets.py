@@ -229,11 +229,6 @@ class GossipSockets:
             self._published = version
             self._on_topology(version, self.membership.to_topology())
 
-    def publish_again(self) -> None:
-        """For readers that started anew and saw nothing of what was published before."""
-        self._published = 0
-        self._publish()
-
     # -- C nodes -------------------------------------------------------------------------------------------------------
 
     async def _tell_c_nodes(self) -> None:

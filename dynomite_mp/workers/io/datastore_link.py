@@ -87,13 +87,6 @@ class DatastoreLink:
         if self._conn is not None:
             self._conn.close()
 
-    def set_address(self, address: DatastoreAddress) -> None:
-        """A new address: the connection to the old one is given up."""
-        if address != self._address:
-            self._address = address
-            if self._conn is not None:
-                self._conn.close()
-
     async def _connect(self) -> None:
         self._timer = None
         try:

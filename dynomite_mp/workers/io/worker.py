@@ -352,7 +352,7 @@ class IoWorker(Worker):
         """Another node's replication process asks this one's."""
         return self.proxies.replication.peer_call(call_id, address, payload)
 
-    # ---- the way back of a node that may have missed writes: see way_back
+    # ---- the way back of a node that may have missed writes: see catch_up
 
     def on_node_return(self, missing: int, episode: int) -> None:
         self._way_back.told(Missing(missing), episode)

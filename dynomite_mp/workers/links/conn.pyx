@@ -1,7 +1,7 @@
 """TCP and unix sockets, plain or with TLS, on an epoll set of our own, below uvloop.
 
 What it is: `PollSet` owns an epoll fd that uvloop watches by `add_reader`; when it is readable, `turn()` runs once.
-`Conn` is a socket with an input and an output buffer. What the bytes mean is the business of its subclasses (io_path).
+`Conn` is a socket with an input and an output buffer. Its subclasses decide what the bytes mean.
 
 What it is not: it knows no protocol, no request and no peer.
 

@@ -1,6 +1,6 @@
 """A connection to another node, for our requests: frames go out, replies are matched by the id they echo.
 
-What it is: the peer side of (d') and (g) in the picture of io_path. Its owner (peer_mesh) connects it and asks the
+What it is: the peer side of (d') and (g) in request_path's picture. Its owner (peer_mesh) connects it and asks the
 first question: a PING whose version says that we are one of ours; who answers with version 2 is too.
 
 What it is not: see target_conn for deadlines, silence and loss; it does not know who owns what.

@@ -3,7 +3,7 @@
 What it is: C structs and their memory. A client's queue keeps replies in request order; a target's queue pairs
 each reply with the oldest request that is owed one.
 
-What it is not: it decides nothing; io_path does.
+What it is not: it decides nothing; request_path does.
 
 Invariants:
 - a request is freed when no queue holds it (`refs`);

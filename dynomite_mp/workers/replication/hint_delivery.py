@@ -129,7 +129,7 @@ class HintLanes:
         return self._folder / (NODE_PREFIX + quote(address, safe=""))
 
     def queue_log(self, datacenter: str) -> HintLog:
-        """The log of all writes for another datacenter; wan_path sends from it."""
+        """The log of all writes for another datacenter; datacenters.path sends from it."""
         path = self._folder / (DATACENTER_PREFIX + quote(datacenter, safe=""))
         made = self._queue_logs[datacenter] = HintLog(path, self._bounds.bytes_max)
         return made

@@ -1,6 +1,6 @@
 """Taking and giving up the lead: a node leads only when the nodes of the other racks have been told.
 
-What it is: the replication process's part of `leading`. Commands that must not happen twice run at the best rack that
+What it is: the replication process's part of leadership. Commands that must not happen twice run at the best rack that
 leads; so a node that comes back, or whose datastore does, asks first.
 
     io worker --LEAD_READY--> Leadership --call "lead", me, asks-> replication of every node of the other racks

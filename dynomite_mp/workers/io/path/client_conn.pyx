@@ -1,6 +1,6 @@
 """A client's connection: requests in, replies out.
 
-What it is: (a), (b), (h) and (i) of the picture in io_path: it frames requests out of its input.
+What it is: (a), (b), (h) and (i) of the picture in request_path: it frames requests out of its input.
 
 What it is not: it knows neither commands nor datastores; a whole request goes to `path.handle`.
 

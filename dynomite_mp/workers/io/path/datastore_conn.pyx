@@ -1,6 +1,6 @@
 """A connection to the datastore: replies, matched to the oldest slot.
 
-What it is: (e) to (g) of the picture in io_path. Its owner (datastore_link) connects it and says what the handshake is.
+What it is: (e) to (g) of the picture in request_path. Its owner (datastore_link) connects it and sets the handshake.
 
 What it is not: see target_conn for deadlines, silence and loss.
 

@@ -1,7 +1,7 @@
 """The link between two io workers: requests for the other's shard, replies to ours.
 
 What it is: one SPSC ring in each direction, the requests that wait for a reply, and the replies that found the ring
-full. A leaf: io_path takes records out of it and hands requests to it.
+full. A leaf: request_path takes records out of it and hands requests to it.
 
 What it is not: it does not know clients or datastores.
 

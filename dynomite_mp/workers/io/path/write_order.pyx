@@ -8,7 +8,7 @@ Nearly always only one group writes, and then the buckets would be three cache m
 is tracked only while writes of both groups meet. When they do for the first time, those already on their way are known
 by number alone: the newcomer waits until they are all answered, once.
 
-What it is not: it holds no request and no client; io_path does.
+What it is not: it holds no request and no client; request_path does.
 
 Invariant: for each group, `untracked` and the sum over the buckets make `total`.
 """
