@@ -69,6 +69,27 @@ return {table.concat(notes), r, line, {err = r, ignore_error_stats_update = is_c
 )
 
 
+PROBE: Final = b"dyno:pttl"
+CALL: Final = b"local function noting(call) return function(...) local r = call(...)"
+# Before the first call that names a key which the script has not declared, the key's PTTL is noted.
+PROBED_CALL: Final = b" ".join(
+    b"""
+local probed = {} for _, key in ipairs(KEYS) do probed[key] = true end
+local function noting(call) return function(...)
+  local name, key = ...
+  if type(name) == 'string' and not reads[name] then
+    if name:lower() == 'select' then probed = {}
+    elseif type(key) == 'string' and not probed[key] then
+      probed[key] = true
+      local left = real.pcall('pttl', key)
+      if type(left) == 'number' then notes[#notes + 1] = cmsgpack.pack({'%b', key}, left) end
+    end
+  end
+  local r = call(...)
+""".split()
+) % PROBE
+
+
 def name_of(text: bytes) -> bytes:
     """By which EVALSHA knows a script."""
     return hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()
@@ -85,6 +106,17 @@ def noting_wary(words: Sequence[bytes]) -> list[bytes]:
     _, text, *rest = words
     noted, begin = noting(text), _begin_of(text)
     return [b"EVAL", noted[:begin] + IS_WHOLE + noted[begin:], *rest, b"\n" * bool(begin) + text[begin:]]
+
+
+def probing(words: Sequence[bytes], *, is_wary: bool) -> list[bytes]:
+    """The EVAL for a leader of the replication log, whose notes also say which keys existed (PROBE)."""
+    _, noted, *rest = noting_wary(words) if is_wary else (words[0], noting(words[1]), *words[2:])
+    return [b"EVAL", _with_probes(noted), *rest]
+
+
+def _with_probes(noted: bytes) -> bytes:
+    before, _, after = noted.rpartition(CALL)
+    return before + PROBED_CALL + after
 
 
 def says_no_writes(text: bytes) -> bool:
@@ -120,8 +152,21 @@ def opened(done: Done, text: bytes, reply: bytes, protocol: int, now_ms: int) ->
     notes, *result = elements_of(reply)
     if notes := text_of(notes):
         _note_calls(done, notes, now_ms)
+    done.has_returned = len(result) < 2
+    return _result(text, result, protocol)
+
+
+def calls_and_reply(text: bytes, reply: bytes, protocol: int) -> tuple[list[tuple[list[bytes], bytes]], bytes]:
+    """Of a script that was sent by `probing`: the words and reply of each noted call, and the script's own reply."""
+    if is_error(reply):
+        return [], reply.replace(name_of(_with_probes(noting(text))), name_of(text))
+    notes, *result = elements_of(reply)
+    values = _unpacked(text_of(notes))
+    return [(words, _reply_of(next(values))) for words in values], _result(text, result, protocol)
+
+
+def _result(text: bytes, result: list[bytes], protocol: int) -> bytes:
     if len(result) < 2:
-        done.has_returned = True
         return result[0] if result else encode_reply(None, protocol)
     message = text_of(result[0]).replace(b"\r", b" ").replace(b"\n", b" ")
     line = int(result[1][1:]) or _line_of_tail_call(text)
@@ -137,11 +182,16 @@ def _line_of_tail_call(text: bytes) -> int:
     return 1 + text.count(b"\n", 0, found.start() if found else 0)
 
 
-def _note_calls(done: Done, notes: bytes, now_ms: int) -> None:
-    values = msgpack.Unpacker(raw=True, strict_map_key=False, read_size=len(notes), max_buffer_size=len(notes))
+def _unpacked(notes: bytes) -> Any:
+    size = len(notes) or 1
+    values = msgpack.Unpacker(raw=True, strict_map_key=False, read_size=size, max_buffer_size=size)
     values.feed(notes)
+    return values
+
+
+def _note_calls(done: Done, notes: bytes, now_ms: int) -> None:
     selected = done.selected
-    note_calls(done, values, _reply_of, now_ms)
+    note_calls(done, _unpacked(notes), _reply_of, now_ms)
     done.select(selected)  # what a script selects ends with it
 
 

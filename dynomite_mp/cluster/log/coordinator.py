@@ -1,0 +1,299 @@
+"""The side of a shard that every node has: it takes its clients' requests to the leader, whichever replica that is.
+
+    request --> waits for a leader --> Stream --> reply, or the same request to the next leader
+    blind overwrite at DC_ONE --> outbox on disk --> OK at once; it follows in the same stream
+
+Invariants:
+- a request that is refused was never sent. One that was sent and is given up gets "outcome unknown";
+- this node reads directly only from replicas that have every write that it has been answered.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from dynomite_mp.cluster.log.shards import Shard
+from dynomite_mp.cluster.log.stream import Pending, Stream
+from dynomite_mp.cluster.log.surroundings import Surroundings
+from dynomite_mp.proto.log.entries import Write, pack, unpack
+from dynomite_mp.proto.log.messages import BLIND, READ, WRITE, Replies, Status
+
+log = logging.getLogger("dynomite_mp.io")
+
+OUTBOX_WRITES_MOST: Final = 4096  # beyond these a client waits for the leader, which bounds the lag
+OUTBOX_BYTES_MOST: Final = 16 << 20
+GIVE_UP_SILENCES: Final = 4  # without a leader for so long, requests are refused at once
+
+
+class Outboxes:
+    """The acknowledged overwrites of all shards that no leader has confirmed yet."""
+
+    def __init__(self) -> None:
+        self.tokens: dict[int, Pending] = {}
+        """The newest one of each token. A read of such a key must not go to a replica directly."""
+        self.serial = 0
+        self.coordinators: list[Coordinator] = []
+
+    def has_earlier(self, serial: int, asking: "Coordinator") -> bool:
+        """Whether another shard still waits for an overwrite that was acknowledged before a request came.
+
+        Programs store a job's data and then push its id, so whoever pops the id must find the data.
+        """
+        return any(one is not asking and one.holds_up(serial) for one in self.coordinators)
+
+
+class Coordinator:
+    """`statuses()` gives those of the shard's replicas that are reachable."""
+
+    def __init__(
+        self, around: Surroundings, shard: Shard, outboxes: Outboxes, statuses: Callable[[], dict[str, Status]]
+    ) -> None:
+        self._around = around
+        self._host = around.host
+        self._shard = shard
+        self._outboxes = outboxes
+        self._statuses = statuses
+        self._stream = Stream(around, shard.name, around.host.nonce(), self._done)
+        self._outbox = around.host.disk(shard).records("outbox")
+        self._earlier = self._recover()  # streams of earlier processes go first
+        self._unlogged: list[Pending] = []
+        self._blind: deque[Pending] = deque()  # unconfirmed, oldest first
+        self._blind_bytes = 0
+        self._fresh: list[Pending] = []
+        self._status: Status | None = None  # of the leader
+        self._since = 0
+        self._leaderless_ms: float | None = around.now_ms
+        self._unmerged_at = ""  # the replica that has answered this node without a majority
+        self.in_sync: Sequence[str] = ()
+        outboxes.coordinators.append(self)
+
+    @property
+    def leader(self) -> str:
+        return self._stream.leader
+
+    @property
+    def is_idle(self) -> bool:
+        return not (self._stream.sent or self._stream.unsent or self._earlier)
+
+    @property
+    def outbox_writes(self) -> int:
+        return len(self._blind) + sum(map(len, self._earlier))
+
+    @property
+    def can_send(self) -> bool:
+        """Whether the first request that waits may go now."""
+        if not self._stream.unsent or self._status is None or any(self._earlier):
+            return False
+        barrier = self._stream.unsent[0].barrier
+        return not (barrier and self._outboxes.tokens and self._outboxes.has_earlier(barrier, self))
+
+    def holds_up(self, serial: int) -> bool:
+        return bool(self._blind and self._blind[0].barrier <= serial and self._stream.leader)
+
+    def _recover(self) -> list[Stream]:
+        streams: dict[int, Stream] = {}
+        number = self._outbox.first
+        while number <= self._outbox.last and (records := self._outbox.read(number, 1 << 20)):
+            number += len(records)
+            for origin, requests in map(unpack, records):
+                stream = streams.setdefault(origin, Stream(self._around, self._shard.name, origin, lambda *_: None))
+                for own, kind, is_one, protocol, payload, since, timestamp in requests:
+                    stream.take(Pending(kind, is_one, protocol, payload, since=since, timestamp=timestamp, number=own))
+        return list(streams.values())
+
+    # ---- requests
+
+    def submit(self, asker: Any, command: bytes, token: int, is_write: bool, is_one: bool, protocol: int) -> None:
+        """`token`: that of its key, or -1 if it has several."""
+        around, stream = self._around, self._stream
+        if is_one and token >= 0:
+            if is_write and self._take_blind(asker, command, token):
+                return
+            if not is_write and self._answer(asker, command, token, protocol):
+                return
+        deadline_ms = around.now_ms + around.limits.timeout_ms
+        pending = Pending(WRITE if is_write else READ, is_one, protocol, command, asker, deadline_ms=deadline_ms)
+        pending.barrier = self._outboxes.serial if is_write else 0
+        stream.unsent.append(pending)
+
+    def _take_blind(self, asker: Any, command: bytes, token: int) -> bool:
+        status, stream = self._status, self._stream
+        if (
+            status is None
+            or status.is_full
+            or stream.unsent
+            or self._earlier
+            or len(self._blind) >= OUTBOX_WRITES_MOST
+            or self._blind_bytes >= OUTBOX_BYTES_MOST
+        ):
+            return False
+        timestamp = self._leader_time_us()
+        writes = self._host.commands.blind(command, timestamp // 1000) if timestamp else None
+        if writes is None:
+            return False
+        outboxes = self._outboxes
+        outboxes.serial += 1
+        pending = Pending(BLIND, True, 0, writes, asker, token, len(command), since=self._since, timestamp=timestamp)
+        pending.barrier = outboxes.serial
+        stream.take(pending)
+        outboxes.tokens[token] = pending
+        self._blind.append(pending)
+        self._blind_bytes += len(command)
+        self._fresh.append(pending)
+        self._unlogged.append(pending)
+        return True
+
+    def _leader_time_us(self) -> int:
+        """No earlier than the leader's clock, so an overwrite never loses to one that the leader executed before."""
+        if self.leader == self._around.me:
+            return self._host.wall_us()
+        offset_us = self._around.peers.offset_us(self.leader)
+        return 0 if offset_us is None else self._host.monotonic_us() + offset_us
+
+    def _answer(self, asker: Any, command: bytes, token: int, protocol: int) -> bool:
+        """From the outbox. A later write of the key that was answered would have confirmed the overwrite first."""
+        newest = self._outboxes.tokens.get(token)
+        if newest is None or not self.leader:
+            return False
+        write: Write = newest.payload[-1]
+        reply = self._host.commands.answer(command, write, protocol, self._leader_time_us() // 1000)
+        if reply is not None:
+            self._host.reply(asker, reply)
+        return reply is not None
+
+    def flush(self) -> None:
+        """Sends what has come in this turn."""
+        if self._unlogged:
+            self._log_outbox()
+        while self._earlier and not self._earlier[0]:
+            del self._earlier[0]
+        if self._earlier:
+            self._earlier[0].aim(self._stream.leader, self._stream.term)
+            self._earlier[0].send([])
+        stream, fresh, self._fresh = self._stream, self._fresh, []
+        while self._status is not None and self.can_send:
+            pending = stream.unsent.popleft()
+            if pending.is_one or self._status.has_quorum:
+                pending.since = self._since
+                stream.take(pending)
+                fresh.append(pending)
+            else:
+                self._host.reply(pending.asker, self._host.commands.error("no_majority"))
+        stream.send(fresh)
+        if self._leaderless_ms is not None and stream.unsent:
+            self._refuse_if_hopeless()
+
+    def _log_outbox(self) -> None:
+        unlogged, self._unlogged = self._unlogged, []
+        try:
+            self._outbox.append([pack((self._stream.origin, [pending.request() for pending in unlogged]))])
+        except OSError as failure:  # they are answered when the leader has them
+            log.error("shard %s: the outbox cannot be written: %s", self._shard.name, failure.strerror)
+            return
+        ok = self._host.commands.ok
+        for pending in unlogged:
+            self._host.reply(pending.asker, ok)
+            pending.asker = None
+
+    def on_replies(self, sender: str, message: Replies) -> None:
+        for stream in (self._stream, *self._earlier):
+            if stream.origin == message.origin and (sender, message.term) == (stream.leader, stream.term):
+                self._since = message.commit
+                self._unmerged_at = sender if message.is_early else self._unmerged_at
+                self._set_in_sync(message.in_sync)
+                stream.on_replies(message)
+        if self._blind:
+            self._drop_confirmed()
+
+    def _done(self, pending: Pending, reply: bytes | None) -> None:
+        if pending.kind != BLIND:
+            self._host.reply(pending.asker, self._host.commands.error("outcome_unknown") if reply is None else reply)
+            return
+        if pending.asker is not None:
+            self._host.reply(pending.asker, self._host.commands.ok)
+        if self._outboxes.tokens.get(pending.token) is pending:
+            del self._outboxes.tokens[pending.token]
+
+    def _drop_confirmed(self) -> None:
+        blind, sent = self._blind, self._stream.sent
+        while blind and blind[0].number not in sent:
+            self._blind_bytes -= blind.popleft().size_bytes
+
+    # ---- the leader
+
+    def choose_leader(self) -> None:
+        statuses, stream = self._statuses(), self._stream
+        taking = {member: status for member, status in statuses.items() if status.term}
+        leader = max(taking, key=lambda one: (max(taking[one].term, 0), one == stream.leader), default="")
+        unmerged = statuses.get(self._unmerged_at)
+        if unmerged is None or not unmerged.unmerged:
+            self._unmerged_at = ""
+        elif leader != self._unmerged_at:
+            leader = ""  # until that replica has handed over, the leader lacks writes of this node's clients
+        self._status = status = taking.get(leader)
+        if status is None:
+            stream.aim("", 0)
+            self._leaderless_ms = self._around.now_ms if self._leaderless_ms is None else self._leaderless_ms
+            return
+        self._leaderless_ms = None
+        self._since = status.commit[1]
+        stream.aim(leader, status.term)
+        self._set_in_sync(status.in_sync)
+        if status.term < 0:  # an isolated leader must not execute these
+            for pending in [one for one in stream.sent.values() if not one.is_one]:
+                self._give_up(pending)
+
+    def _set_in_sync(self, members: Sequence[str]) -> None:
+        if members != self.in_sync:
+            self.in_sync = members
+            self._host.allow_reads(self._shard, members)
+
+    def tick(self) -> None:
+        stream, now_ms = self._stream, self._around.now_ms
+        for one in (stream, *self._earlier[:1]):
+            one.tick()
+        expired = []
+        for pending in stream.sent.values():
+            if pending.kind != BLIND:
+                if pending.deadline_ms > now_ms:
+                    break
+                expired.append(pending)
+        for pending in expired:
+            self._give_up(pending)
+        while stream.unsent and stream.unsent[0].deadline_ms <= now_ms:
+            self._refuse(stream.unsent.popleft())
+        if self._outbox.last >= self._outbox.first and not self._earlier:
+            self._trim_outbox()
+
+    def _trim_outbox(self) -> None:
+        """A record is confirmed when its last request is."""
+        try:
+            if not self._blind:
+                self._outbox.reset(self._outbox.last)
+            else:  # each record has a request, so those before the last `len(blind)` are confirmed
+                self._outbox.trim(self._outbox.last - len(self._blind), 0, 1 << 62)
+        except OSError as failure:
+            log.error("shard %s: the outbox cannot be trimmed: %s", self._shard.name, failure.strerror)
+
+    def _refuse_if_hopeless(self) -> None:
+        assert self._leaderless_ms is not None
+        waited_ms = self._around.now_ms - self._leaderless_ms
+        if waited_ms > GIVE_UP_SILENCES * self._around.limits.silence_ms and not self._unmerged_at:
+            while self._stream.unsent:
+                self._refuse(self._stream.unsent.popleft())
+
+    def _refuse(self, pending: Pending) -> None:
+        self._host.reply(pending.asker, self._host.commands.error("no_leader"))
+
+    def _give_up(self, pending: Pending) -> None:
+        del self._stream.sent[pending.number]
+        error = "outcome_unknown" if pending.kind == WRITE else "no_leader"
+        self._host.reply(pending.asker, self._host.commands.error(error))
+
+    def close(self) -> None:
+        """Ends every request; the shard no longer exists."""
+        for pending in [one for one in self._stream.sent.values() if one.kind != BLIND]:
+            self._give_up(pending)
+        while self._stream.unsent:
+            self._refuse(self._stream.unsent.popleft())

@@ -1,0 +1,115 @@
+"""A follower gives its leader what only its own copy has, before that copy is replaced.
+
+    1. the entries whose replies it gave without a majority, one request each; the leader merges them
+    2. the whole values of the keys for which the leader has no merge rule
+    3. all its keys, if its datastore predates the log, or if its log has overflowed
+
+Entries are numbered by their sequence numbers under an origin that is kept in the ballot, so a hand-over that is
+interrupted can start again, with any leader, and merges each entry once.
+"""
+
+import logging
+from collections.abc import Iterator
+from typing import Final
+
+from dynomite_mp.cluster.log.local_copy import LocalCopy
+from dynomite_mp.cluster.log.shards import Shard
+from dynomite_mp.cluster.log.stream import Pending, Stream
+from dynomite_mp.cluster.log.surroundings import Surroundings
+from dynomite_mp.proto.log.datastore import Job
+from dynomite_mp.proto.log.entries import AT_QUORUM, Entry, unpack
+from dynomite_mp.proto.log.messages import MERGE, VALUES, Contents, Replies
+
+log = logging.getLogger("dynomite_mp.io")
+
+REQUESTS_IN_FLIGHT: Final = 1024
+VALUES_IN_FLIGHT: Final = 4
+KEYS_AT_ONCE: Final = 100
+
+
+class HandOver:
+    """`fork` is the last entry that this replica's log shares with the leader's."""
+
+    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, leader: str, epoch: int, fork: int) -> None:
+        self._around = around
+        self._copy = copy
+        self._fork = fork
+        ballot = copy.ballot
+        self._source = ballot.unmerged_origin or around.host.nonce()
+        self._entries = Stream(around, shard.name, self._source, self._merged)
+        self._values = Stream(around, shard.name, around.host.nonce(), lambda *_: None)
+        self._entries.aim(leader, epoch)
+        self._values.aim(leader, epoch)
+        after = max(fork, ballot.unmerged_from - 1) if ballot.unmerged_from else copy.log.last
+        self._pages: Iterator[list[Entry]] | None = copy.log.pages(after)
+        self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
+        self._wanted: dict[bytes, None] = {}
+        self._has_overflowed = after + 1 < copy.log.first and copy.has_position
+        self._cursor = 0 if self._has_overflowed or copy.contents is Contents.UNKNOWN else None
+        if self._has_overflowed:
+            around.host.count("log_incomplete_merges")
+            log.error(
+                "shard %s: the log had no room for all writes of the partition, so whole keys are merged; overwrites "
+                "and deletions of that time may be lost. Raise hint_log_bytes_max",
+                shard.name,
+            )
+
+    @property
+    def is_done(self) -> bool:
+        return self._pages is None and self._cursor is None and not (self._entries or self._values or self._wanted)
+
+    def on_replies(self, message: Replies) -> None:
+        for stream in (self._entries, self._values):
+            if stream.origin == message.origin and stream.term == message.term:
+                stream.on_replies(message)
+
+    def tick(self) -> None:
+        for stream in (self._entries, self._values):
+            stream.tick()
+            stream.send([])
+
+    def _merged(self, pending: Pending, reply: bytes | None) -> None:
+        if self._copy.has_position:  # else the datastore does not have the whole values
+            operations = pending.payload[1]
+            unknown = (key for operation in operations for write in operation[4] for key in write[2])
+            self._wanted |= dict.fromkeys(unknown if reply is None else unpack(reply))
+
+    def next_job(self) -> Job[None] | None:
+        if self._pages is not None:
+            return self._send_entries() if len(self._entries) < REQUESTS_IN_FLIGHT else None
+        if self._entries or len(self._values) >= VALUES_IN_FLIGHT:
+            return None
+        return self._send_values() if self._wanted or self._cursor is not None else None
+
+    def _send_entries(self) -> Job[None]:
+        assert self._pages is not None
+        fresh = []
+        page = next(self._pages, None)
+        for entry in page or ():
+            if operations := [one for one in entry.operations if one[5] != AT_QUORUM and one[4]]:
+                self._written |= {key: one[2] for one in operations for write in one[4] for key in write[2]}
+                payload = self._source, operations, entry.present
+                fresh.append(Pending(MERGE, True, 0, payload, since=self._fork, number=entry.seq))
+                self._entries.take(fresh[-1])
+        self._entries.send(fresh)
+        self._pages = self._pages if page else None
+        yield from self._copy.datastore.pause()
+
+    def _send_values(self) -> Job[None]:
+        datastore = self._copy.datastore
+        is_wanted = bool(self._wanted)
+        if is_wanted:
+            keys = [self._wanted.popitem()[0] for _ in range(min(KEYS_AT_ONCE, len(self._wanted)))]
+            cursor = self._cursor
+        else:
+            assert self._cursor is not None
+            after, keys = yield from datastore.scan(self._cursor, KEYS_AT_ONCE)
+            cursor = after or None
+        writes = yield from datastore.values(keys, False, self._around.wall_ms())
+        if not (is_wanted or self._has_overflowed):
+            writes = datastore.if_absent(writes)
+        timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
+        pending = Pending(VALUES, True, 0, (self._source, writes, timestamps), since=self._fork)
+        self._values.take(pending)
+        self._values.send([pending])
+        self._cursor = cursor

@@ -1,0 +1,174 @@
+"""What a leader looks up in its own log: stored replies, recent overwrites, and the writes that a merge meets.
+
+All three are read from the log on demand, so they need no replication of their own and any new leader has them.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.cluster.log.local_copy import LocalCopy
+from dynomite_mp.proto.log.datastore import Conflicts, Job
+from dynomite_mp.proto.log.entries import EXPECT, NO_DEADLINE, OVERWRITE, RESTATE, Entry, Operation, Write
+
+REPLY_BYTES_KEPT: Final = 64 << 10
+
+Overwrite = tuple[int, int, int]
+"""Timestamp, origin and sequence number."""
+
+
+@dataclass(slots=True)
+class Scan:
+    """The entries (since, seq] have been read."""
+
+    since: int
+    seq: int
+    is_used: bool = True
+
+
+class StoredReplies:
+    """For requests that come again."""
+
+    def __init__(self, copy: LocalCopy) -> None:
+        self._copy = copy
+        self._scans: dict[int, tuple[Scan, dict[int, Operation]]] = {}
+
+    def find(self, origin: int, number: int, since: int) -> Job[bytes | None]:
+        if origin not in self._scans or self._scans[origin][0].since > since:
+            self._scans[origin] = Scan(since, since), {}
+        scan, found = self._scans[origin]
+        scan.is_used = True
+        for at, page in enumerate(self._copy.log.pages(scan.seq) if scan.seq < self._copy.log.last else ()):
+            if at:
+                yield from self._copy.datastore.pause()
+            for operation in (operation for entry in page for operation in entry.operations):
+                if operation[0] == origin:
+                    found[operation[1]] = operation
+                elif operation[4] and operation[4][0][0] == RESTATE:
+                    _forget_restated(found, {write[2][0] for write in operation[4]})
+            scan.seq = page[-1].seq
+        return found[number][3] if number in found else None
+
+    def forget_unused(self) -> None:
+        self._scans = {origin: kept for origin, kept in self._scans.items() if kept[0].is_used}
+        for scan, _ in self._scans.values():
+            scan.is_used = False
+
+
+def _forget_restated(found: dict[int, Operation], keys: set[bytes]) -> None:
+    """A new leader may have lacked the effect of these operations, so their replies may not hold."""
+    for number in [number for number, one in found.items() if any(not keys.isdisjoint(write[2]) for write in one[4])]:
+        del found[number]
+
+
+class Overwrites:
+    """The last overwrite of each key, so that a blind overwrite that arrives late loses to a newer one."""
+
+    def __init__(self, copy: LocalCopy) -> None:
+        self._copy = copy
+        self.newer: dict[bytes, Overwrite] = {}
+        self._older: dict[bytes, Overwrite] = {}
+        self._newer_since = self._since = copy.log.last  # every overwrite behind `_since` is in one of the two
+        self._newer_since_us = self._since_us = 1 << 62  # and so is every one that is later than this
+
+    def covers(self, since: int, timestamp: int) -> bool:
+        return since >= self._since or timestamp > self._since_us
+
+    def extend(self, since: int) -> Job[None]:
+        for page in self._copy.log.pages(since):
+            for entry in page:
+                if entry.seq <= self._since:
+                    self.note(entry, self._older)
+            if page[-1].seq >= self._since:
+                break
+            yield from self._copy.datastore.pause()
+        self._since = since
+
+    def note(self, entry: Entry, table: dict[bytes, Overwrite] | None = None) -> None:
+        table = self.newer if table is None else table
+        for origin, _, timestamp, _, writes, _ in entry.operations:
+            for write in writes:
+                if write[0] == OVERWRITE:
+                    for key in write[2]:
+                        if table.get(key, (0, 0, 0))[2] <= entry.seq:
+                            table[key] = timestamp, origin, entry.seq
+
+    def is_newer(self, key: bytes, origin: int, since: int, timestamp: int) -> bool:
+        """Whether the key has a newer overwrite, which the origin cannot have known."""
+        last = self.newer.get(key) or self._older.get(key)
+        return last is not None and last[0] > timestamp and last[1] != origin and last[2] > since
+
+    def forget_old(self, now_us: int) -> None:
+        self._older, self._since, self._since_us = self.newer, self._newer_since, self._newer_since_us
+        self.newer, self._newer_since, self._newer_since_us = {}, self._copy.log.last, now_us
+
+
+@dataclass(slots=True)
+class KeyHistory:
+    unread: list[tuple[int, Write, bool]] = field(default_factory=list)
+    conflicts: Conflicts | None = None
+
+
+class Merge:
+    """The leader's side of one hand-over: what its log has since the two logs diverged, by key."""
+
+    def __init__(self, copy: LocalCopy, source: int, since: int) -> None:
+        self._copy = copy
+        self._source = source
+        self.scan = Scan(since, since)
+        self._keys: dict[bytes, KeyHistory] = {}
+        self._requests: set[tuple[int, int]] = set()
+        self.is_complete = since + 1 >= copy.log.first
+
+    def read_log(self) -> Job[None]:
+        self.scan.is_used = True
+        for at, page in enumerate(self._copy.log.pages(self.scan.seq)):
+            if at:
+                yield from self._copy.datastore.pause()
+            for origin, number, timestamp, _, writes, source in (one for entry in page for one in entry.operations):
+                self._requests.add((origin, number))
+                for write in writes:
+                    for key in write[2]:
+                        history = self._keys.get(key) or self._keys.setdefault(key, KeyHistory())
+                        history.unread.append((timestamp, write, source == self._source))
+            self.scan.seq = page[-1].seq
+
+    def _conflicts_of(self, key: bytes) -> Conflicts:
+        history = self._keys.get(key)
+        if history is None:
+            return self._copy.datastore.conflicts()
+        if history.conflicts is None:
+            history.conflicts = self._copy.datastore.conflicts()
+        for timestamp, write, is_merged in history.unread:
+            history.conflicts.note(timestamp, write, is_merged)
+        history.unread.clear()
+        return history.conflicts
+
+    def is_concurrent(self, key: bytes) -> bool:
+        """Whether the leader's side has written the key."""
+        return not self._conflicts_of(key).merge_value(0)
+
+    def has(self, operation: Operation) -> bool:
+        """Whether the request was executed on both sides, because its coordinator sent it again."""
+        return (operation[0], operation[1]) in self._requests
+
+    def writes_for(
+        self, operation: Operation, present: dict[bytes, int], now_ms: int
+    ) -> tuple[list[Write], list[bytes]]:
+        """The writes that merge an operation, and the keys for which the other side's whole value is needed."""
+        writes: list[Write] = []
+        wanted: list[bytes] = []
+        for write in (part for whole in operation[4] for part in self._copy.datastore.by_key(whole)):
+            keys = write[2]
+            deadline = write[5] if write[0] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
+            merged = self._conflicts_of(keys[0]).merge(operation[2], write, deadline, now_ms) if keys else []
+            if merged is None:
+                wanted += keys
+            else:
+                writes += merged
+        return writes, wanted
+
+    def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
+        """Those of the other side's whole values that win."""
+        losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
+        return [write for write in writes if write[2][0] not in losing]

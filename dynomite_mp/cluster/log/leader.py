@@ -1,0 +1,335 @@
+"""A shard's leader: it executes requests, sends the entries to its followers, and decides when a reply may be given.
+
+A reply is given when all that its request could have seen is committed, a majority has confirmed the epoch since the
+request came, and every in-sync follower has applied it. A follower that makes a reply wait for more than LATE_MS stops
+being in sync, and coordinators stop reading from it.
+
+While no majority acknowledges, replies at DC_ONE are given early, without a commit. The ballot then says from which
+entry on, so that these entries are merged and not dropped if another replica wins the next election. An isolated
+leader is a leader without an epoch and without followers, all of whose replies are early.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.cluster.log.batches import Answer, Batch, Batches
+from dynomite_mp.cluster.log.local_copy import ALL_KEYS, LocalCopy
+from dynomite_mp.cluster.log.shards import Shard
+from dynomite_mp.cluster.log.surroundings import Surroundings
+from dynomite_mp.proto.log.datastore import Job
+from dynomite_mp.proto.log.entries import RESERVED, pack
+from dynomite_mp.proto.log.messages import Ack, Append, Contents, Fetch, Outline, Replies, Requests, Status, Values
+
+log = logging.getLogger("dynomite_mp.io")
+
+LATE_MS: Final = 8
+WINDOW_BYTES: Final = 8 << 20  # sent to a follower and not yet applied
+RESTATED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
+FORGET_MS: Final = 1000
+
+
+@dataclass(slots=True)
+class Progress:
+    """What the leader knows of one follower."""
+
+    next: int = 0
+    """The next entry to send; 0 until the follower has said where it resumes."""
+    clean: int = 0
+    applied: int = 0
+    round: int = 0
+    in_flight: deque[tuple[int, int]] = field(default_factory=deque)
+    """The last entry and the size of each Append that it has not applied."""
+    in_flight_bytes: int = 0
+    current_ms: float = 0.0
+    """When it last had every entry whose replies were given."""
+    rejoin_ms: float = 0.0
+
+
+@dataclass(slots=True)
+class Unanswered:
+    seq: int
+    round: int
+    made_ms: float
+    answers: list[Answer]
+    messages: Sequence[Sequence[bytes]] = ()
+    ready_ms: float | None = None
+    """Since when it waits only for in-sync followers."""
+
+
+class Leader:
+    """`term` is the epoch in which it was elected, or negative for an isolated leader."""
+
+    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, term: int) -> None:
+        self._around = around
+        self._shard = shard
+        self._copy = copy
+        self.term = term
+        self._batches = Batches(around, copy, term)
+        self._followers = {
+            member: Progress(current_ms=around.now_ms) for member in shard.members if member != around.me
+        }
+        self._first = 0  # its first entry; 0 until that is made
+        self._round = self._confirmed = 0
+        self._received: dict[int, int] = {}  # the highest request number of each origin
+        self._fetches: dict[str, Fetch] = {}
+        self._waiting: tuple[deque[Unanswered], deque[Unanswered]] = deque(), deque()  # at DC_ONE, at quorum levels
+        self._answered = 0  # the last entry whose replies were given
+        self._early = 0  # the last entry whose replies were given early
+        self._uncommitted: deque[tuple[int, float]] = deque()
+        self._forget_ms = self._beat_ms = around.now_ms
+        self.in_sync: tuple[str, ...] = (around.me,)
+        self.has_quorum = term > 0
+        self.is_leaving = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not (self._waiting[0] or self._waiting[1])
+
+    def lags(self) -> list[tuple[str, int, int]]:
+        last, now_ms = self._copy.log.last, self._around.now_ms
+        return [
+            (member, last - progress.clean, int(now_ms - progress.current_ms) if progress.clean < self._answered else 0)
+            for member, progress in (self._followers.items() if self.term > 0 else ())
+        ]
+
+    def note_statuses(self, statuses: dict[str, Status]) -> None:
+        able = sum(status.is_open and status.contents != Contents.UNKNOWN for status in statuses.values())
+        syncing = sum(
+            status.is_open and status.contents == Contents.LOST
+            for one, status in statuses.items()
+            if one != self._around.me
+        )
+        has_quorum = self.term > 0 and able - syncing >= self._shard.majority
+        if has_quorum != self.has_quorum:
+            self.has_quorum, self._around.has_news = has_quorum, True
+        self._drop([member for member in self.in_sync if member not in statuses or not statuses[member].is_open])
+        self._answer()
+
+    # ---- the datastore
+
+    def next_job(self) -> Job[None] | None:
+        if not self._first:
+            return self._begin()
+        if self._fetches:
+            return self._give_values(*self._fetches.popitem())
+        if self._around.now_ms > self._forget_ms + FORGET_MS:
+            self._forget_ms = self._around.now_ms
+            self._batches.forget_old()
+            self._copy.log.trim(self._keep_from(), self._around.limits.recent_bytes, self._around.limits.log_bytes)
+        if self.term > 0 and self._copy.dirty:
+            return self._restate()
+        return self._execute() if self._batches.waiting and not self.is_leaving else None
+
+    def _begin(self) -> Job[None]:
+        copy = self._copy
+        if self.term > 0:
+            if not copy.has_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST:
+                yield from self._rebase()
+            yield from self._restate()
+            if copy.ballot.unmerged_from:
+                self._early = copy.log.last
+            copy.promise(remembers=True, is_founder=False)
+        self._first = copy.log.last + (self.term < 0)
+        self._answered = copy.log.last
+        for member in self._followers if self.term > 0 else ():
+            self.on_follow(member)
+
+    def _rebase(self) -> Job[None]:
+        """Makes the datastore's keys the truth. No log leads to them, so every follower needs a full sync."""
+        copy = self._copy
+        log.warning("shard %s: the log starts anew from this node's datastore", self._shard.name)
+        copy.mark_lost(max(copy.contents, Contents.LOST))
+        yield from copy.save()
+        copy.log.reset([*copy.log.terms, (-self._around.host.nonce(), copy.log.last + 1)], copy.log.last + 1)
+        copy.contents = Contents.EXACT
+        yield from copy.save()
+
+    def _restate(self) -> Job[None]:
+        copy = self._copy
+        batch = yield from self._batches.restate()
+        assert batch.entry is not None
+        dirty, contents = copy.dirty, copy.contents
+        copy.dirty, copy.contents = {}, Contents.EXACT
+        record = copy.record(self.term, batch.entry.seq, list(dirty), copy.origins)
+        copy.dirty, copy.contents = dirty, contents
+        yield from copy.datastore.save(record)
+        self._append(batch)
+        copy.dirty, copy.contents = {key: seq for key, seq in copy.dirty.items() if key not in dirty}, Contents.EXACT
+
+    def _execute(self) -> Job[None]:
+        batch = yield from self._batches.execute()
+        self._append(batch)
+
+    def _append(self, batch: Batch) -> None:
+        copy, entry, now_ms = self._copy, batch.entry, self._around.now_ms
+        packed = []
+        if entry is not None:
+            packed = [pack(entry)]
+            copy.log.append([entry], packed)
+            copy.origins = copy.origins_with((entry.origins,))
+            self._uncommitted.append((entry.seq, now_ms))
+            self._around.host.on_written(entry.keys)
+        self._round += 1
+        for is_one, waiting in zip((True, False), self._waiting, strict=True):
+            if answers := [answer for answer in batch.answers if answer[2] is is_one]:
+                waiting.append(Unanswered(copy.log.last, self._round, now_ms, answers, batch.messages))
+                batch.messages = []
+        for member, progress in self._followers.items():
+            if packed and progress.next == copy.log.last and progress.in_flight_bytes < WINDOW_BYTES:
+                self._send(member, progress, packed)
+            elif progress.next and not packed:
+                self._send(member, progress, [])
+        self._advance()
+
+    def _give_values(self, member: str, fetch: Fetch) -> Job[None]:
+        copy = self._copy
+        cursor, keys = None, [key for key in fetch.keys if not key.startswith(RESERVED)]
+        if fetch.cursor is not None:
+            after, keys = yield from copy.datastore.scan(fetch.cursor, fetch.page_keys)
+            cursor = after or None
+        writes = yield from copy.datastore.values(keys, fetch.is_portable, self._around.wall_ms())
+        self._around.send(
+            member, self._shard.name, Values(self.term, fetch.number, copy.log.last, writes, cursor, copy.origins)
+        )
+
+    # ---- messages
+
+    def on_requests(self, sender: str, message: Requests) -> None:
+        origin = message.origin
+        if message.term == self.term and message.previous <= self._received.get(origin, 0):
+            self._received[origin] = max(message.requests[-1][0], self._received.get(origin, 0))
+            self._batches.waiting += [(sender, origin, request) for request in message.requests]
+
+    def on_follow(self, member: str) -> None:
+        if self._first:
+            known = self._followers[member]
+            self._followers[member] = Progress(current_ms=known.current_ms, applied=known.applied)
+            self._drop([member])
+            copy = self._copy
+            self._around.send(
+                member, self._shard.name, Outline(self.term, copy.log.terms, copy.log.first, copy.log.last)
+            )
+
+    def on_fetch(self, member: str, fetch: Fetch) -> None:
+        self._fetches[member] = fetch
+
+    def on_ack(self, member: str, ack: Ack) -> None:
+        progress = self._followers[member]
+        if not self._first or ack.applied > self._copy.log.last:
+            return
+        if ack.resume or not progress.next:
+            progress.next, progress.in_flight_bytes = ack.resume or ack.applied + 1, 0
+            progress.in_flight.clear()
+        progress.clean, progress.applied, progress.round = ack.clean, ack.applied, max(progress.round, ack.round)
+        while progress.in_flight and progress.in_flight[0][0] <= ack.applied:
+            progress.in_flight_bytes -= progress.in_flight.popleft()[1]
+        self._catch_up(member, progress)
+        if ack.resume and progress.next:
+            self._send(member, progress, [])
+        if ack.clean >= self._answered:
+            progress.current_ms = self._around.now_ms
+            if member not in self.in_sync and ack.clean >= self._first and self._around.now_ms >= progress.rejoin_ms:
+                self.in_sync, self._around.has_news = (*self.in_sync, member), True
+        self._advance()
+
+    def _catch_up(self, member: str, progress: Progress) -> None:
+        while progress.next <= self._copy.log.last and progress.in_flight_bytes < WINDOW_BYTES:
+            if not (packed := self._copy.log.read(progress.next)):
+                self.on_follow(member)  # the outline shows it that it needs a full sync
+                progress.next = 0
+                return
+            self._send(member, progress, packed)
+
+    def _send(self, member: str, progress: Progress, packed: Sequence[bytes]) -> None:
+        append = Append(self.term, progress.next - 1, packed, self._round, self._copy.commit, self._keep_from())
+        self._around.send(member, self._shard.name, append)
+        if packed:
+            size_bytes = sum(map(len, packed))
+            progress.next += len(packed)
+            progress.in_flight.append((progress.next - 1, size_bytes))
+            progress.in_flight_bytes += size_bytes
+
+    def _keep_from(self) -> int:
+        return min(self._copy.commit, *(progress.applied for progress in self._followers.values())) + 1
+
+    def tick(self) -> None:
+        if self._around.now_ms >= self._beat_ms + self._around.heartbeat_ms:
+            self._beat_ms = self._around.now_ms
+            for member, progress in self._followers.items():
+                if progress.next:  # a follower that has lost an Append sees the gap
+                    self._send(member, progress, [])
+        self._answer()
+
+    # ---- commit
+
+    def _advance(self) -> None:
+        copy = self._copy
+        if self.term > 0 and self._first:
+            others = self._shard.majority - 1
+            self._confirmed = sorted((one.round for one in self._followers.values()), reverse=True)[others - 1]
+            held = sorted((one.clean for one in self._followers.values()), reverse=True)[others - 1]
+            if held >= self._first and held > copy.commit:  # as in Raft, only by an entry of its own epoch
+                self._commit(held)
+        self._answer()
+
+    def _commit(self, seq: int) -> None:
+        copy = self._copy
+        assert copy.log.term_at(seq) == self.term and seq <= copy.log.last
+        copy.commit = seq
+        while self._uncommitted and self._uncommitted[0][0] <= seq:
+            self._uncommitted.popleft()
+        if not copy.ballot.log_id:
+            copy.promise(log_id=self._around.host.nonce())
+            self._around.has_news = True
+        if copy.ballot.unmerged_from and seq >= self._early and not self._is_degraded():
+            copy.promise(unmerged_from=0, unmerged_origin=0)
+            self._around.has_news = True
+
+    def _is_degraded(self) -> bool:
+        waited_ms = self._around.now_ms - self._uncommitted[0][1] if self._uncommitted else 0
+        return not self.has_quorum or waited_ms > 2 * self._around.limits.silence_ms
+
+    def _answer(self) -> None:
+        copy, now_ms = self._copy, self._around.now_ms
+        for waiting in self._waiting:
+            while waiting:
+                first = waiting[0]
+                is_early = first.seq > copy.commit or first.round > self._confirmed
+                if is_early and not (waiting is self._waiting[0] and self._is_degraded()):
+                    break
+                if late := [one for one in self.in_sync[1:] if self._followers[one].clean < first.seq]:
+                    first.ready_ms = now_ms if first.ready_ms is None else first.ready_ms
+                    if now_ms < first.ready_ms + LATE_MS:
+                        break
+                    self._drop(late)
+                if first.seq > max(copy.commit, self._early):
+                    self._note_early(first.seq)
+                self._reply(waiting.popleft(), first.seq > copy.commit)
+
+    def _note_early(self, seq: int) -> None:
+        copy = self._copy
+        self._early = seq
+        if not copy.ballot.unmerged_from:
+            copy.promise(unmerged_from=copy.commit + 1, unmerged_origin=self._around.host.nonce())
+            self._around.has_news = True
+
+    def _drop(self, members: Sequence[str]) -> None:
+        for member in members:
+            if member in self.in_sync[1:]:
+                self.in_sync, self._around.has_news = tuple(one for one in self.in_sync if one != member), True
+                self._followers[member].rejoin_ms = self._around.now_ms + self._around.heartbeat_ms
+                self._around.host.count("log_followers_dropped")
+
+    def _reply(self, unanswered: Unanswered, is_early: bool) -> None:
+        self._answered = max(self._answered, unanswered.seq)
+        by_origin: dict[tuple[str, int], list[tuple[int, bytes | None]]] = {}
+        for sender, origin, _, number, reply in unanswered.answers:
+            by_origin.setdefault((sender, origin), []).append((number, reply))
+        for (sender, origin), replies in by_origin.items():
+            message = Replies(self.term, origin, self._copy.commit, self.in_sync, is_early, replies)
+            self._around.send(sender, self._shard.name, message)
+        if unanswered.messages:
+            self._around.host.publish(unanswered.messages)

@@ -1,0 +1,162 @@
+"""The replication log of one node, as a state machine without I/O: events go in, and calls of its Host come out.
+
+    submit, on_frame, on_link, on_datastore, on_datastore_replies, tick     take note
+    flush                                                                   acts; once for each turn of the event loop
+
+The node has a Coordinator for every shard of its datacenter, and a Replica for each shard that it owns.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+from dynomite_mp.cluster.log.coordinator import Coordinator, Outboxes
+from dynomite_mp.cluster.log.peers import Peers
+from dynomite_mp.cluster.log.ports import Host, Limits
+from dynomite_mp.cluster.log.replica import Replica
+from dynomite_mp.cluster.log.shards import Shard
+from dynomite_mp.cluster.log.surroundings import Surroundings
+from dynomite_mp.proto.log.messages import Heartbeat, Message, Relay, Replies, Status, frame_of, opened
+
+
+class LogNode:
+    """`has_crashed`: the machine has failed since the node last ran, so its files may lack their last writes."""
+
+    def __init__(self, me: str, shards: Sequence[Shard], host: Host, limits: Limits, has_crashed: bool) -> None:
+        self._me = me
+        self._host = host
+        self.shards = shards
+        self.peers = Peers(me, sorted({member for shard in shards for member in shard.members}), limits)
+        self._around = around = Surroundings(me, self.peers, host, limits)
+        self._boot = host.nonce()
+        self.replicas = {shard.name: Replica(around, shard, has_crashed) for shard in shards if me in shard.members}
+        self.outboxes = Outboxes()
+        self.coordinators = [Coordinator(around, shard, self.outboxes, self._statuses_for(shard)) for shard in shards]
+        self._by_name = {shard.name: one for shard, one in zip(shards, self.coordinators, strict=True)}
+        self._beat_ms = 0.0
+        self._has_changed = True  # what this node knows of the others
+
+    def _statuses_for(self, shard: Shard) -> Any:
+        if shard.name in self.replicas:
+            return self.replicas[shard.name].statuses
+        return lambda: {one: status for one in shard.members if (status := self.peers.status_of(one, shard.name))}
+
+    def statuses(self, shard: Shard) -> dict[str, Status]:
+        statuses: dict[str, Status] = self._statuses_for(shard)()
+        return statuses
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it needs a tick every few milliseconds; otherwise one for each heartbeat is enough."""
+        return any(replica.is_busy for replica in self.replicas.values())
+
+    # ---- events
+
+    def read_clock(self) -> None:
+        self._around.read_clock()
+
+    def on_link(self, member: str, is_linked: bool, *, has_ended: bool = False) -> None:
+        if member in self.peers.all:
+            self.peers.note_link(member, is_linked, has_ended)
+            self._has_changed = self._around.has_news = True
+
+    def on_datastore(self, shard: Shard, is_connected: bool) -> None:
+        self.replicas[shard.name].on_connection(is_connected)
+
+    def on_datastore_replies(self, shard: Shard, replies: list[bytes]) -> None:
+        self._around.read_clock()
+        self.replicas[shard.name].on_replies(replies)
+
+    def on_frame(self, frame: bytes, *, is_direct: bool = True) -> None:
+        sender, messages = opened(frame)
+        if sender not in self.peers.all:
+            return
+        self._around.read_clock()
+        self.peers.note_frame(sender, self._around.now_ms, is_direct=is_direct)
+        for shard, message in messages:
+            if type(message) is Heartbeat:
+                self.peers.note_heartbeat(sender, message, self._host.monotonic_us(), self._host.wall_us())
+                self._reconsider()  # the messages behind it may be for the role that follows from it
+            elif type(message) is not Relay:
+                self._deliver(sender, shard, message)
+            elif message.target == self._me:
+                self.on_frame(message.frame, is_direct=False)
+            elif message.target in self.peers.all:
+                self._host.send(message.target, frame_of(self._me, [("", message)]))
+
+    def _deliver(self, sender: str, shard: str, message: Message) -> None:
+        if type(message) is Replies and shard in self._by_name:
+            self._by_name[shard].on_replies(sender, message)
+        if replica := self.replicas.get(shard):
+            replica.on_message(sender, message)
+
+    def tick(self) -> None:
+        around = self._around
+        around.read_clock()
+        if around.now_ms >= self._beat_ms + around.heartbeat_ms * 0.9:
+            around.has_news = True
+        elif any(replica.role is None for replica in self.replicas.values()):
+            self._has_changed = True
+        for replica in self.replicas.values():
+            replica.tick()
+        for coordinator in self.coordinators:
+            coordinator.tick()
+
+    def note_order(self) -> None:
+        """To be called after a replica's `is_leaving`, `is_resting` or `is_forced` was changed."""
+        self._around.has_news = True
+
+    # ---- acting
+
+    def _reconsider(self) -> None:
+        self._has_changed = False
+        if self.peers.refresh(self._around.now_ms):
+            self._around.has_news = True
+        for replica in self.replicas.values():
+            replica.reconsider()
+        for coordinator in self.coordinators:
+            coordinator.choose_leader()
+
+    def flush(self) -> None:
+        around = self._around
+        has_news = False
+        while True:
+            if self._has_changed or around.has_news:
+                has_news, around.has_news = has_news or around.has_news, False
+                self._reconsider()
+            for coordinator in self.coordinators:
+                coordinator.flush()
+            while around.own:
+                self._deliver(self._me, *around.own.popleft())
+            for replica in self.replicas.values():
+                replica.pump()
+            if not (around.own or around.has_news or self._can_send_more()):
+                break
+        if has_news:
+            self._beat()
+        if around.outgoing:
+            self._send_all()
+
+    def _can_send_more(self) -> bool:
+        return any(coordinator.can_send for coordinator in self.coordinators)
+
+    def _beat(self) -> None:
+        """Heartbeats go first in their frames, and also by the direct way while that does not seem to work."""
+        around, peers, host = self._around, self.peers, self._host
+        self._beat_ms = around.now_ms
+        statuses: dict[str, Sequence[Any]] = {name: replica.status() for name, replica in self.replicas.items()}
+        times = self._boot, host.monotonic_us(), host.wall_us()
+        for member, peer in peers.all.items():
+            heartbeat = Heartbeat(*times, peer.echo_us, peers.hears, peers.hears_directly, statuses)
+            if peers.routes.get(member) != member:
+                frame = frame_of(self._me, [("", heartbeat)])
+                host.send(member, frame)
+                if member not in peers.routes and (route := peers.route_to(member)) not in ("", member):
+                    host.send(route, frame_of(self._me, [("", Relay(member, frame))]))
+            around.outgoing.setdefault(member, []).insert(0, ("", heartbeat))
+
+    def _send_all(self) -> None:
+        outgoing, self._around.outgoing = self._around.outgoing, {}
+        for member, messages in outgoing.items():
+            if route := self.peers.routes.get(member):
+                frame = frame_of(self._me, messages)
+                self._host.send(route, frame if route == member else frame_of(self._me, [("", Relay(member, frame))]))

@@ -1,0 +1,58 @@
+"""The shards of a datacenter: the tokens that have the same owner in every rack form one shard.
+
+A shard is named after its token ranges, so its name, and with it its stored position, stays when a rack is added or a
+node is replaced. A member is a node, named by its rack and its lowest token.
+"""
+
+import zlib
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from dynomite_mp.cluster.continuum import continuum_of
+from dynomite_mp.cluster.topology import LARGEST_TOKEN, Datacenter, Node
+
+
+class Shard(NamedTuple):
+    name: str
+    members: tuple[str, ...]
+    """One for each rack, in the order in which they are preferred as the leader."""
+    ranges: tuple[tuple[int, int], ...]
+    """The first and the last token of each, sorted."""
+
+    @property
+    def majority(self) -> int:
+        return len(self.members) // 2 + 1
+
+
+def member_of(node: Node) -> str:
+    return f"{node.rack}/{min(node.tokens)}"
+
+
+def shards_of(datacenter: Datacenter) -> list[Shard]:
+    circles = [(rack, continuum_of(rack)) for rack in datacenter.racks]
+    ends = sorted(
+        {token for rack in datacenter.racks for node in rack.nodes for token in node.tokens} | {LARGEST_TOKEN}
+    )
+    ranges: dict[tuple[str, ...], list[tuple[int, int]]] = {}
+    for first, last in zip((0, *(end + 1 for end in ends)), ends, strict=False):
+        own = ranges.setdefault(tuple(member_of(rack.nodes[circle.owner(last)]) for rack, circle in circles), [])
+        own.append((own.pop()[0] if own and own[-1][1] + 1 == first else first, last))
+    shards = []
+    for number, (members, own) in enumerate(ranges.items()):
+        turn = number % len(members)  # the racks share the leaders
+        name = f"{own[0][1]}-{zlib.crc32(repr(own).encode()):08x}"
+        shards.append(Shard(name, members[turn:] + members[:turn], tuple(own)))
+    return shards
+
+
+class ShardMap:
+    """Finds the shard of a token."""
+
+    def __init__(self, shards: Sequence[Shard]) -> None:
+        ranges = sorted((last, index) for index, shard in enumerate(shards) for _, last in shard.ranges)
+        self.ends = [last for last, _ in ranges]
+        self.indexes = [index for _, index in ranges]
+
+    def index_of(self, token: int) -> int:
+        return self.indexes[bisect_left(self.ends, token)]

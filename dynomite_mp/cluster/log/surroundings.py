@@ -1,0 +1,44 @@
+"""What the parts of one node's log share: its name, its time, its peers, and the messages of the current turn."""
+
+from collections import deque
+from typing import Final
+
+from dynomite_mp.cluster.log.peers import Peers
+from dynomite_mp.cluster.log.ports import Host, Limits
+from dynomite_mp.proto.log.messages import Message
+
+HEARTBEATS: Final = 5  # in `silence_ms`
+
+
+class Surroundings:
+    def __init__(self, me: str, peers: Peers, host: Host, limits: Limits) -> None:
+        self.me = me
+        self.peers = peers
+        self.host = host
+        self.limits = limits
+        self.heartbeat_ms = limits.silence_ms / HEARTBEATS
+        self.now_ms = 0.0
+        """The time of all timeouts. It nearly stops while this process is paused, because the messages of others
+        are then waiting in its sockets."""
+        self._read_us = host.monotonic_us()
+        self.outgoing: dict[str, list[tuple[str, Message]]] = {}
+        self.own: deque[tuple[str, Message]] = deque()
+        self.has_news = True
+        """A status has changed in a way that others act on, so a heartbeat is sent at once."""
+
+    def read_clock(self) -> None:
+        now_us = self.host.monotonic_us()
+        self.now_ms += min((now_us - self._read_us) / 1000, 2 * self.heartbeat_ms)
+        self._read_us = now_us
+
+    def wall_ms(self) -> int:
+        return self.host.wall_us() // 1000
+
+    def clock_error_us(self) -> int:
+        return self.peers.clock_error_us(self.host.wall_us() - self.host.monotonic_us())
+
+    def send(self, member: str, shard: str, message: Message) -> None:
+        if member == self.me:
+            self.own.append((shard, message))
+        else:
+            self.outgoing.setdefault(member, []).append((shard, message))

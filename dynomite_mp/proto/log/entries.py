@@ -1,0 +1,74 @@
+"""What a shard's log holds: entries, made of operations, made of writes.
+
+    Entry        one transaction of the leader's datastore; the unit of order and of commit
+      Operation  one command, transaction or script of a client, with its request id and its reply
+        Write    one command that makes an equal datastore equal again
+
+Writes and operations are plain tuples, because a leader makes several for each request. An entry is encoded once, and
+the same bytes go to the log file and to the followers. docs/internals/replication.md has the terms.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+import msgpack  # type: ignore[import-untyped]
+
+RESERVED: Final = b"\xffdyno:log:"
+"""Keys with this prefix belong to the log. Clients do not see them."""
+
+# The kinds of a write
+MODIFY: Final = 0  # its result depends on the key's value
+OVERWRITE: Final = 1  # SET, DEL, RESTORE
+CREATE: Final = 2  # the effect of SET NX or HSETNX
+EXPECT: Final = 3  # no write: the key got a deadline earlier in this entry, and must still exist
+RELOAD: Final = 4  # no command: the effect is unknown, so followers reload the keys
+REPLAY: Final = 5  # a merge repeats an earlier write on top of an overwrite that arrived late
+RESTATE: Final = 6  # a new leader's value of a key that differed from its log
+CANCELLED: Final = 7  # no command: a merged pop whose element the other side had popped too
+
+Write = tuple[int, int, tuple[bytes, ...], bytes, bytes, int]
+"""Kind, database, keys (as in proto.key_names), command, the reply that a follower must get or nothing, and the
+deadline in ms that the command gives its key or 0."""
+
+# The source of an operation; any other value is the origin of the hand-over that it was merged from
+AT_QUORUM: Final = 0
+AT_ONE: Final = 1
+
+Operation = tuple[int, int, int, bytes | None, Sequence[Write], int]
+"""Origin and number (the request id), timestamp in microseconds, reply (None: too large to keep), writes, source."""
+
+Position = tuple[int, int]
+"""Epoch and sequence number of an entry. Elections compare positions."""
+START: Final[Position] = (0, 0)
+
+NO_DEADLINE: Final = -1
+
+
+class Entry(NamedTuple):
+    term: int
+    """The epoch of an elected leader, or a negative random number of an isolated leader."""
+    seq: int
+    commit: int
+    """The highest sequence number that was committed when this entry was made."""
+    operations: Sequence[Operation] = ()
+    keys: Sequence[bytes] = ()
+    """Every key of its writes."""
+    present: dict[bytes, int] = {}
+    """Keys that existed before the entry and that its writes build on, with their deadlines."""
+    absent: Sequence[bytes] = ()
+    """Keys that its writes build on and that did not exist. A follower deletes them first."""
+    origins: dict[int, int] = {}
+    """The highest request number of each origin in this entry."""
+
+
+def pack(value: Any) -> bytes:
+    packed: bytes = msgpack.packb(value)
+    return packed
+
+
+def unpack(packed: bytes) -> Any:
+    return msgpack.unpackb(packed, use_list=False, strict_map_key=False)
+
+
+def entry_of(packed: bytes) -> Entry:
+    return Entry(*unpack(packed))

@@ -1,0 +1,439 @@
+"""A leader's transaction with Redis: the requests of many clients, and what each of them has written.
+
+    MULTI
+      PTTL k          once for each key that a write builds on: the entry tells followers what to expect
+      INCR k          a client's command, a script with its notes (script_notes), or the commands of a transaction
+      ..
+      SET record
+    EXEC
+
+The leader sees every write of its shard, so it keeps WATCH itself. A watch ends with the leader's term, and a
+transaction whose watch is unknown answers null.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.errors import Fate
+from dynomite_mp.proto.log.datastore import Executed, Job, Work
+from dynomite_mp.proto.log.entries import (
+    CANCELLED,
+    EXPECT,
+    MODIFY,
+    NO_DEADLINE,
+    OVERWRITE,
+    RELOAD,
+    REPLAY,
+    Write,
+)
+from dynomite_mp.proto.redis import script_notes, script_rights, units
+from dynomite_mp.proto.redis.commands import Command
+from dynomite_mp.proto.redis.databases import named, unaddressed
+from dynomite_mp.proto.redis.expiry import absolute
+from dynomite_mp.proto.redis.log.transactions import EXEC, MULTI, Full, Rejected, Step, Transactions, force, trouble
+from dynomite_mp.proto.redis.log.writes import Words, keys_of, row_of, split_name, writes_of
+from dynomite_mp.proto.redis.refusals import BECAUSE, fate
+from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, error_line, is_error, no_array
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.unit_commands import words_in
+
+PAUSE_EVERY: Final = 4096  # commands
+WATCHES_MOST: Final = 65536
+WATCH_MS: Final = 600_000  # the client's node may have gone without a word
+EXPIRY_MARGIN_MS: Final = 50  # a watched key that expires this soon may expire before the transaction runs
+MISSING: Final = -2  # the reply of PTTL
+EXISTS: Final = b":1\r\n"
+
+
+def expectation(name: bytes, deadline: int) -> Write:
+    database, key = split_name(name)
+    return EXPECT, database, (name,), request(b"EXISTS", key), EXISTS, deadline
+
+
+@dataclass(slots=True)
+class Plan:
+    """What the datastore is sent for one Work."""
+
+    database: int
+    commands: list[bytes]
+    probed: Sequence[bytes] = ()
+    """Keys whose state before the work is needed."""
+    row: Command | None = None
+    words: Words | None = None
+    """Of a single command that is no script."""
+    asked: Sequence[bytes] = ()
+    """Of a script or transaction: its commands as the client gave them."""
+    rules: Sequence[bytes] = ()
+    how: bytes = b""
+    watch: bytes = b""
+    writes: Sequence[Write] = ()
+
+
+@dataclass(slots=True)
+class Watch:
+    since_ms: int
+    keys: set[bytes] = field(default_factory=set)
+    times: int = 0
+    deadline: float = float("inf")
+    has_changed: bool = False
+
+
+class EntryKeys:
+    """Collects what followers must expect of the keys of one entry."""
+
+    def __init__(self, started_ms: int, ended_ms: int) -> None:
+        self.executed = Executed()
+        self.started_ms = started_ms
+        self.before: dict[bytes, int] = {}  # replies of PTTL
+        self._ended_ms = ended_ms
+        self._deadlines: dict[bytes, int] = {}  # set by a write of this entry
+
+    def checked(self, writes: Sequence[Write]) -> Sequence[Write]:
+        """The writes of one operation, with the checks that a follower needs between them."""
+        seen, deadlines = self.executed.keys, self._deadlines
+        found: list[Write] = []
+        for write in writes:
+            builds = write[0] not in (OVERWRITE, RELOAD, CANCELLED)
+            for key in write[2]:
+                if deadline := deadlines.pop(key, 0) if deadlines else 0:
+                    found += self._after_deadline(key, deadline) if builds else ()
+                elif builds and key not in seen:
+                    left_ms = self.before.get(key)
+                    if left_ms is None:
+                        found.append((RELOAD, write[1], (key,), b"", b"", 0))
+                    elif left_ms == MISSING:
+                        self.executed.absent.append(key)
+                    else:
+                        self.executed.present[key] = NO_DEADLINE if left_ms < 0 else self.started_ms + left_ms
+                seen[key] = None
+            found.append(write)
+            if write[5]:
+                deadlines[write[2][0]] = write[5]
+        return found
+
+    def _after_deadline(self, name: bytes, deadline: int) -> list[Write]:
+        """A follower applies the entry at another time, so the key may have expired there and not here, or here and
+        not there."""
+        database, key = split_name(name)
+        if deadline > self._ended_ms:
+            return [expectation(name, deadline)]
+        if deadline < self.started_ms:
+            return [(OVERWRITE, database, (name,), request(b"UNLINK", key), b"", 0)]
+        return [(RELOAD, database, (name,), b"", b"", 0)]
+
+
+class RedisExecutor:
+    """See proto.log.datastore.Executor."""
+
+    def __init__(self, transactions: Transactions, owns: Callable[[bytes], bool], rights: script_rights.Rights) -> None:
+        self._transactions = transactions
+        self._owns = owns
+        self._rights = rights
+        self._watches: dict[bytes, Watch] = {}
+        self._watchers: dict[bytes, list[Watch]] = {}  # by key
+
+    # ---- before the transaction
+
+    def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work:
+        database, bare = unaddressed(absolute(command, now_ms))
+        words = words_in(bare)
+        row = row_of(words)
+        if row is None or row.access != "write":
+            asked = request(b"TYPE", words[1]) if row and row.name == "dyno:await" else bare
+            return Work(False, (), Plan(database, [asked]), len(bare), protocol)
+        if row.name == "dyno:unit":
+            return self._prepare_unit(database, words, len(bare), protocol, now_ms)
+        keys = keys_of(row, words, bare, database)
+        if row.resp3_shape == "script":
+            return self._prepare_commands(Plan(database, [], keys, how=units.SINGLE), [bare], len(bare), protocol)
+        is_overwrite = row.conflict == "overwrite" and (
+            row.lead_if is None or len(words) == 3 or (len(words) == 5 and words[3] == b"PXAT")
+        )
+        plan = Plan(database, [bare], () if is_overwrite else keys, row, words)
+        return Work(True, keys, plan, len(bare), protocol, is_overwrite)
+
+    def _prepare_unit(self, database: int, words: Words, size_bytes: int, protocol: int, now_ms: int) -> Work:
+        count = int(words[1])
+        how, watch, *requests = words[2 + count :]
+        keys = [named(database, key) for key in words[2 : 2 + count]]
+        plan = Plan(database, [], keys, how=how, watch=watch)
+        if how == units.READ:
+            return Work(False, (), Plan(database, requests), size_bytes, protocol)
+        if how == units.WATCH:
+            plan.probed = [named(*key) for key in _watched(database, requests)]
+            plan.commands = [request(b"PING")]
+            return Work(False, (), plan, size_bytes)
+        if how == units.UNWATCH:
+            plan.probed = ()
+            return Work(False, (), plan, size_bytes)
+        work = self._prepare_commands(plan, requests, size_bytes, protocol)
+        if watch and (found := self._watches.get(watch.partition(b":")[0])):
+            work.watched = found.keys
+        return work
+
+    def _prepare_commands(self, plan: Plan, requests: Sequence[bytes], size_bytes: int, protocol: int) -> Work:
+        plan.rules, plan.asked = [b""] * len(requests), requests
+        if any(asked.startswith(script_rights.HEAD) for asked in requests):
+            plan.rules, plan.asked = zip(*map(script_rights.opened, requests), strict=True)
+        sent, has_scripts = list(plan.asked), False
+        for at, asked in enumerate(sent):
+            if b"\neval" in asked[:24].lower() or b"\nfcall" in asked[:24].lower():
+                has_scripts, words = True, words_in(asked)
+                if _is_noted(words):
+                    sent[at] = request(*script_notes.probing(words, is_wary=bool(plan.rules[at])))
+        plan.commands = list(self._rights.around(plan.rules, sent)) if any(plan.rules) else sent
+        return Work(True, plan.probed, plan, size_bytes, protocol, has_other_keys=has_scripts)
+
+    def prepare_writes(self, writes: Sequence[Write]) -> Work:
+        keys = [key for write in writes for key in write[2]]
+        probed = [key for write in writes if write[0] != OVERWRITE for key in write[2]]
+        size_bytes = sum(len(write[3]) for write in writes)
+        return Work(True, keys, Plan(0, [], probed, writes=writes), size_bytes, is_overwrite=not probed)
+
+    # ---- the transaction
+
+    def run(self, works: Sequence[Work], record: bytes | None, clock_ms: Callable[[], int]) -> Job[Executed]:
+        started_ms = clock_ms()
+        protocol = max(work.protocol for work in works) if works else 0
+        probed = list(dict.fromkeys(key for work in works for key in work.plan.probed))
+        probes = [(database, request(b"PTTL", key)) for database, key in map(split_name, probed)]
+        groups = {at: steps for at, work in enumerate(works) if (steps := self._steps_of(work, started_ms))}
+        while True:
+            try:
+                steps = [*probes, *(step for group in groups.values() for step in group)]
+                replies = yield from self._transactions.together(steps, record, protocol)
+                break
+            except Rejected as rejection:
+                self._reject(works, groups, len(probes), rejection.replies)
+            except Full:
+                replies = yield from self._run_while_full(works, probes, groups, record, protocol)
+                break
+        entry = EntryKeys(started_ms, clock_ms())
+        entry.before = {key: int(reply[1:]) for key, reply in zip(probed, replies, strict=False) if reply[0] == 58}
+        at = len(probes)
+        for place, group in groups.items():
+            work, plan, own = works[place], works[place].plan, replies[at : at + len(group)]
+            at += len(group)
+            if plan.row is not None:
+                work.reply = reply = own[0]
+                if reply[0] != 45:  # an error changes nothing
+                    work.writes = entry.checked(writes_of(plan.database, plan.row, plan.words, plan.commands[0], reply))
+            elif plan.asked:
+                yield from self._finish_commands(work, own, entry)
+            elif plan.writes:
+                self._finish_writes(work, own, entry)
+            elif plan.how == units.WATCH:
+                self._begin_watch(work, entry)
+            else:
+                work.reply = own[0]
+            if self._watchers and work.writes:
+                self._note_writes(work.writes)
+        return entry.executed
+
+    def _steps_of(self, work: Work, now_ms: int) -> list[Step]:
+        plan: Plan = work.plan
+        if plan.watch and plan.how != units.WATCH and not (self._end_watch(plan.watch, now_ms) and work.is_write):
+            work.reply = no_array(work.protocol or 2)
+            return []
+        if plan.writes:
+            work.writes = [write for write in plan.writes if write[0] == CANCELLED]
+            return [(write[1], write[3]) for write in plan.writes if write[3]]
+        if not plan.commands:
+            work.reply = array_of([])
+        return [(plan.database, command) for command in plan.commands]
+
+    @staticmethod
+    def _reject(works: Sequence[Work], groups: dict[int, list[Step]], at: int, refusals: dict[int, bytes]) -> None:
+        """Takes out the work that the datastore does not queue, such as a command that it does not know."""
+        if min(refusals) < at:
+            raise trouble(refusals[min(refusals)])
+        for place, group in list(groups.items()):
+            if said := next((refusals[one] for one in range(at, at + len(group)) if one in refusals), None):
+                work = works[place]
+                work.reply = _aborted(said) if _is_transaction(work.plan) else said
+                work.failed = work.keys
+                del groups[place]
+            at += len(group)
+
+    def _run_while_full(
+        self,
+        works: Sequence[Work],
+        probes: list[Step],
+        groups: dict[int, list[Step]],
+        record: bytes | None,
+        protocol: int,
+    ) -> Job[list[bytes]]:
+        """Each work by itself, so that the datastore decides which it takes. The record comes first: after a crash it
+        names the keys that may have been written."""
+        if record:
+            yield from self._transactions.forced((), record)
+        steps = list(probes)
+        for place, group in groups.items():
+            if works[place].plan.writes:
+                steps += [(database, force([command])) for database, command in group]
+            elif len(group) > 1 or _is_transaction(works[place].plan):
+                steps += [(group[0][0], MULTI), *group, (group[0][0], EXEC)]
+            else:
+                steps += group
+        said = yield from self._transactions.one_by_one(steps, protocol)
+        replies, at = said[: len(probes)], len(probes)
+        for place, group in list(groups.items()):
+            work = works[place]
+            if work.plan.writes or not (len(group) > 1 or _is_transaction(work.plan)):
+                own, at = said[at : at + len(group)], at + len(group)
+                replies += [elements_of(one)[0] if work.plan.writes and not is_error(one) else one for one in own]
+                continue
+            own, at = said[at : at + len(group) + 2], at + len(group) + 2
+            if is_error(own[-1]):
+                work.reply = _aborted(next(filter(is_error, own)))
+                del groups[place]
+            else:
+                replies += elements_of(own[-1])
+        return replies
+
+    # ---- after the transaction
+
+    def _finish_commands(self, work: Work, replies: list[bytes], entry: EntryKeys) -> Job[None]:
+        plan: Plan = work.plan
+        if any(plan.rules):
+            replies = elements_of(script_rights.without_extras(plan.rules, array_of(replies)))
+        calls = Calls(plan.database, entry)
+        writes: list[Write] = []
+        for at, asked in enumerate(plan.asked):
+            words = words_in(asked)
+            if _is_noted(words):
+                replies[at] = calls.note_script(words[1], replies[at], work.protocol)
+            else:
+                calls.note(words, replies[at], plan.probed)
+            if at % PAUSE_EVERY == PAUSE_EVERY - 1:
+                yield from self._transactions.pause()
+        work.reply = array_of(replies) if _is_transaction(plan) else replies[0]
+        work.messages = calls.messages
+        declared = set(plan.probed)
+        work.strays = [key for write in calls.writes for key in write[2] if not (key in declared or self._owns(key))]
+        if work.strays and not is_error(work.reply):
+            work.reply = error_line("stray_key", work.strays[0])
+        strays = set(work.strays)
+        for write in calls.writes:
+            if strays.isdisjoint(write[2]):
+                writes.append(write)
+            elif own := tuple(key for key in write[2] if key not in strays):
+                writes.append((RELOAD, write[1], own, b"", b"", 0))
+        work.writes = entry.checked(writes)
+
+    @staticmethod
+    def _finish_writes(work: Work, replies: list[bytes], entry: EntryKeys) -> None:
+        writes, failed = list(work.writes), list[bytes]()
+        for write, reply in zip((write for write in work.plan.writes if write[3]), replies, strict=True):
+            kind, database, keys, command, _, _ = write
+            if is_error(reply):
+                failed += keys
+            elif kind == OVERWRITE and b"ABSTTL" not in command[-10:]:
+                writes.append(write)
+            elif row := row_of(words := words_in(command)):
+                made = writes_of(database, row, words, command, reply)
+                writes += [(REPLAY, *one[1:]) for one in made] if kind == REPLAY else made
+        work.reply, work.failed, work.writes = OK_LINE, failed, entry.checked(writes)
+
+    # ---- WATCH
+
+    def _begin_watch(self, work: Work, entry: EntryKeys) -> None:
+        number = work.plan.watch.partition(b":")[0]
+        if number not in self._watches and len(self._watches) >= WATCHES_MOST:
+            self._end_watch(next(iter(self._watches)), 0)
+        watch = self._watches.setdefault(number, Watch(entry.started_ms))
+        watch.times += 1
+        for key in set(work.plan.probed) - watch.keys:
+            watch.keys.add(key)
+            self._watchers.setdefault(key, []).append(watch)
+            if key in entry.executed.keys:  # written earlier in this transaction, so its deadline is not known
+                watch.has_changed = True
+            elif (left_ms := entry.before.get(key, NO_DEADLINE)) >= 0:
+                watch.deadline = min(watch.deadline, entry.started_ms + left_ms)
+        work.reply = OK_LINE
+
+    def _end_watch(self, name: bytes, now_ms: int) -> bool:
+        """Whether the watch was kept here from its start, and none of its keys has changed."""
+        number, _, times = name.partition(b":")
+        watch = self._watches.pop(number, None)
+        if watch is None:
+            return False
+        for key in watch.keys:
+            self._watchers[key] = [other for other in self._watchers[key] if other is not watch]
+            if not self._watchers[key]:
+                del self._watchers[key]
+        return b"%d" % watch.times == times and not watch.has_changed and watch.deadline > now_ms + EXPIRY_MARGIN_MS
+
+    def _note_writes(self, writes: Sequence[Write]) -> None:
+        for write in writes:
+            for key in write[2] or list(self._watchers):  # a write without keys is a flush
+                for watch in self._watchers.get(key, ()):
+                    watch.has_changed = True
+
+    def forget_old(self, now_ms: int) -> None:
+        while self._watches and next(iter(self._watches.values())).since_ms < now_ms - WATCH_MS:
+            self._end_watch(next(iter(self._watches)), now_ms)
+
+
+class Calls:
+    """The writes and messages of the commands of one transaction or script."""
+
+    def __init__(self, database: int, entry: EntryKeys) -> None:
+        self.database = database
+        self.writes: list[Write] = []
+        self.messages: list[Sequence[bytes]] = []
+        self._entry = entry
+
+    def note_script(self, text: bytes, reply: bytes, protocol: int) -> bytes:
+        """Returns the reply that the script would have had without its notes."""
+        selected = self.database
+        calls, reply = script_notes.calls_and_reply(text, reply, protocol)
+        for words, said in calls:
+            if words[0] == script_notes.PROBE:
+                self._entry.before.setdefault(named(self.database, words[1]), int(said[1:]))
+            else:
+                self.note(words, said, ())
+        self.database = selected
+        return reply
+
+    def note(self, words: Words, reply: bytes, declared: Sequence[bytes]) -> None:
+        row = row_of(words)
+        if row is None or (row.resp3_shape == "script" and row.access == "write"):
+            # Its effect is unknown: followers run it too, and then reload the keys that were declared.
+            if row is not None or not is_error(reply):
+                self.writes.append((MODIFY, self.database, (), request(*words), b"", 0))
+                self.writes.append((RELOAD, self.database, tuple(declared), b"", b"", 0))
+        elif is_error(reply):
+            return
+        elif row.name in units.MESSAGES:
+            self.messages.append(words)
+        elif row.name == "select":
+            self.database = int(words[1])
+        elif row.access == "write":
+            asked = request(*words)
+            if (command := absolute(asked, self._entry.started_ms)) is not asked:
+                words = words_in(command)
+            self.writes += writes_of(self.database, row_of(words) or row, words, command, reply)
+
+
+def _is_noted(words: Words) -> bool:
+    return words[0].lower() == b"eval" and bool(script_notes.noting(words[1]))
+
+
+def _is_transaction(plan: Plan) -> bool:
+    return plan.how in (units.PLAIN, units.TOGETHER)
+
+
+def _aborted(refusal: bytes) -> bytes:
+    return units.aborted(refusal) if fate(refusal) & Fate.UNDONE else BECAUSE + refusal[1:]
+
+
+def _watched(database: int, requests: Sequence[bytes]) -> list[tuple[int, bytes]]:
+    found = []
+    for name, *arguments in map(words_in, requests):
+        if name.lower() == b"select":
+            database = int(arguments[0])
+        else:
+            found += [(database, key) for key in arguments]
+    return found

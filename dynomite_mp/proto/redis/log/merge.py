@@ -1,0 +1,220 @@
+"""The merge rules: what a write of the other side of a partition does to a key that the leader's side wrote too.
+
+    overwrite     the latest wins; later writes of other kinds are replayed on top of it, earlier ones are dropped
+    increment     all are added
+    SET NX        the earliest creates the value
+    field, member the latest write of each wins; later increments of it are replayed
+    list          all pushes are kept; a pop removes its element by value, unless the leader's side popped it too
+    expiry        the latest change wins
+    anything else no rule: the whole value of the side with the latest write wins
+
+docs/replication-log.md states the rules for users.
+"""
+
+from bisect import bisect_right, insort
+from collections import Counter
+from operator import itemgetter
+from typing import Final, NamedTuple
+
+from dynomite_mp.proto.log.entries import CANCELLED, CREATE, EXPECT, MODIFY, OVERWRITE, RELOAD, REPLAY, RESTATE, Write
+from dynomite_mp.proto.redis.log.writes import Words, split_name
+from dynomite_mp.proto.redis.replies import elements_of, text_of
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.unit_commands import words_in
+
+NEVER: Final = -1
+EXPIRY_MARGIN_MS: Final = 1000
+ZADD_OPTIONS: Final = frozenset({b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"})
+
+
+class Meaning(NamedTuple):
+    family: str
+    """Writes of one family can be merged with each other."""
+    action: str
+    step: int = 0
+    """The arguments from the third on are groups of so many."""
+    field_at: int = 0
+    """The place of the field or member in its group."""
+
+
+OTHER: Final = Meaning("other", "other")
+MEANINGS: Final = {
+    **dict.fromkeys((b"incr", b"incrby", b"decr", b"decrby", b"incrbyfloat"), Meaning("counter", "commute")),
+    b"pfadd": Meaning("hyperloglog", "commute"),
+    **dict.fromkeys((b"hset", b"hmset"), Meaning("hash", "assign", 2)),
+    b"hdel": Meaning("hash", "assign", 1),
+    **dict.fromkeys((b"hincrby", b"hincrbyfloat"), Meaning("hash", "add", 2)),
+    **dict.fromkeys((b"sadd", b"srem"), Meaning("set", "assign", 1)),
+    b"zadd": Meaning("zset", "assign", 2, 1),
+    b"zrem": Meaning("zset", "assign", 1),
+    b"zincrby": Meaning("zset", "add", 2, 1),
+    **dict.fromkeys((b"lpush", b"rpush", b"lpushx", b"rpushx"), Meaning("list", "push")),
+    **dict.fromkeys((b"lpop", b"rpop", b"lrem"), Meaning("list", "pop")),
+    **dict.fromkeys((b"pexpireat", b"expireat", b"persist"), Meaning("expiry", "expire")),
+}
+
+Timed = tuple[int, Write]
+
+
+class Parsed(NamedTuple):
+    meaning: Meaning
+    head: Words
+    groups: list[Words]
+
+    @property
+    def fields(self) -> list[bytes]:
+        return [group[self.meaning.field_at] for group in self.groups]
+
+
+def parsed(write: Write) -> Parsed:
+    words = words_in(write[3]) if write[3] and len(write[2]) == 1 else [b""]
+    meaning, first = MEANINGS.get(words[0].lower(), OTHER), 2
+    while words[0].lower() == b"zadd" and words[first].lower() in ZADD_OPTIONS:
+        meaning = meaning._replace(action="add") if words[first].lower() == b"incr" else meaning
+        first += 1
+    step = meaning.step or 1
+    return Parsed(meaning, words[:first], [words[at : at + step] for at in range(first, len(words), step)])
+
+
+def popped(write: Write, found: Parsed) -> list[bytes]:
+    """The elements that a pop or an LREM has removed."""
+    expected = write[4]
+    if found.head[0].lower() == b"lrem":
+        return found.groups[1] * int(expected[1:] or 1)
+    return [text_of(one) for one in (elements_of(expected) if expected.startswith(b"*") else [expected])]
+
+
+class KeyConflicts:
+    """See proto.log.datastore.Conflicts. The writes of the leader's side are called concurrent."""
+
+    def __init__(self) -> None:
+        self._last = self._overwritten = self._expiry_set = NEVER
+        self._writes: list[Timed] = []  # since the last overwrite, by timestamp
+        self._families: set[str] = set()
+        self._assigned: dict[bytes, tuple[int, bool]] = {}  # field: when, and whether HSETNX created it
+        self._added: dict[bytes, list[Timed]] = {}
+        self._popped: Counter[bytes] = Counter()  # elements from before the partition that this side has popped
+
+    def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
+        kind = write[0]
+        if kind == CANCELLED and is_merged:
+            self._popped[write[4]] -= 1
+        if is_merged or kind in (EXPECT, REPLAY, CANCELLED, RESTATE):
+            return
+        self._last = max(self._last, timestamp)
+        if kind == OVERWRITE:
+            self._overwritten = max(self._overwritten, timestamp)
+            self._writes, self._families, self._assigned, self._added = [], set(), {}, {}
+            return
+        insort(self._writes, (timestamp, write), key=itemgetter(0))
+        found = parsed(write)
+        family, action = found.meaning[:2]
+        if action == "expire":
+            self._expiry_set = max(self._expiry_set, timestamp)
+        elif kind != CREATE or found.meaning is not OTHER:
+            self._families.add(family)
+        for field in found.fields if action in ("assign", "add") else ():
+            if action == "add":
+                self._added.setdefault(field, []).append((timestamp, write))
+            elif timestamp >= self._assigned.get(field, (NEVER,))[0]:
+                self._assigned[field] = timestamp, kind == CREATE
+        if action == "pop":
+            self._popped.update(popped(write, found))
+        elif action == "push":
+            self._popped.subtract(found.fields)
+
+    def merge_value(self, timestamp: int) -> bool:
+        return timestamp > self._last
+
+    def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
+        kind = write[0]
+        if kind in (REPLAY, CANCELLED, RESTATE) or self._overwritten > timestamp:
+            return []
+        if kind == OVERWRITE:
+            return self._replaced(timestamp, write)
+        is_renewed = self._overwritten != NEVER or self._expiry_set != NEVER
+        if kind == RELOAD or len(write[2]) != 1 or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_renewed):
+            return None  # the key may have expired here, so only its whole value can tell what is left of it
+        if kind == EXPECT:
+            return []
+        found = parsed(write)
+        family, action = found.meaning[:2]
+        if kind == CREATE and found.meaning is OTHER:
+            return self._created(timestamp, write)
+        if action == "expire":
+            return [] if self._expiry_set > timestamp else [write]
+        if self._families - {family} or (self._families and found.meaning is OTHER):
+            return None
+        if action == "pop":
+            return self._removed(write, found)
+        if action in ("assign", "add"):
+            return self._fields(timestamp, write, found)
+        return [write]
+
+    def _replaced(self, timestamp: int, write: Write) -> list[Write] | None:
+        """An overwrite, and on top of it the concurrent writes that are later."""
+        later = [one for _, one in self._writes[bisect_right(self._writes, timestamp, key=itemgetter(0)) :]]
+        if any(len(one[2]) != 1 or not one[3] for one in later):
+            return None
+        return [write, *(again for one in later for again in _replayed(one))]
+
+    def _created(self, timestamp: int, write: Write) -> list[Write] | None:
+        if self._overwritten == NEVER and self._writes and self._writes[0][0] > timestamp:
+            return self._replaced(timestamp, (OVERWRITE, *write[1:]))
+        return [_conditional(write)]
+
+    def _removed(self, write: Write, found: Parsed) -> list[Write]:
+        _, database, keys, _, _, _ = write
+        name = found.head[0].lower()
+        count = -1 if name == b"rpop" or (name == b"lrem" and found.groups[0][0].startswith(b"-")) else 1
+        writes: list[Write] = []
+        for element in popped(write, found):
+            if self._popped[element] > 0:
+                self._popped[element] -= 1
+                writes.append((CANCELLED, database, keys, b"", element, 0))
+            else:
+                writes.append((MODIFY, database, keys, request(b"LREM", found.head[1], count, element), b"", 0))
+        return writes
+
+    def _fields(self, timestamp: int, write: Write, found: Parsed) -> list[Write]:
+        kind, database, keys, _, _, _ = write
+        kept, again = list[bytes](), list[Write]()
+        for field, group in zip(found.fields, found.groups, strict=True):
+            assigned, was_created = self._assigned.get(field, (NEVER, False))
+            if kind == CREATE and assigned <= timestamp and (assigned != NEVER or field not in self._added):
+                return [_conditional(write)]
+            if assigned > timestamp and not (was_created and (kind == CREATE or found.meaning.action == "add")):
+                continue
+            kept += group
+            if found.meaning.action == "assign":
+                again += [(REPLAY, *one[1:]) for when, one in self._added.get(field, ()) if when > timestamp]
+        return [(MODIFY, database, keys, request(*found.head, *kept), b"", 0), *again] if kept else []
+
+
+def by_key(write: Write) -> list[Write]:
+    """A DEL or MSET as one write for each key, since each is merged by itself."""
+    kind, database, keys, command, _, _ = write
+    if kind not in (OVERWRITE, CREATE) or len(keys) < 2:
+        return [write]
+    words = words_in(command)
+    if words[0].lower() == b"mset":
+        commands = [request(b"SET", key, value) for key, value in zip(words[1::2], words[2::2], strict=True)]
+    else:
+        commands = [request(b"UNLINK", split_name(key)[1]) for key in keys]
+    return [(kind, database, (key,), one, b"", 0) for key, one in zip(keys, commands, strict=True)]
+
+
+def _conditional(write: Write) -> Write:
+    """The SET NX or HSETNX that a CREATE is the effect of."""
+    name, *arguments = words_in(write[3])
+    command = request(b"HSETNX", *arguments) if name.lower() == b"hset" else request(name, *arguments, b"NX")
+    return CREATE, write[1], write[2], command, b"", write[5]
+
+
+def _replayed(write: Write) -> list[Write]:
+    found = parsed(write)
+    if found.meaning.action == "pop":
+        commands = [request(b"LREM", found.head[1], 1, element) for element in popped(write, found)]
+    else:
+        commands = [_conditional(write)[3] if write[0] == CREATE else write[3]]
+    return [(REPLAY, write[1], write[2], command, b"", write[5]) for command in commands]
