@@ -301,6 +301,17 @@ _LATER: tuple[Row, ...] = (
         "-ERR Protocol error: invalid multibulk length: the limit is 1048576 arguments; send fewer at a time",
     ),
     ("not_saved", "-ERR dynomite-mp: some nodes did not confirm ACL SAVE; run it again when they are back"),
+    (
+        "no_leader",
+        "-ERR dynomite-mp: the key's shard has no leader, and nothing was executed; see dynomite-mp status",
+        NOT_YET,
+    ),
+    (
+        "no_majority",
+        "-ERR dynomite-mp: most replicas of the key cannot be reached, and nothing was executed; "
+        "see dynomite-mp status, or use DC_ONE",
+        NOT_YET,
+    ),
 )
 
 

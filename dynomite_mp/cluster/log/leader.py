@@ -19,7 +19,7 @@ from dynomite_mp.cluster.log.batches import Answer, Batch, Batches
 from dynomite_mp.cluster.log.local_copy import ALL_KEYS, LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
-from dynomite_mp.proto.log.datastore import Job
+from dynomite_mp.proto.log.datastore import DatastoreTrouble, Job
 from dynomite_mp.proto.log.entries import RESERVED, pack
 from dynomite_mp.proto.log.messages import Ack, Append, Contents, Fetch, Outline, Replies, Requests, Status, Values
 
@@ -160,7 +160,10 @@ class Leader:
         copy.dirty, copy.contents = {key: seq for key, seq in copy.dirty.items() if key not in dirty}, Contents.EXACT
 
     def _execute(self) -> Job[None]:
+        jumps = self._around.clock_jumps
         batch = yield from self._batches.execute()
+        if jumps != self._around.clock_jumps:  # the datastore may have taken keys for expired that are not
+            raise DatastoreTrouble("this node's clock has jumped during a transaction, which is discarded")
         self._append(batch)
 
     def _append(self, batch: Batch) -> None:

@@ -211,6 +211,7 @@ class LocalCopy:
             self.mark_lost()  # the log stays, because it has entries that no other replica has
             return
         self.promise(floor=max(self.ballot.floor, self.log.position_at(self.log.last)))
+        self.commit = min(self.commit, seq)
         if seq + 1 < self.log.first:
             self.log.reset(self.log.terms, seq)
             return

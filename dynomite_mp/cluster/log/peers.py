@@ -109,10 +109,9 @@ class Peers:
         return max(lower, 0) or min(upper, 0)
 
     def skews_us(self, own_offset_us: int) -> dict[str, int]:
-        """The same against each node that is reachable."""
+        """The same against each node that has been heard."""
         limit_us, skews = self._limits.skew_ms * 1000, {}
-        for member in self.routes:
-            peer = self.all[member]
+        for member, peer in self.all.items():
             if peer.highest_us:
                 ahead, behind = own_offset_us - peer.highest_us[-1], own_offset_us - peer.lowest_us
                 skews[member] = ahead if ahead > limit_us else behind if behind < -limit_us else 0

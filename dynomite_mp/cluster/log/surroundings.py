@@ -21,6 +21,8 @@ class Surroundings:
         """The time of all timeouts. It nearly stops while this process is paused, because the messages of others
         are then waiting in its sockets."""
         self._read_us = host.monotonic_us()
+        self._offset_us = host.wall_us() - self._read_us
+        self.clock_jumps = 0
         self.outgoing: dict[str, list[tuple[str, Message]]] = {}
         self.own: deque[tuple[str, Message]] = deque()
         self.has_news = True
@@ -30,12 +32,17 @@ class Surroundings:
         now_us = self.host.monotonic_us()
         self.now_ms += min((now_us - self._read_us) / 1000, 2 * self.heartbeat_ms)
         self._read_us = now_us
+        offset_us = self.host.wall_us() - now_us
+        if abs(offset_us - self._offset_us) > self.limits.skew_ms * 1000:
+            self.clock_jumps += 1
+            self.has_news = True
+        self._offset_us = offset_us
 
     def wall_ms(self) -> int:
         return self.host.wall_us() // 1000
 
     def clock_error_us(self) -> int:
-        return self.peers.clock_error_us(self.host.wall_us() - self.host.monotonic_us())
+        return self.peers.clock_error_us(self._offset_us)
 
     def send(self, member: str, shard: str, message: Message) -> None:
         if member == self.me:

@@ -18,6 +18,7 @@ OK = b"+OK\r\n"
 NIL = {2: b"$-1\r\n", 3: b"_\r\n"}
 WRONG_TYPE = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n"
 DIGITS_MOST = 18
+SET_OPTIONS = (b"NX", b"XX", b"PX", b"PXAT", b"KEEPTTL")
 EACH_ARGUMENT = b"for _, call in ipairs(ARGV) do redis.call(call:match('(%S+) (%S+) (%S+)')) end return 1"
 """A script: each argument is a command of three words whose reply is a number."""
 """Of a number that commands add to."""
@@ -102,15 +103,24 @@ def _set(keys: Keys, key: bytes, value: bytes, *options: bytes) -> bytes:
     names = [option.upper() for option in options]
     if (b"NX" in names and keys.get(key) is not None) or (b"XX" in names and keys.get(key) is None):
         return NIL[keys.protocol]
-    unknown = [name for name in names if name not in (b"NX", b"XX", b"PXAT", b"KEEPTTL") and not name.isdigit()]
+    unknown = [name for name in names if name not in SET_OPTIONS and not name.isdigit()]
     if unknown:
         raise Unsupported(f"SET {unknown}")
     if b"KEEPTTL" not in names:
         keys.expiries.pop(key, None)
     if b"PXAT" in names:
         keys.expiries[key] = int(options[names.index(b"PXAT") + 1])
+    if b"PX" in names:
+        keys.expiries[key] = keys.now_ms + int(options[names.index(b"PX") + 1])
     keys.set(key, value)
     return OK
+
+
+@command("GETSET")
+def _getset(keys: Keys, key: bytes, value: bytes) -> bytes:
+    before = _get(keys, key)
+    _set(keys, key, value)
+    return before
 
 
 @command("DEL")
@@ -193,6 +203,17 @@ def _rpop(keys: Keys, key: bytes, count: bytes | None = None) -> bytes:
     return _pop(keys, key, count, left=False)
 
 
+@command("LREM")
+def _lrem(keys: Keys, key: bytes, count: bytes, element: bytes) -> bytes:
+    step = {b"1": 1, b"-1": -1}[count]
+    value = (keys.get(key, list) or [])[::step]
+    if element not in value:
+        return number(0)
+    value.remove(element)
+    keys.set(key, value[::step])
+    return number(1)
+
+
 @command("LLEN")
 def _llen(keys: Keys, key: bytes) -> bytes:
     return number(len(keys.get(key, list) or ()))
@@ -218,6 +239,19 @@ def _hset(keys: Keys, key: bytes, *pairs: bytes) -> bytes:
 def _hget(keys: Keys, key: bytes, field: bytes) -> bytes:
     value = (keys.get(key, dict) or {}).get(field)
     return NIL[keys.protocol] if value is None else bulk(value)
+
+
+@command("HDEL")
+def _hdel(keys: Keys, key: bytes, *fields: bytes) -> bytes:
+    value = keys.get(key, dict) or {}
+    if removed := len(value.keys() & set(fields)):
+        keys.set(key, {field: one for field, one in value.items() if field not in fields})
+    return number(removed)
+
+
+@command("HGETALL")
+def _hgetall(keys: Keys, key: bytes) -> bytes:
+    return array([word for pair in (keys.get(key, dict) or {}).items() for word in pair])
 
 
 @command("HLEN")
@@ -265,6 +299,11 @@ def _pexpireat(keys: Keys, key: bytes, at_ms: bytes) -> bytes:
         return number(0)
     keys.expiries[key] = int(at_ms)
     return number(1)
+
+
+@command("PEXPIRE")
+def _pexpire(keys: Keys, key: bytes, in_ms: bytes) -> bytes:
+    return _pexpireat(keys, key, b"%d" % (keys.now_ms + int(in_ms)))
 
 
 @command("PERSIST")

@@ -11,7 +11,7 @@ The rules are those of proto.redis.effects. This module adds what the log needs 
 from typing import Final
 
 from dynomite_mp.proto.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, Write
-from dynomite_mp.proto.redis import blocking
+from dynomite_mp.proto.redis import blocking, group_claims
 from dynomite_mp.proto.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.proto.redis.databases import NAME_MARK, named, unaddressed
 from dynomite_mp.proto.redis.effects import effect
@@ -83,6 +83,9 @@ def writes_of(database: int, row: Command, words: Words, command: bytes, reply: 
         attempt, reply = blocking.POPS[name](words).as_attempt(reply)
         words = list(attempt)
         return writes_of(database, row_of(words) or row, words, request(*words), reply)
+    if name == "xreadgroup" and group_claims.has_claim(words):
+        steps = [(list(step), said) for step, said in group_claims.steps_of(words, reply)]
+        return [one for step, said in steps for one in writes_of(database, row_of(step) or row, step, request(*step), said)]
     if row.replicate == "effect:keys" or name in AS_THEY_ARE:
         return _as_it_is(database, row, words, command)
     if name in ("lmove", "rpoplpush", "smove") and (parts := moved(command, reply)) is not None:

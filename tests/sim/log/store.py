@@ -1,0 +1,97 @@
+"""A simulated Redis for the replication log: transactions, WATCH, SCAN in pages, and the script that releases a lock.
+
+Its keys and their commands are those of the simulator of whole nodes.
+"""
+
+import copy
+import zlib
+
+import hiredis
+import msgpack
+
+from dynomite_mp.proto.redis import script_notes
+from tests.kit.operations import RELEASE
+from tests.sim.nodes.store_commands import OK, Keys, Unsupported, array, bulk, number
+
+NOTED_RELEASE = script_notes.probing([b"EVAL", RELEASE], is_wary=False)[1]
+PAGE_KEYS = 7
+
+
+class Connection:
+    def __init__(self):
+        self.queued = None
+        self.watched = {}
+        self.is_open = True
+
+
+class Store:
+    def __init__(self):
+        self.keys = Keys()
+        self.evicts = False
+        self._versions = {}
+
+    def snapshot(self):
+        return copy.deepcopy(self.keys)
+
+    def evict(self, key):
+        self.keys.delete(key)
+        self._versions[key] = self._versions.get(key, 0) + 1
+
+    def serve(self, connection, payload, now_ms):
+        reader = hiredis.Reader()
+        reader.feed(payload)
+        replies = []
+        while (words := reader.gets()) is not False:
+            replies.append(self._answer(connection, words, now_ms))
+        return replies
+
+    def _answer(self, connection, words, now_ms):
+        name = words[0].upper()
+        if name == b"EXEC":
+            queued, connection.queued = connection.queued, None
+            watched, connection.watched = connection.watched, {}
+            if any(self._versions.get(key, 0) != version for key, version in watched.items()):
+                return b"*-1\r\n"
+            return b"*%d\r\n" % len(queued) + b"".join([self.execute(one, now_ms) for one in queued])
+        if connection.queued is not None:
+            connection.queued.append(words)
+            return b"+QUEUED\r\n"
+        if name == b"MULTI":
+            connection.queued = []
+        elif name == b"WATCH":
+            connection.watched.setdefault(words[1], self._versions.get(words[1], 0))
+        elif name == b"UNWATCH":
+            connection.watched = {}
+        else:
+            return self.execute(words, now_ms)
+        return OK
+
+    def execute(self, words, now_ms):
+        name, keys = words[0].upper(), self.keys
+        keys.now_ms = now_ms
+        if name == b"PING":
+            return b"+PONG\r\n"
+        if name == b"INFO":
+            return bulk(b"#\r\nmaxmemory:9\r\nmaxmemory_policy:allkeys-lru\r\n" if self.evicts else b"#\r\n")
+        if name == b"SCAN":
+            return self._scan(int(words[1]))
+        if name == b"EVAL":
+            return self._release(words)
+        if name == b"SET" and words[1].startswith(b"\xff"):
+            self._versions[words[1]] = self._versions.get(words[1], 0) + 1
+        return keys.execute(words, now_ms, 2)
+
+    def _scan(self, cursor):
+        """As in Redis, a key that exists throughout comes at least once, and a new one may not come."""
+        found = sorted((zlib.crc32(key) + 1, key) for key in list(self.keys.values) if self.keys.get(key) is not None)
+        found = [one for one in found if one[0] >= cursor]
+        after = found[PAGE_KEYS][0] if len(found) > PAGE_KEYS else 0
+        return b"*2\r\n" + bulk(b"%d" % after) + array([key for _, key in found[:PAGE_KEYS]])
+
+    def _release(self, words):
+        if words[1] != NOTED_RELEASE:
+            raise Unsupported(f"the script {words[1]!r}")
+        key, token = words[3:]
+        is_held = self.keys.get(key) == token and self.keys.delete(key)
+        notes = msgpack.packb([b"DEL", key]) + msgpack.packb(1) if is_held else b""
+        return b"*2\r\n" + bulk(notes) + number(int(is_held))

@@ -1,0 +1,395 @@
+"""A datacenter of log nodes in virtual time: the production state machine, with a simulated network, disk and Redis.
+
+Everything that happens follows from the seed. A node's process can be killed or paused between any two events, also
+between its datastore's transaction and the reply.
+"""
+
+import copy
+import heapq
+import itertools
+from collections import Counter, deque
+from random import Random
+
+from dynomite_mp.cluster.log.node import LogNode
+from dynomite_mp.cluster.log.ports import Limits
+from dynomite_mp.cluster.log.shards import ShardMap, member_of, shards_of
+from dynomite_mp.cluster.token import hash_key, tagged
+from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.proto.log.datastore import StoreOptions
+from dynomite_mp.proto.log.entries import RESERVED
+from dynomite_mp.proto.redis.log.store import RedisStore
+from dynomite_mp.proto.redis.log.writes import RedisCommands
+from dynomite_mp.proto.redis.units import words_of
+
+from .store import Connection, Store
+
+UNIX_START_US = 1_800_000_000_000_000
+BUSY_TICK_US, IDLE_TICK_US = 10_000, 100_000
+
+
+class MemoryRecords:
+    def __init__(self):
+        self.first = 1
+        self.items = []
+
+    @property
+    def last(self):
+        return self.first + len(self.items) - 1
+
+    def append(self, records):
+        self.items += records
+
+    def read(self, number, size_bytes):
+        at = number - self.first
+        return self.items[at : at + 1 + size_bytes // 8192]
+
+    def truncate(self, last):
+        del self.items[last + 1 - self.first :]
+
+    def reset(self, last):
+        self.first, self.items = last + 1, []
+
+    def trim(self, keep_from, least_bytes, most_bytes):
+        size = sum(map(len, self.items))
+        while self.items and (size > most_bytes or (size > least_bytes and self.first < keep_from)):
+            size -= len(self.items.pop(0))
+            self.first += 1
+
+
+class MemoryDisk:
+    def __init__(self):
+        self.logs, self.files, self.synced = {}, {}, {}
+
+    def records(self, name):
+        return self.logs.setdefault(name, MemoryRecords())
+
+    def load(self, name):
+        return self.files.get(name)
+
+    def save(self, name, content, *, sync):
+        self.files[name] = content
+        if sync:
+            self.synced[name] = content
+
+
+class World:
+    def __init__(self, seed, racks, nodes_per_rack=1, limits=None):
+        self.rng = Random(seed)
+        self.now_us = 0
+        self.limits = limits or Limits()
+        self.counts = Counter()
+        self.cut = set()  # (sender, target)
+        self._events = []
+        self._order = itertools.count()
+        step = 2**32 // nodes_per_rack
+        nodes = [
+            Node("dc", f"r{rack}", f"r{rack}n{place}", 1, (place * step,), is_local=rack == place == 0)
+            for rack in range(racks)
+            for place in range(nodes_per_rack)
+        ]
+        self.shards = shards_of(Topology.build(nodes).local_dc)
+        self._map = ShardMap(self.shards)
+        self.machines = {member_of(node): Machine(self, member_of(node)) for node in nodes}
+        self._arrivals = {}
+
+    def at(self, delay_us, call, *arguments):
+        heapq.heappush(self._events, (self.now_us + int(delay_us), next(self._order), call, arguments))
+
+    def run(self, seconds, until=None):
+        """Returns whether `until()` has come true."""
+        end_us, looked_us = self.now_us + int(seconds * 1e6), -1
+        while self._events and self._events[0][0] <= end_us:
+            self.now_us, _, call, arguments = heapq.heappop(self._events)
+            call(*arguments)
+            if until is not None and self.now_us > looked_us + 1000:
+                looked_us = self.now_us
+                if until():
+                    return True
+        self.now_us = end_us
+        return until is not None and until()
+
+    def token_of(self, key):
+        return hash_key("murmur", tagged(key, "{}"))
+
+    def shard_index(self, key):
+        return self._map.index_of(self.token_of(key))
+
+    def latency_us(self):
+        return self.rng.choice((50, 100, 100, 200, 200, 400, 3000))
+
+    def carry(self, sender, target, call, *arguments):
+        """In order between two nodes, as on a connection."""
+        if (sender, target) not in self.cut:
+            arrival_us = max(self._arrivals.get((sender, target), 0), self.now_us + self.latency_us())
+            self._arrivals[sender, target] = arrival_us
+            self.at(arrival_us - self.now_us, call, *arguments)
+
+    def start(self):
+        for machine in self.machines.values():
+            machine.start()
+
+    def leader_of(self, shard):
+        """The machine whose replica leads with the highest epoch, or None."""
+        terms = {
+            machine: machine.node.replicas[shard.name].status().term
+            for machine in map(self.machines.get, shard.members)
+            if machine.node is not None
+        }
+        return max((machine for machine in terms if terms[machine] > 0), key=terms.get, default=None)
+
+    def contents(self, shard):
+        """What each replica's datastore holds of the shard, with the deadlines."""
+        index, found = self.shards.index(shard), {}
+        for member in shard.members:
+            keys = self.machines[member].store.keys
+            keys.now_ms = (UNIX_START_US + self.now_us) // 1000
+            own = [key for key in list(keys.values) if not key.startswith(RESERVED) and self.shard_index(key) == index]
+            found[member] = {key: (value, keys.expiries.get(key)) for key in own if (value := keys.get(key)) is not None}
+        return found
+
+    def is_settled(self):
+        for shard in self.shards:
+            leader = self.leader_of(shard)
+            if leader is None:
+                return False
+            last = leader.node.replicas[shard.name].copy.log.last
+            for machine in map(self.machines.get, shard.members):
+                own = machine.node and machine.node.replicas[shard.name].copy
+                if not own or own.clean != last or own.commit != last or own.dirty or own.ballot.unmerged_from:
+                    return False
+                if not machine.readable.get(shard.name) or not own.ballot.remembers:
+                    return False
+        return all(one.is_idle for machine in self.machines.values() for one in machine.node.coordinators)
+
+
+class Machine:
+    """One node: its files and its datastore, which outlive its process, and the Host of its LogNode."""
+
+    commands = RedisCommands()
+
+    def __init__(self, world, member):
+        self.world = world
+        self.member = member
+        self.store = Store()
+        self.disks = {}
+        self.node = None
+        self.clock_offset_us = 0
+        self.has_crashed = False
+        self.is_store_up = True
+        self._is_paused = self._is_store_paused = self._flushes = False
+        self._inbox = deque()
+        self._store_inbox = deque()
+        self._connections = {}
+        self._life = 0
+        self.allowed = {}
+        self.readable = {}
+        self.askers = set()
+
+    # ---- its life
+
+    def start(self):
+        world = self.world
+        self._life += 1
+        self.allowed, self.readable, self._flushes = {}, {}, False
+        self.node = LogNode(self.member, world.shards, self, world.limits, self.has_crashed)
+        self.has_crashed = False
+        self._connect_store()
+        self._tick(self._life)
+        for other in world.machines.values():
+            if other is not self:
+                self._link_to(other)
+                other._link_to(self)
+
+    def _link_to(self, other):
+        def link():
+            if self.node is not None:
+                self.node.on_link(other.member, other.node is not None, has_ended=other.node is None)
+
+        self.world.at(self.world.rng.randrange(1000, 60_000), self.happen, self._life, link)
+
+    def kill(self):
+        self.node, self._is_paused = None, False
+        self._life += 1
+        self._inbox.clear()
+        askers, self.askers = self.askers, set()
+        for asker in sorted(askers):
+            asker(None)
+        for other in self.world.machines.values():
+            if other is not self and other.node is not None:
+                self.world.carry(self.member, other.member, other.lose_link, self)
+
+    def lose_link(self, other):
+        self.happen(self._life, lambda: self.node.on_link(other.member, False))
+        self._link_to(other)
+
+    def leave(self):
+        """TERM: it hands over, and ends when its requests are done."""
+
+        def begin():
+            for replica in self.node.replicas.values():
+                replica.is_leaving = True
+            self.node.note_order()
+
+        self.happen(self._life, begin)
+        self.world.at(200_000, self.happen, self._life, self.kill)
+
+    def pause(self, is_paused):
+        self._is_paused = is_paused
+        while self._inbox and not self._is_paused:
+            self.happen(*self._inbox.popleft())
+
+    def pause_store(self, is_paused):
+        self._is_store_paused = is_paused
+        while self._store_inbox and not is_paused:
+            self._serve(*self._store_inbox.popleft())
+
+    def stop_store(self):
+        self.is_store_up = self._is_store_paused = False
+        self._store_inbox.clear()
+        self.close_store_connections()
+
+    def close_store_connections(self):
+        connections, self._connections = self._connections, {}
+        for shard, connection in connections.items():
+            connection.is_open = False
+            self.happen(self._life, lambda shard=shard: self.node.on_datastore(shard, False))
+        self.world.at(2000, self.happen, self._life, self._connect_store)
+
+    def start_store(self):
+        self.is_store_up = True
+        self.happen(self._life, self._connect_store)
+
+    def _connect_store(self):
+        for replica in self.node.replicas.values() if self.is_store_up else ():
+            if replica.shard not in self._connections or self._connections[replica.shard].life != self._life:
+                connection = self._connections[replica.shard] = Connection()
+                connection.life = self._life
+                self.node.on_datastore(replica.shard, True)
+
+    def files(self):
+        return copy.deepcopy(self.disks)
+
+    def happen(self, life, call, *arguments):
+        """An event of the process; one of an earlier life is void."""
+        if life != self._life or self.node is None:
+            return
+        if self._is_paused:
+            self._inbox.append((life, call, *arguments))
+            return
+        self.node.read_clock()
+        call(*arguments)
+        if call != self._flush and not self._flushes and self.node is not None:
+            self._flushes = True
+            self.world.at(self.world.rng.choice((0, 0, 50)), self.happen, life, self._flush)
+
+    def _flush(self):
+        self._flushes = False
+        self.node.flush()
+
+    def _tick(self, life):
+        self.node.tick()
+        self.world.at(BUSY_TICK_US if self.node.is_busy else IDLE_TICK_US, self.happen, life, self._tick, life)
+
+    # ---- clients
+
+    def ask(self, command, keys, is_write, is_one, asker):
+        """What the request path does: a read at DC_ONE goes to a datastore directly if it may. `asker` gets the reply,
+        or None if this node dies first."""
+        if self.node is None:
+            self.world.at(1000, asker, False)
+            return
+        self.askers.add(asker)
+        self.happen(self._life, self._route, command, keys, is_write, is_one, asker)
+
+    def _route(self, command, keys, is_write, is_one, asker, may_read=True):
+        world = self.world
+        index, token = world.shard_index(keys[0]), world.token_of(keys[0])
+        shard = world.shards[index]
+        near = [one for one in self.allowed.get(shard.name, ()) if one.split("/")[0] == self.member.split("/")[0]]
+        if may_read and is_one and not is_write and near and token not in self.node.outboxes.tokens:
+            again = self._life, self._route, command, keys, is_write, is_one, asker, False
+            world.carry(self.member, near[0], world.machines[near[0]]._read, self, shard, command, asker, again)
+            world.at(world.limits.silence_ms * 1000, self._read_again, asker, again)
+        else:
+            asker.is_direct = False
+            self.node.coordinators[index].submit(asker, command, token, is_write, is_one, 2)
+
+    def _read_again(self, asker, again):
+        if asker in self.askers and asker.is_direct:
+            asker.is_direct = False
+            self.happen(*again)
+
+    def _read(self, asking, shard, command, asker, again):
+        def read():
+            if self.readable.get(shard.name) and self.is_store_up and not self._is_store_paused:
+                reply = self.store.execute(words_of(command), self.wall_us() // 1000)
+                back = asking.happen, again[0], lambda: asker.is_direct and asking.reply(asker, reply)
+            else:
+                back = asking._read_again, asker, again
+            self.world.carry(self.member, asking.member, *back)
+
+        self.happen(self._life, read)
+
+    # ---- ports.Host
+
+    def monotonic_us(self):
+        return self.world.now_us
+
+    def wall_us(self):
+        return UNIX_START_US + self.world.now_us + self.clock_offset_us
+
+    def nonce(self):
+        return self.world.rng.randrange(2**40, 2**62)
+
+    def disk(self, shard):
+        return self.disks.setdefault(shard.name, MemoryDisk())
+
+    def datastore(self, shard):
+        index = self.world.shards.index(shard)
+        return RedisStore(shard.name, lambda key: self.world.shard_index(key) == index, StoreOptions())
+
+    def exchange(self, shard, exchange):
+        if connection := self._connections.get(shard):
+            self.world.at(self.world.latency_us() / 2, self._serve, shard, connection, exchange)
+
+    def _serve(self, shard, connection, exchange):
+        """What a killed process has sent is still executed."""
+        if self._is_store_paused:
+            self._store_inbox.append((shard, connection, exchange))
+        elif connection.is_open:
+            replies = self.store.serve(connection, exchange.payload, self.wall_us() // 1000)
+            assert len(replies) == exchange.replies
+
+            def deliver():
+                if connection.is_open:
+                    self.node.on_datastore_replies(shard, replies)
+
+            self.world.at(self.world.latency_us() / 2, self.happen, connection.life, deliver)
+
+    def send(self, member, frame):
+        target = self.world.machines[member]
+        if self.node.peers.all[member].is_linked:
+            self.world.carry(self.member, member, target.happen, target._life, lambda: target.node.on_frame(frame))
+
+    def reply(self, asker, reply):
+        if asker in self.askers:
+            self.askers.remove(asker)
+            self.world.at(20, asker, reply)
+
+    def allow_reads(self, shard, members):
+        self.allowed[shard.name] = members
+
+    def serve_reads(self, shard, is_readable):
+        self.readable[shard.name] = is_readable
+
+    def on_written(self, keys):
+        pass
+
+    def publish(self, messages):
+        pass
+
+    def on_strays(self, keys):
+        raise AssertionError(f"no script writes {keys}")
+
+    def count(self, name, amount=1):
+        self.world.counts[name] += amount
