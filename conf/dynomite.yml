@@ -190,6 +190,11 @@ dyn_o_mite:
   # has no Netflix Dynomite nodes.
   #replicate_empty_tags: false
 
+  # How writes reach the other racks. fanout: the coordinator sends each write to every rack, and keeps hints for
+  # racks that miss it. log: each shard has an elected leader and one ordered log. log needs one datacenter and a
+  # Redis-compatible datastore. All nodes must have the same value.
+  #replication: fanout
+
   # How many replicas must answer a read: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or DC_EACH_SAFE_QUORUM.
   #read_consistency: DC_ONE
 
@@ -256,7 +261,9 @@ dyn_o_mite:
   #hint_sync_ms: 1000
 
   # Size limit of the hint log for one replica or remote datacenter. The default holds two minutes of 200,000 short
-  # writes per second. Above it, new hints are dropped and a repair runs when the replica returns. Bytes.
+  # writes per second. Above it, new hints are dropped and a repair runs when the replica returns. With
+  # `replication: log` it limits the log of each shard, and a replica that is further behind gets a full sync.
+  # Bytes.
   #hint_log_bytes_max: 4294967296
 
   # Hints older than this are dropped, and a repair runs when the replica returns. 0: no limit. Milliseconds.

@@ -90,6 +90,13 @@ class WarmUpMode(Enum):
     FORCE = "force"
 
 
+class Replication(Enum):
+    """How the racks of a datacenter are kept equal (`replication:`)."""
+
+    FANOUT = "fanout"
+    LOG = "log"
+
+
 class Transactions(Enum):
     """What becomes of a transaction whose keys have several owners (`transactions:`)."""
 

@@ -29,6 +29,8 @@ LONG_FILES: dict[str, str] = {
     "tests/test_architecture.py": "each import rule stands beside the test that shows it can fail",
     "dynomite_mp/config/reading.py": "one pass over a configuration, from text to checked values",
     "dynomite_mp/config/settings.py": "one table",
+    "dynomite_mp/ipc/messages.py": "one table",
+    "dynomite_mp/workers/io/worker.py": "one process: its life, and a short method for each message that it gets",
     "dynomite_mp/figures/metrics.py": "one table of metric names, and the collector that reads it",
     "dynomite_mp/workers/io/commands/connection.py": "a session, and the table of the commands that it answers",
     "dynomite_mp/workers/links/peer_link.py": "the life of one link; its renewal shares the same state",

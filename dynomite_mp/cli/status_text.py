@@ -5,13 +5,14 @@ from collections.abc import Sequence
 
 from dynomite_mp.figures.cluster import DatacenterStatus, PeerStatus
 from dynomite_mp.figures.status import NodeStatus, ProcessRow, RingRow
-from dynomite_mp.ipc.bulletin import HintRow, RepairRow
+from dynomite_mp.ipc.bulletin import HintRow, RepairRow, ReplicaRow
 
 WIDTH = 80  # of a terminal
 PROCESS_COLUMNS = ("process", "pid", "state", "cpu%", "memory", "restarts", "up", "note")
 PEER_COLUMNS = ("node", "rack", "token", "state", "connection", "in flight", "note")
 LAG_COLUMNS = ("datacenter", "racks", "nodes", "waiting", "bytes", "oldest", "sent", "other rack", "dropped")
 HINT_COLUMNS = ("writes to come for", "records", "bytes", "oldest", "not kept", "note")
+REPLICA_COLUMNS = ("shard", "replica", "role", "epoch", "entries behind", "lag")
 RING_COLUMNS = ("ring", "waiting", "of", "highest", "full", "dropped")
 
 
@@ -31,6 +32,8 @@ def node_text(status: NodeStatus, *, all_rings: bool = False) -> str:
         parts.append(f"  and {status.not_shown} more rows than shared memory has room for")
     if len(status.datacenters) > 1:
         parts.append(table(LAG_COLUMNS, [datacenter_cells(row) for row in status.datacenters]))
+    if status.replicas:
+        parts.append(table(REPLICA_COLUMNS, [replica_cells(row) for row in status.replicas]))
     hints = [row for row in status.hints if row.records or row.dirty]
     if hints:
         parts.append(table(HINT_COLUMNS, [hint_cells(row) for row in hints]))
@@ -139,6 +142,10 @@ def datacenter_cells(row: DatacenterStatus) -> tuple[str, ...]:
         str(row.failed_over),
         str(row.dropped),
     )
+
+
+def replica_cells(row: ReplicaRow) -> tuple[str, ...]:
+    return row.shard, row.address, row.role, str(row.epoch or "-"), str(row.lag_entries), f"{row.lag_ms / 1000:.1f} s"
 
 
 def hint_cells(row: HintRow) -> tuple[str, ...]:

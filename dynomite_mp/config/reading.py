@@ -482,6 +482,8 @@ def check_memcache(config: Config, given: Mapping[str, Given], reading: Reading)
     why = dict.fromkeys(("requirepass", "aclfile", "datastore_password"), "memcached's text protocol has no login")
     if config.secure_server_option in (SecureServerOption.RACK, SecureServerOption.ALL):
         why["secure_server_option"] = "keys have no lead behind encrypted links; use datacenter"
+    if config.has_log:
+        why["replication"] = "the log needs transactions, which memcached lacks; use fanout"
     for key in sorted(why.keys() & given.keys()):
         reading.directive(given[key], key, "does not go with data_store: memcache", why[key])
 

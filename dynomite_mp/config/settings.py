@@ -18,7 +18,15 @@ from typing import Any
 from dynomite_mp.config import values as read
 from dynomite_mp.config.setting_row import Setting, c_number, c_setting, setting
 from dynomite_mp.config.values import Address, DatastorePersistence, LogFormat, Seed, SeedProvider, Server
-from dynomite_mp.enums import ClusterMode, Consistency, DataStore, SecureServerOption, Transactions, WarmUpMode
+from dynomite_mp.enums import (
+    ClusterMode,
+    Consistency,
+    DataStore,
+    Replication,
+    SecureServerOption,
+    Transactions,
+    WarmUpMode,
+)
 
 DEFAULT_POOL = "dyn_o_mite"
 KIB, MIB, GIB = 1024, 1024**2, 1024**3
@@ -280,6 +288,11 @@ class Config:
         "Shard and replicate keys with an empty hash tag, such as f({}), like any other key. false: such a key stays"
         " on the node that received it and has no replica, as in Netflix Dynomite. Set it on all nodes of a new"
         " cluster that has no Netflix Dynomite nodes.")
+    replication: Replication = setting(
+        "consistency", read.choice(Replication), "fanout",
+        "How writes reach the other racks. fanout: the coordinator sends each write to every rack, and keeps hints"
+        " for racks that miss it. log: each shard has an elected leader and one ordered log. log needs one datacenter"
+        " and a Redis-compatible datastore. All nodes must have the same value.")
     read_consistency: Consistency = c_setting(
         "consistency", read.starts_with(CONSISTENCIES, ignore_case=True), "DC_ONE",
         "How many replicas must answer a read: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or DC_EACH_SAFE_QUORUM.",
@@ -345,7 +358,8 @@ class Config:
     hint_log_bytes_max: int = setting(
         "peers", read.size_bytes(), str(4 * GIB),
         "Size limit of the hint log for one replica or remote datacenter. The default holds two minutes of 200,000"
-        " short writes per second. Above it, new hints are dropped and a repair runs when the replica returns.",
+        " short writes per second. Above it, new hints are dropped and a repair runs when the replica returns. With"
+        " `replication: log` it limits the log of each shard, and a replica that is further behind gets a full sync.",
         unit="bytes")
     hint_age_ms_max: int = setting(
         "peers", milliseconds(0), "10800000",
@@ -528,6 +542,15 @@ class Config:
     def datastore(self) -> Server | None:
         """The configured datastore; None: the node runs one itself."""
         return self.servers[0] if self.servers and not self.is_on_disk else None
+
+    @property
+    def owns_empty_tags(self) -> bool:
+        """Whether a key with an empty hash tag has an owner and replicas, like any other key."""
+        return self.replicate_empty_tags or self.cluster_mode is ClusterMode.SLOTS
+
+    @property
+    def has_log(self) -> bool:
+        return self.replication is Replication.LOG
 
     @property
     def is_on_disk(self) -> bool:

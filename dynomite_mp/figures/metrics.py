@@ -169,6 +169,17 @@ METRICS: Final[Mapping[str, str]] = {
     "key_copies_pending": "key_copies_pending",
     "key_copies": "key_copies",
     "key_copies_failed": "key_copies_failed",
+    "log_elections": "log_elections",
+    "log_unclean_elections": "log_unclean_elections",
+    "log_followers_dropped": "log_followers_dropped",
+    "log_rollbacks": "log_rollbacks",
+    "log_full_syncs": "log_full_syncs",
+    "log_synced_keys": "log_synced_keys",
+    "log_reloaded_keys": "log_reloaded_keys",
+    "log_merged_writes": "log_merged_writes",
+    "log_merge_conflicts": "log_merge_conflicts",
+    "log_incomplete_merges": "log_incomplete_merges",
+    "log_outbox_writes": "log_outbox_writes",
     "tls_handshakes": "tls_handshakes",
     "tls_reload_failures": "tls_reload_failures",
     "peer_tls_mode": "peer_tls_mode",
@@ -245,6 +256,7 @@ class SlabCollector(Collector):
         yield from _peers(given.node)
         yield from _datacenters(given.node)
         yield from _hints(given.node)
+        yield from _replicas(given.node)
         yield from _security(given.node)
         yield from _processes(given)
         yield from _rings(given.node.rings)
@@ -370,6 +382,21 @@ def _datacenters(node: NodeFigures) -> Iterator[Metric]:
         failed_over.add_metric(labels, other.failed_over)
         dropped.add_metric(labels, other.dropped)
     yield from (waiting, size, oldest, sent, failed_over, dropped)
+
+
+def _replicas(node: NodeFigures) -> Iterator[Metric]:
+    who = ("shard", "replica")
+    leader = _gauge("log_leader", "1 for the elected leader of a shard, 0 for its other replicas", who)
+    epoch = _gauge("log_epoch", "the highest epoch that a replica knows; 0 while it is unreachable", who)
+    entries = _gauge("log_lag_entries", "entries of the leader that a replica has not applied", who)
+    seconds = _gauge("log_lag_seconds", "time since a replica last had every acknowledged write", who)
+    for row in node.cluster.replicas:
+        labels = row.shard, row.address
+        leader.add_metric(labels, row.role == "leader")
+        epoch.add_metric(labels, row.epoch)
+        entries.add_metric(labels, row.lag_entries)
+        seconds.add_metric(labels, row.lag_ms / 1000)
+    yield from (leader, epoch, entries, seconds)
 
 
 def _hints(node: NodeFigures) -> Iterator[Metric]:

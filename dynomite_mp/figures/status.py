@@ -23,7 +23,7 @@ from dynomite_mp.figures.cluster import DatacenterStatus, PeerStatus, datacenter
 from dynomite_mp.figures.command_kinds import memcache_requests
 from dynomite_mp.figures.health import NO_DATASTORE, node_state, ready
 from dynomite_mp.figures.node import NodeFigures, NodeIdentity, read_node
-from dynomite_mp.ipc.bulletin import REFUSED, CertificateRow, HintRow, RepairRow
+from dynomite_mp.ipc.bulletin import REFUSED, CertificateRow, HintRow, RepairRow, ReplicaRow
 from dynomite_mp.ipc.slab import SHM_DIRECTORY, ProcessValues, RingValues, Slab, SlabError
 from dynomite_mp.node.lock import LOCK_NAME, holder
 from dynomite_mp.node.paths import NodePaths
@@ -103,6 +103,7 @@ class NodeStatus:
     plain_links: int = 0  # to and from other nodes
     outdated_links: int = 0  # of those: made with credentials that have been replaced
     certificates: tuple[CertificateRow, ...] = ()
+    replicas: tuple[ReplicaRow, ...] = ()  # of the replication log
 
 
 def find(config: Config) -> str | None:
@@ -169,6 +170,7 @@ def collect(slab_name: str, interval_s: float = 0.25) -> NodeStatus:
         plain_links=totals.get("peer_plain_links", 0),
         outdated_links=totals.get("peer_outdated_links", 0),
         certificates=node.cluster.certificates,
+        replicas=node.cluster.replicas,
     )
 
 
@@ -286,7 +288,17 @@ def find_more(rows: tuple[ProcessRow, ...], node: NodeFigures, peers: tuple[Peer
         for reason in ready(node, time.monotonic_ns()).reasons
         if not any(reason.startswith(name + " ") for name in known)
     ]
-    return found + misplaced(peers) + security_problems(node, peers)
+    return found + misplaced(peers) + security_problems(node, peers) + log_problems(node.cluster.replicas)
+
+
+def log_problems(replicas: Iterable[ReplicaRow]) -> list[str]:
+    found: dict[str, None] = {}
+    has_leader: dict[str, bool] = {}
+    for row in replicas:
+        has_leader[row.shard] = has_leader.get(row.shard, False) or row.role == "leader"
+        if row.trouble:
+            found[f"{row.address}: {row.trouble}"] = None
+    return [*found, *(f"shard {shard} has no elected leader" for shard, is_led in has_leader.items() if not is_led)]
 
 
 def security_problems(node: NodeFigures, peers: Iterable[PeerStatus]) -> list[str]:

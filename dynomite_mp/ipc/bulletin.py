@@ -134,6 +134,20 @@ class CertificateRow:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaRow:
+    """One replica of one shard of the replication log."""
+
+    shard: str
+    address: str
+    role: str = "unreachable"
+    """leader, follower, catching up, full sync, isolated, no leader, no datastore, unknown data, or unreachable."""
+    epoch: int = 0
+    lag_entries: int = 0
+    lag_ms: int = 0
+    trouble: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Bulletin:
     members: tuple[MemberRow, ...] = ()
     peers: tuple[PeerRow, ...] = ()
@@ -144,20 +158,21 @@ class Bulletin:
     certificates: tuple[CertificateRow, ...] = ()
     alerts: tuple[str, ...] = ()
     """Refused peers and refused certificates, as sentences."""
+    replicas: tuple[ReplicaRow, ...] = ()
 
     def peer(self, host: str, port: int) -> PeerRow | None:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
 
 
-Row = MemberRow | PeerRow | LagRow | HintRow | RepairRow | CertificateRow
-RowT = TypeVar("RowT", MemberRow, PeerRow, LagRow, HintRow, RepairRow, CertificateRow)
+Row = MemberRow | PeerRow | LagRow | HintRow | RepairRow | CertificateRow | ReplicaRow
+RowT = TypeVar("RowT", MemberRow, PeerRow, LagRow, HintRow, RepairRow, CertificateRow, ReplicaRow)
 
 
 def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
-    """At most `limit_bytes`; rows are kept in the order of `keys`, so members are left out first."""
+    """At most `limit_bytes`; rows are kept in the order of `keys`, so replicas are left out first."""
     room = limit_bytes - _ENVELOPE_BYTES
     left_out = bulletin.left_out
-    keys = ("alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members")
+    keys = ("alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", "replicas")
     document: dict[str, Any] = {key: [_plain(row) for row in getattr(bulletin, key)] for key in keys}
     packed: bytes = msgpack.packb(document | {"left_out": left_out})
     if len(packed) <= room:
@@ -189,6 +204,7 @@ def decode(value: bytes) -> Bulletin:
         _rows(RepairRow, document.get("repairs", ())),
         certificates=_rows(CertificateRow, document.get("certificates", ())),
         alerts=tuple(text for text, *_ in document.get("alerts", ())),
+        replicas=_rows(ReplicaRow, document.get("replicas", ())),
     )
 
 
@@ -247,6 +263,7 @@ def merged(bulletins: Sequence[Bulletin]) -> Bulletin:
         tuple(row for bulletin in bulletins for row in bulletin.repairs),
         certificates=tuple(dict.fromkeys(row for bulletin in bulletins for row in bulletin.certificates)),
         alerts=tuple(dict.fromkeys(text for bulletin in bulletins for text in bulletin.alerts)),
+        replicas=tuple(row for bulletin in bulletins for row in bulletin.replicas),
     )
 
 

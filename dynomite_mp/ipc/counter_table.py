@@ -229,6 +229,18 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _gauge("key_copies_pending", "keys still to be copied from other nodes", _REPLICATION),
     _count("key_copies", "keys copied from other nodes", _REPLICATION),
     _count("key_copies_failed", "keys that could not be copied", _REPLICATION),
+    # the replication log
+    _count("log_elections", "elections that this node has won"),
+    _count("log_unclean_elections", "elections that this node has won although acknowledged writes may be missing"),
+    _count("log_followers_dropped", "times a leader at this node has stopped waiting for a late follower"),
+    _count("log_rollbacks", "times a replica has dropped entries that the new leader does not have"),
+    _count("log_full_syncs", "full syncs that replicas at this node have begun"),
+    _count("log_synced_keys", "keys copied by full syncs"),
+    _count("log_reloaded_keys", "keys that a follower has reloaded from its leader"),
+    _count("log_merged_writes", "writes of an isolated leader that were merged"),
+    _count("log_merge_conflicts", "keys whose whole value won or lost a merge, because no merge rule applied"),
+    _count("log_incomplete_merges", "merges for which the log no longer had all writes"),
+    _gauge("log_outbox_writes", "acknowledged overwrites that no leader has confirmed yet"),
     # TLS and cluster identity
     _count("tls_handshakes", "TLS handshakes completed with clients and nodes", _PEERS),
     *(_count(f"refused_{reason}", f"connections refused: {doc}", _WORKERS) for reason, doc in REFUSAL_REASONS.items()),

@@ -78,6 +78,7 @@ KEY_COMPARED: Final = 0x6E
 KEY_SETTLED: Final = 0x6F
 PING_PROBE: Final = 0x70
 NEWS: Final = 0x71
+LOG_STATE: Final = 0x72
 
 NO_EPISODE: Final = 0
 REASON_DOUBT: Final = 8
@@ -237,6 +238,14 @@ _ROWS = (
         1,
         "since when this worker can execute commands that run at one place, 0: not now; at every change, and again",
         with_sender=True,
+    ),
+    Message(
+        LOG_STATE,
+        "log_state",
+        "io > replication",
+        ("is_in_sync",),
+        1,
+        "whether all replicas of the replication log at this node serve reads; at every change, and once a second",
     ),
     Message(
         LEAD_DOUBT,

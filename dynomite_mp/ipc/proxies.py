@@ -243,6 +243,9 @@ class ReplicationProxy(WorkerProxy):
     def lead_ready(self, since_ns: int) -> bool:
         return self._send(messages.LEAD_READY, since_ns)
 
+    def log_state(self, is_in_sync: bool) -> bool:
+        return self._send(messages.LOG_STATE, is_in_sync)
+
     def lead_doubt(self, address: str) -> bool:
         return self._send(messages.LEAD_DOUBT, address)
 

@@ -79,7 +79,7 @@ _CONTROL = (messages.CONTROL, messages.PING_PROBE)
 _REPORT = (messages.EVENT, messages.PING_PROBE)
 _TOPOLOGY = (messages.TOPOLOGY, messages.PING_PROBE)
 _LINKS = (messages.LINK_STATE, messages.PING_PROBE)
-_LEAD = (messages.LEAD_READY, messages.LEADING_SEEN, messages.LEAD_DOUBT)
+_LEAD = (messages.LEAD_READY, messages.LEADING_SEEN, messages.LEAD_DOUBT, messages.LOG_STATE)
 _KEYS = (
     messages.KEY_HOLD,
     messages.KEY_ASK,

@@ -19,6 +19,7 @@ import hiredis
 from dynomite_mp.errors import Fate
 from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.element_cursors import MARK_BITS, RESTART, mark_of
+from dynomite_mp.proto.redis.log.hidden import RANDOM_TRIES, visible
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import Error, encode_reply
 from dynomite_mp.proto.redis.requests import request
@@ -127,7 +128,7 @@ class Redis:
     def page(self, cursor: int, keys: int) -> Question[tuple[int, list[bytes]]]:
         database, inner = divmod(cursor, 1 << CURSOR_BITS)
         after, found = yield from ask_one(*within(database, "SCAN", inner, "COUNT", keys))
-        names = [named(database, key) for key in found] if database else found
+        names = [named(database, key) for key in found] if database else visible(found)
         if int(after) == 0:
             others = yield from other_sizes(self._databases)
             database = min((number for number in others if number > database), default=0)
@@ -149,11 +150,11 @@ class Redis:
 
     def matching(self, database: int, options: Sequence[bytes]) -> Question[list[bytes]]:
         found: list[bytes] = told_of((yield from ask_all([within(database, "KEYS", *options)])))
-        return found
+        return visible(found)
 
     def page_as_asked(self, database: int, cursor: int, options: Sequence[bytes]) -> Question[tuple[int, list[bytes]]]:
         after, found = told_of((yield from ask_all([within(database, "SCAN", cursor, *options)])))
-        return int(after), found
+        return int(after), visible(found)
 
     def element_page(self, options: Sequence[bytes], *, restarts: bool) -> Question[ElementPage]:
         command, key, cursor, *rest = options
@@ -169,8 +170,11 @@ class Redis:
         return ElementPage(b"%d" % following, elements, is_start or mark == own_mark)
 
     def any_key(self, database: int) -> Question[bytes | None]:
-        found: bytes | None = told_of((yield from ask_all([within(database, "RANDOMKEY")])))
-        return found
+        for _ in range(RANDOM_TRIES):
+            found: bytes | None = told_of((yield from ask_all([within(database, "RANDOMKEY")])))
+            if found is None or visible([found]):
+                return found
+        return None
 
     def end_script(self, is_function: bool = False) -> Question[tuple[int, bytes]]:
         (reply,) = yield from ask_all([("FUNCTION" if is_function else "SCRIPT", "KILL")])

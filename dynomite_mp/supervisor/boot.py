@@ -127,7 +127,7 @@ def prepare(options: StartOptions) -> Boot:
         boot.identity = NodeIdentity.next(boot.paths.data_dir)
         user_file.begin(config, inherits_password=boot.identity.inherits_password)
         sweep_slabs()
-        boot.listeners.bind(config.stats_listen, config.io_workers)
+        boot.listeners.bind(config.stats_listen, config.io_workers, 1 if config.has_log else None)
         if config.datastore is None:
             boot.store = _choose_store(boot)
     except Held as error:

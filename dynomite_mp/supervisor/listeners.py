@@ -39,11 +39,13 @@ class Listeners:
     tls_listen: Address | None = None  # a second client port
     tls_clients: list[socket.socket] = field(default_factory=list)
 
-    def bind(self, stats_listen: Address, io_workers: int) -> None:
-        """All or nothing. Raises ListenFailed, which names the key and the address."""
+    def bind(self, stats_listen: Address, io_workers: int, peer_workers: int | None = None) -> None:
+        """If `peer_workers` is given, only so many io workers have a peer socket of their own to accept on.
+
+        All or nothing. Raises ListenFailed, which names the key and the address."""
         try:
             self.clients = bind_address("listen", self.listen, io_workers, self.backlog)
-            self.peers = bind_address("dyn_listen", self.dyn_listen, io_workers, self.backlog)
+            self.peers = bind_address("dyn_listen", self.dyn_listen, peer_workers or io_workers, self.backlog)
             if self.tls_listen is not None:
                 self.tls_clients = bind_address("tls_listen", self.tls_listen, io_workers, self.backlog)
             self.stats = bind_address("stats_listen", stats_listen, 1, self.backlog)
@@ -54,7 +56,8 @@ class Listeners:
     def of(self, role: Role, index: int) -> list[socket.socket]:
         """What a worker inherits: io its client socket, its peer socket and any TLS socket; admin its HTTP socket."""
         if role is Role.IO:
-            return [self.clients[index], self.peers[index], *self.tls_clients[index : index + 1]]
+            peers = self.peers[min(index, len(self.peers) - 1)]
+            return [self.clients[index], peers, *self.tls_clients[index : index + 1]]
         return list(self.stats) if role is Role.ADMIN else []
 
     def keep_only(self, role: Role, index: int) -> None:
@@ -66,8 +69,8 @@ class Listeners:
 
     def close_io(self, index: int) -> None:
         """Nobody serves here any more: refuse instead of letting clients queue. A shared unix socket stays."""
-        for sockets in filter(None, (self.clients, self.peers, self.tls_clients)):
-            if sockets[index].family != socket.AF_UNIX or len(sockets) == 1:
+        for sockets in (self.clients, self.peers, self.tls_clients):
+            if index < len(sockets) and (sockets[index].family != socket.AF_UNIX or len(sockets) == 1):
                 sockets[index].close()
 
     def open_io(self, index: int) -> None:
@@ -77,7 +80,7 @@ class Listeners:
             ("dyn_listen", self.dyn_listen, self.peers),
             ("tls_listen", self.tls_listen, self.tls_clients),
         ):
-            if address is not None and sockets[index].fileno() < 0:
+            if address is not None and index < len(sockets) and sockets[index].fileno() < 0:
                 (sockets[index],) = bind_address(key, address, 1, self.backlog, reuse_port=len(sockets) > 1)
 
     def close(self) -> None:

@@ -173,7 +173,8 @@ class Batches:
                 if not merge.has(operation):
                     writes, keys = merge.writes_for(operation, present, batch.started_us // 1000)
                     wanted += keys
-                    batch.add(self._executor.prepare_writes(writes), *operation[:4], source)
+                    head: tuple[int, int, int, bytes | None] = operation[:4]
+                    batch.add(self._executor.prepare_writes(writes), *head, source)
             self._around.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 

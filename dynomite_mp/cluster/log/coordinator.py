@@ -35,12 +35,16 @@ class Outboxes:
         self.serial = 0
         self.coordinators: list[Coordinator] = []
 
+    def is_confirmed(self, serial: int) -> bool:
+        """Whether the leaders have every overwrite up to that one."""
+        return not any(one.lacks(serial) for one in self.coordinators)
+
     def has_earlier(self, serial: int, asking: "Coordinator") -> bool:
         """Whether another shard still waits for an overwrite that was acknowledged before a request came.
 
         Programs store a job's data and then push its id, so whoever pops the id must find the data.
         """
-        return any(one is not asking and one.holds_up(serial) for one in self.coordinators)
+        return any(one is not asking and one.leader and one.lacks(serial) for one in self.coordinators)
 
 
 class Coordinator:
@@ -88,8 +92,9 @@ class Coordinator:
         barrier = self._stream.unsent[0].barrier
         return not (barrier and self._outboxes.tokens and self._outboxes.has_earlier(barrier, self))
 
-    def holds_up(self, serial: int) -> bool:
-        return bool(self._blind and self._blind[0].barrier <= serial and self._stream.leader)
+    def lacks(self, serial: int) -> bool:
+        """Whether the leader has not yet confirmed an overwrite up to that one."""
+        return bool(self._blind) and self._blind[0].barrier <= serial
 
     def _recover(self) -> list[Stream]:
         streams: dict[int, Stream] = {}
@@ -292,7 +297,9 @@ class Coordinator:
         self._host.reply(pending.asker, self._host.commands.error(error))
 
     def close(self) -> None:
-        """Ends every request; the shard no longer exists."""
+        """Ends every request. Overwrites that no leader has confirmed stay in the outbox, for the next start."""
+        if not self._earlier:
+            self._trim_outbox()
         for pending in [one for one in self._stream.sent.values() if one.kind != BLIND]:
             self._give_up(pending)
         while self._stream.unsent:

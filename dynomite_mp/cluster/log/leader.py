@@ -148,16 +148,19 @@ class Leader:
         yield from copy.save()
 
     def _restate(self) -> Job[None]:
+        """Puts this replica's values of its dirty keys into the log."""
         copy = self._copy
         batch = yield from self._batches.restate()
         assert batch.entry is not None
-        dirty, contents = copy.dirty, copy.contents
-        copy.dirty, copy.contents = {}, Contents.EXACT
-        record = copy.record(self.term, batch.entry.seq, list(dirty), copy.origins)
-        copy.dirty, copy.contents = dirty, contents
-        yield from copy.datastore.save(record)
+        keys, is_behind = list(copy.dirty), copy.clean < copy.log.last or copy.contents is not Contents.EXACT
+        if not is_behind:  # the record's journal says the same
+            copy.dirty = {}
+        yield from copy.datastore.save(copy.record(self.term, batch.entry.seq, keys, copy.origins))
         self._append(batch)
-        copy.dirty, copy.contents = {key: seq for key, seq in copy.dirty.items() if key not in dirty}, Contents.EXACT
+        if is_behind:  # only now may the record claim the whole log; no follower has been sent the entry yet
+            assert not self._first
+            copy.dirty, copy.contents = {}, Contents.EXACT
+            yield from copy.save()
 
     def _execute(self) -> Job[None]:
         jumps = self._around.clock_jumps

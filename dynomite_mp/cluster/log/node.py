@@ -15,7 +15,7 @@ from dynomite_mp.cluster.log.ports import Host, Limits
 from dynomite_mp.cluster.log.replica import Replica
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
-from dynomite_mp.proto.log.messages import Heartbeat, Message, Relay, Replies, Status, frame_of, opened
+from dynomite_mp.proto.log.messages import Heartbeat, Message, Relay, Replies, Status, Touch, frame_of, opened
 
 
 class LogNode:
@@ -100,6 +100,15 @@ class LogNode:
             replica.tick()
         for coordinator in self.coordinators:
             coordinator.tick()
+
+    def note_read(self, shard: Shard, keys: Sequence[bytes]) -> None:
+        """Takes one of a sample of the reads. Only one replica answers a read, and all of them evict."""
+        for member in shard.members:
+            self._around.send(member, shard.name, Touch(keys))
+
+    def clock_skews_us(self) -> dict[str, int]:
+        """By how much this node's clock is ahead of each other node's, or 0 if that is within the limit."""
+        return self._around.clock_skews_us()
 
     def note_order(self) -> None:
         """To be called after a replica's `is_leaving`, `is_resting` or `is_forced` was changed."""

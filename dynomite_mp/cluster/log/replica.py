@@ -13,6 +13,8 @@ Invariants:
 """
 
 import logging
+from collections import deque
+from collections.abc import Sequence
 from typing import Any, Final
 
 from dynomite_mp.cluster.log.election import Verdict, is_new, preference, verdict
@@ -29,6 +31,7 @@ from dynomite_mp.proto.log.messages import Contents, Status, Vote, VoteRequest, 
 log = logging.getLogger("dynomite_mp.io")
 
 CHECK_MS: Final = 1000
+TOUCHED_MOST: Final = 4096
 FIRST_ELECTION_SILENCES: Final = 4  # so long a new cluster waits for all its racks
 BUSY_SHARE: Final = 0.6  # of a request's timeout: a datastore that is silent for longer is not merely busy
 EXPIRED_EARLY_MS: Final = 60_000  # a clock that was further ahead has expired keys that are still wanted
@@ -57,6 +60,8 @@ class Replica:
         self._clock_error_us = self._ahead_us = 0
         self._trusted_ms = 0.0
         self._has_foreign_log = False
+        self._touched: set[bytes] = set()
+        self._chores: deque[Job[None]] = deque()
 
     # ---- what others see
 
@@ -113,6 +118,8 @@ class Replica:
             now_ms = self._around.now_ms
             if not self._is_open:
                 self._job = self._open() if now_ms >= self._open_ms else None
+            elif self._chores and self.copy.contents is not Contents.UNKNOWN:
+                self._job = self._chores.popleft()
             else:
                 self._job = self._guarded(self.role.next_job) if self.role is not None else None
                 if self._job is None and self._is_open and now_ms > self._check_ms + CHECK_MS:
@@ -180,6 +187,32 @@ class Replica:
             self._is_open = False
             self._set_role(None)
 
+    def reload(self, keys: Sequence[bytes]) -> None:
+        """Its datastore's values of these keys are in doubt. A follower takes the leader's, and a leader sends its
+        own to the followers."""
+
+        def mark() -> Job[None]:
+            self.copy.mark_dirty(keys, self.copy.log.last + 1)
+            yield from self.copy.save()
+
+        self._chores.append(mark())
+
+    def remove(self, keys: Sequence[bytes]) -> None:
+        """Deletes keys that are of no shard of this node."""
+        self._chores.append(self.copy.save(keys))
+
+    def has_reloaded(self, keys: Sequence[bytes]) -> bool:
+        return not self._chores and self._is_readable and self.copy.dirty.keys().isdisjoint(keys)
+
+    def _touch(self, keys: Sequence[bytes]) -> None:
+        def touch() -> Job[None]:
+            touched, self._touched = self._touched, set()
+            yield from self.copy.datastore.touch(touched)
+
+        if keys and not self._touched:
+            self._chores.append(touch())
+        self._touched.update(keys[: TOUCHED_MOST - len(self._touched)])
+
     def _set_readable(self, is_readable: bool) -> None:
         if is_readable != self._is_readable:
             self._is_readable, self._around.has_news = is_readable, True
@@ -195,6 +228,8 @@ class Replica:
         if kind is messages.Requests:
             if isinstance(role, Leader):
                 role.on_requests(sender, message)
+        elif kind is messages.Touch:
+            self._touch(message.keys)
         elif sender not in self.shard.members:
             return
         elif kind is messages.Replies:

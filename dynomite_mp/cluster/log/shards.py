@@ -6,6 +6,7 @@ node is replaced. A member is a node, named by its rack and its lowest token.
 
 import zlib
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -56,3 +57,11 @@ class ShardMap:
 
     def index_of(self, token: int) -> int:
         return self.indexes[bisect_left(self.ends, token)]
+
+
+def shard_counts(datacenter: Datacenter) -> dict[Node, int]:
+    """The number of shards of each node. A datacenter with one rack has no log, and no shards."""
+    if len(datacenter.racks) < 2:
+        return {}
+    counts = Counter(member for shard in shards_of(datacenter) for member in shard.members)
+    return {node: counts[member_of(node)] for rack in datacenter.racks for node in rack.nodes}

@@ -44,6 +44,9 @@ class Surroundings:
     def clock_error_us(self) -> int:
         return self.peers.clock_error_us(self._offset_us)
 
+    def clock_skews_us(self) -> dict[str, int]:
+        return self.peers.skews_us(self._offset_us)
+
     def send(self, member: str, shard: str, message: Message) -> None:
         if member == self.me:
             self.own.append((shard, message))

@@ -68,3 +68,10 @@ def key_answered(reply: bytes) -> Any:
     reader = hiredis.Reader()
     reader.feed(reply)
     return reader.gets()
+
+
+def log_request(frame: bytes, part_bytes: int) -> bytes:
+    """A frame of the replication log, cut into parts that the other node's parser accepts."""
+    if len(frame) <= part_bytes:
+        return b"*3\r\n$4\r\nDYNO\r\n$3\r\nLOG\r\n$%d\r\n%b\r\n" % (len(frame), frame)
+    return request(b"DYNO", b"LOG", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))

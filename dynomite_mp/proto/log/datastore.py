@@ -125,6 +125,9 @@ class Datastore(Protocol):
     def check(self) -> Job[None]:
         """Verifies that the record is still there."""
 
+    def touch(self, keys: Iterable[bytes]) -> Job[None]:
+        """Marks keys as recently used."""
+
     def pause(self) -> Job[None]:
         """Lets the event loop run, so that a long job does not delay heartbeats."""
 
@@ -158,6 +161,11 @@ class Commands(Protocol):
     @property
     def ok(self) -> bytes: ...
     def error(self, name: str) -> bytes: ...
+
+    def forget(self, shards: Sequence[str]) -> bytes:
+        """A request that deletes the stored positions of these shards."""
+
+    def keys_of(self, command: bytes) -> Sequence[bytes]: ...
 
     def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
         """The writes of an overwrite whose reply is OK whatever the datastore holds; None for any other command."""

@@ -154,6 +154,12 @@ class Values(NamedTuple):
     origins: dict[int, int]
 
 
+class Touch(NamedTuple):
+    """A sample of the keys that clients read, so that the replicas which did not answer keep them when they evict."""
+
+    keys: Sequence[bytes]
+
+
 class Requests(NamedTuple):
     term: int
     origin: int
@@ -173,9 +179,12 @@ class Replies(NamedTuple):
     """None: the request was executed, and its reply is no longer known."""
 
 
-Message = Heartbeat | Relay | VoteRequest | Vote | Follow | Outline | Append | Ack | Fetch | Values | Requests | Replies
+Message = (
+    Heartbeat | Relay | VoteRequest | Vote | Follow | Outline | Append | Ack | Fetch | Values | Requests | Replies
+    | Touch
+)  # fmt: skip
 MESSAGES: Final[tuple[Any, ...]] = (
-    Heartbeat, Relay, VoteRequest, Vote, Follow, Outline, Append, Ack, Fetch, Values, Requests, Replies,
+    Heartbeat, Relay, VoteRequest, Vote, Follow, Outline, Append, Ack, Fetch, Values, Requests, Replies, Touch,
 )  # fmt: skip
 INDEX: Final = {kind: index for index, kind in enumerate(MESSAGES)}
 

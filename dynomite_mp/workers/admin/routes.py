@@ -221,6 +221,11 @@ class RestService:
             await asyncio.sleep(STATE_POLL_S)
         return answer if answer is not OK else Answer.text("the replication process does not answer\n", 503)
 
+    async def force_election(self, words: Words) -> Answer:
+        if not self._source.figures().cluster.replicas:
+            return Answer.text("this node has no replication log; see `replication:`\n", 409)
+        return await self._set("election", "force")
+
     async def set_state(self, words: Words) -> Answer:
         wanted = words["state"].upper()
         if wanted not in ("STANDBY", "WRITES_ONLY", "RESUMING", "NORMAL"):
@@ -345,6 +350,12 @@ ROUTES: Final[tuple[Route, ...]] = (
         MUTATING,
         "starts or stops a repair of this node's keys",
         {"verb": "start|stop"},
+    ),
+    Route(
+        "/election/force",
+        RestService.force_election,
+        MUTATING,
+        "makes this node lead its shards that have no leader, without a majority; acknowledged writes may be lost",
     ),
     Route(
         "/setloglevel/{level}",

@@ -42,6 +42,8 @@ class PeerMesh:
         self._links: dict[tuple[str, int, int], PeerLink] = {}
         self._orders = PeerOrders()
         self.topology: Topology | None = None
+        self.has_leads = True  # links open a second connection, for requests to a leader
+        self.on_ended: Callable[[PeerLink], None] = lambda _link: None
 
     @property
     def links(self) -> list[PeerLink]:
@@ -86,7 +88,7 @@ class PeerMesh:
             key=self._key if self._is_secured(local, node) else None,
             on_change=self._on_change,
         )
-        link.has_lead = True
+        link.has_lead, link.on_ended = self.has_leads, self.on_ended
         return link
 
     def take_order(self, key: str, value: str) -> bool:

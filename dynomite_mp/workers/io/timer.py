@@ -4,6 +4,8 @@
                             Timer -- _on_expiry()
                                                 every 100 ms, or idle_ms when nothing is: on_pressure()
 
+`on_idle` is called at each expiry while nothing is in flight.
+
 What it is not: it knows no deadline and no budget.
 """
 
@@ -21,7 +23,10 @@ PRESSURE_MS: Final = 100
 class IoTimer:
     """Stopped until start(); closed with the connections of the path."""
 
-    def __init__(self, path: RequestPath, on_pressure: Callable[[], None], idle_ms: int) -> None:
+    def __init__(
+        self, path: RequestPath, on_pressure: Callable[[], None], idle_ms: int, on_idle: Callable[[], None]
+    ) -> None:
+        self._on_idle = on_idle
         self._path = path
         self._idle_ms = idle_ms
         self._on_pressure = on_pressure
@@ -47,6 +52,8 @@ class IoTimer:
     def _on_expiry(self) -> None:
         if self._is_ticking:
             self._is_ticking = self._path.tick()
+        else:
+            self._on_idle()
         now_s = time.monotonic()
         if now_s >= self._next_pressure_s:
             self._next_pressure_s = now_s + (PRESSURE_MS - TICK_MS / 2) / 1000  # expirations are late, never early

@@ -13,6 +13,7 @@ import math
 from dataclasses import replace
 from typing import Any
 
+from dynomite_mp.cluster.log.surroundings import HEARTBEATS
 from dynomite_mp.cluster.places import place_of
 from dynomite_mp.cluster.route import RouteTable
 from dynomite_mp.cluster.topology import Topology
@@ -36,6 +37,7 @@ from dynomite_mp.workers.io.datastore_link import DatastoreLink
 from dynomite_mp.workers.io.doors import Doors
 from dynomite_mp.workers.io.gauges import IoGauges
 from dynomite_mp.workers.io.hearing import Hearing
+from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.path.replication_ring import RemoteLane
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.path.shard_link import ShardLink
@@ -76,7 +78,8 @@ class IoWorker(Worker):
             listen=str(config.listen), worker_index=context.index, worker_count=config.io_workers,
             topology=self._topology_answer, databases=config.databases,
         )  # fmt: skip
-        topology = self._view.topology
+        self._log = WorkerLog(context, self.proxies.replication, lambda service: self._desk.serve_log(service))
+        topology = self._log.known(self._view.topology)
         self._path = RequestPath(
             self._schedule_turn,
             lambda: self._timer.start_ticking(),
@@ -88,7 +91,8 @@ class IoWorker(Worker):
             datastore_connections=config.datastore_connections,
             data_store=config.data_store,
         )
-        self._timer = IoTimer(self._path, self._relieve_pressure, min(IDLE_MS, config.peer_silence_ms // 2))
+        idle_ms = config.peer_silence_ms // (HEARTBEATS if config.has_log else 2)
+        self._timer = IoTimer(self._path, self._relieve_pressure, max(min(IDLE_MS, idle_ms), 1), self._log.tick)
         self._spill = SpillDirectory(context.runtime_dir / "spill", config.spill_limit_bytes)
         self._said_ready = 0
         self._links: list[DatastoreLink] = []
@@ -107,18 +111,25 @@ class IoWorker(Worker):
         )
         self._skews: dict[str, float] = {}
         self._set_identity()
+        self._mesh.has_leads, self._mesh.on_ended = not config.has_log, self._log.on_link
         self._mesh.swap(topology)
         self._is_serving = self._accepts_clients = self._is_draining = self._are_older_far = False
         self._way_back = WayBack(self._path, context.port.slab, self.proxies.replication, self._open_clients)
-        self._way_back.has_others = has_replicas(topology)
-        self._path.questions.place = answer_of(place_of(topology.local).encode())
         self._wanted_keys = WantedKeys(self._path, self.proxies.replication)
         self._applied_keys = AppliedKeys(self.proxies.replication)
         self._listen_to_path()
         for sender, ring in context.port.inbound:
             if sender.role is Role.IO:
                 self._path.shards.connect(sender.index, self._shard_link(sender, ring))
-        if has_replicas(topology):
+        self._follow_topology(topology)
+
+    def _follow_topology(self, topology: Topology) -> None:
+        """Behind the mesh, which has given the data path its route table."""
+        self._path.questions.place = answer_of(place_of(topology.local).encode())
+        self._desk.reach.swap(topology)
+        self._log.swap(self._path, topology, self._mesh.links)
+        self._way_back.has_others = has_replicas(topology) and not self.config.has_log
+        if self._way_back.has_others and not self._path.has_remote_lane():
             self._open_remote_lane()
 
     def _serve_clients(self) -> None:
@@ -129,7 +140,6 @@ class IoWorker(Worker):
         self._hearing = Hearing(self._path, self._on_call, self.config.io_workers)
         desk = DESKS[self.config.data_store]
         self._desk = desk(self._path, self._sessions, self._hearing, self.config, context.datastore)
-        self._desk.reach.swap(self._view.topology)
         self._configure(self.config)
 
     def _listen_to_path(self) -> None:
@@ -200,7 +210,7 @@ class IoWorker(Worker):
         self._path.configure(
             hash_name=config.hash,
             hash_tag=config.hash_tag,
-            owns_empty_tags=config.replicate_empty_tags or config.cluster_mode is ClusterMode.SLOTS,
+            owns_empty_tags=config.owns_empty_tags,
             timeout_ms=config.timeout * self._timeout_factor,
             peer_timeout_ms=config.peer_timeout_ms(same_datacenter=True, write=True) * self._timeout_factor,
             peer_silence_ms=config.peer_silence_ms,
@@ -243,6 +253,7 @@ class IoWorker(Worker):
                 log.warning("the datastore does not answer yet; clients get an error until it does")
         else:
             self._path.fanout.set_on_demand(self._connect_datastore)
+        await self._log.start()
         self._path.shards.open()
         self._is_serving = True
         if self.context.boot > 1 or self.context.node_boot > 1:
@@ -250,7 +261,8 @@ class IoWorker(Worker):
         why = "the node has started" if self.context.boot == 1 else "an io worker has started"
         self._way_back.begin(why, Missing.EVERYTHING)
         # The sockets are that of `listen` and that of `dyn_listen`, in this order; see _open_clients.
-        self._doors.open_to_peers(self.context.sockets[1])
+        if self.context.index == 0 or not self.config.has_log:
+            self._doors.open_to_peers(self.context.sockets[1])
         if self._way_back.missing:  # soon over, mostly; and the other racks are hardly connected yet
             self._loop.call_later(FIRST_CATCH_UP_S, self._open_clients)
         else:
@@ -273,13 +285,15 @@ class IoWorker(Worker):
     async def drain(self, deadline_s: float) -> None:
         """Stop accepting, let go of clients between two requests, answer what has come, close."""
         self._is_draining = True
+        end = self._loop.time() + deadline_s
+        await self._log.leave(end)
         self._doors.close()
         self._desk.drain()
-        end = self._loop.time() + deadline_s
         self._path.answers.part()
         await self._until_no_clients(min(end, self._loop.time() + PART_S))
         self._path.answers.begin_drain()
         await self._until_no_clients(end)
+        await self._log.close(end)
         await self._mesh.settle(min(end, self._loop.time() + COPIES_S))
         self._mesh.close()
         for link in self._links:
@@ -304,6 +318,7 @@ class IoWorker(Worker):
         self._hearing.expire()
         # Who is in the cluster is the same for all io workers; the first one says it.
         links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._mesh.links))
+        links = replace(links, replicas=self._log.report())
         self.slab.post(encode(replace(links, alerts=SECURITY.alerts(), certificates=SECURITY.certificates())))
         self._tell_ready(again=True)
         self.proxies.flush()
@@ -317,6 +332,8 @@ class IoWorker(Worker):
             self._timeout_factor = int(value)
         elif key == "node_state":
             self._set_state(NodeState[str(value).upper()])
+        elif key == "election":
+            self._log.force_election()
         elif key in SETTINGS:
             self.config = replace(self.config, **{key: told(key, value)})
         else:
@@ -327,20 +344,17 @@ class IoWorker(Worker):
     def _set_state(self, state: NodeState) -> None:
         self._path.fanout.set_node_state(state)
         self._path.questions.state = answer_of(b"%d" % state)
+        self._log.set_state(state)
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:
         """Who is where, whole; the data path and its links change over in one step."""
         self._view = ClusterView.published(blob)
         self._members = self._view.members()
         self._topology_answer.take(self._view)
-        topology = self._view.topology
-        self._way_back.has_others = has_replicas(topology)
-        self._path.questions.place = answer_of(place_of(topology.local).encode())
+        topology = self._log.known(self._view.topology)
         self._mesh.swap(topology)
-        self._desk.reach.swap(topology)
+        self._follow_topology(topology)
         self._note_older()
-        if has_replicas(topology) and not self._path.has_remote_lane():
-            self._open_remote_lane()
         self.slab.set_gauge("topology_version", topology_version)
         self.slab.count("topology_swaps")
 
@@ -382,7 +396,7 @@ class IoWorker(Worker):
                 self._applied_keys.add(copy_id, key, b"the hold of this key had ended")
 
     def on_key_want(self, copy_id: int, keys: list[bytes]) -> None:
-        self._wanted_keys.want(copy_id, keys)
+        (self._log.reload if self.config.has_log else self._wanted_keys.want)(copy_id, keys)
 
     def on_key_release(self, copy_id: int) -> None:
         self._path.holds.release_keys(copy_id)
@@ -423,7 +437,7 @@ class IoWorker(Worker):
 
     def _tell_ready(self, *, again: bool) -> None:
         since_ns = self._path.turns.can_lead()
-        if again or since_ns != self._said_ready:
+        if (again or since_ns != self._said_ready) and not self.config.has_log:
             self._said_ready = since_ns
             self.proxies.replication.lead_ready(since_ns)
 
@@ -431,6 +445,7 @@ class IoWorker(Worker):
         if link.is_for_leads:
             return  # the node's other connection says whether it is there
         self._note_older()
+        self._log.on_link(link)
         count_peer_change(self.slab, link, self._mesh.links)
         self.proxies.gossip.link_state(link.node.address, link.is_up)
 

@@ -99,6 +99,8 @@ class PeerLink:
         self.times_up = 0
         self.last_error = ""
         self.lost_by_error = False
+        self.has_ended = False  # the node's machine refuses connections, so the node is not running
+        self.on_ended: Callable[[PeerLink], None] = lambda _link: None  # hears when `has_ended` changes
         self.has_lead = False  # whether it opens a second connection, for what the node is asked as a lead
         self.is_for_leads = False
         self.lead: PeerLink | None = None
@@ -268,7 +270,7 @@ class PeerLink:
         conn.takes_batches = conn.version_seen >= DNODE_VERSION_BATCHES
         conn.orders_writes = conn.version_seen >= DNODE_VERSION_ORDERS
         self._backoff_ms = BACKOFF_FIRST_MS
-        self.is_up = True
+        self.is_up, self.has_ended = True, False
         self.times_up += 1
         self.last_error = ""
         self._renew_at_s = self._loop.time() + RENEW_AGAIN_S if self._generation == SECURITY.generation else 0.0
@@ -323,8 +325,11 @@ class PeerLink:
         self.lost_by_error = bool(error)
         if self._is_closed:
             return
+        had_ended, self.has_ended = self.has_ended, error == errno.ECONNREFUSED
         if was_up:
             self._on_change(self)
+        elif had_ended != self.has_ended:
+            self.on_ended(self)
         self._retry(self._why_lost(conn, error))
 
     def _why_lost(self, conn: PeerOutConn, error: int) -> str:

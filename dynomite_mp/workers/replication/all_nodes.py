@@ -72,6 +72,7 @@ class AllNodes:
         self._racks: list[tuple[Rack, Continuum]] = []  # the own rack first, then its datacenter, then the others
         self._last_scanned: dict[frozenset[Node], Node] = {}  # for each set of replicas
         self._has_databases = False
+        self.positions: dict[Node, int] = {}  # the keys of the replication log in each node's database 0
         self._words: dict[str, Callable[[Scope, Sequence[bytes]], Awaitable[Any]]] = {
             "count": partial(self._anew, self._count),
             "keys": partial(self._anew, self._keys),
@@ -181,7 +182,14 @@ class AllNodes:
     # ---- keys
 
     async def _count(self, scope: Scope, _options: Sequence[bytes]) -> int:
-        return sum(sizes.get(scope.database, 0) for sizes in await self._ask_rack(scope, self._dialect.sizes))
+        return sum((await self._counts(scope)).values())
+
+    async def _counts(self, scope: Scope) -> dict[Node, int]:
+        nodes = await self._rack(scope)
+        sizes = await asyncio.gather(*(self._ask(node, self._dialect.sizes()) for node in nodes))
+        hidden = {} if scope.database else self.positions
+        found = zip(nodes, sizes, strict=True)
+        return {node: max(own.get(scope.database, 0) - hidden.get(node, 0), 0) for node, own in found}
 
     async def _databases(self, scope: Scope, _options: Sequence[bytes]) -> list[int]:
         """That may have keys."""
@@ -189,11 +197,14 @@ class AllNodes:
 
     async def _tallies(self, scope: Scope, _options: Sequence[bytes]) -> list[list[int]]:
         """For each database its number, its keys, those that expire, and in how many milliseconds on average."""
-        found = await self._ask_rack(scope, self._dialect.tallies)
+        nodes = await self._rack(scope)
+        found = await asyncio.gather(*(self._ask(node, self._dialect.tallies()) for node in nodes))
         rows = []
         for number in sorted({number for one in found for number in one}):
             keys, expiring, left_ms = map(sum, zip(*(one[number] for one in found if number in one), strict=True))
-            rows.append([number, keys, expiring, left_ms // max(expiring, 1)])
+            keys -= 0 if number else sum(self.positions.get(node, 0) for node in nodes)
+            if keys > 0:
+                rows.append([number, keys, expiring, left_ms // max(expiring, 1)])
         return rows
 
     async def _keys(self, scope: Scope, options: Sequence[bytes]) -> Sequence[bytes]:
@@ -206,12 +217,10 @@ class AllNodes:
 
     async def _any_key(self, scope: Scope, _options: Sequence[bytes]) -> bytes | None:
         """Of a node that has many, one comes as often as it would from one datastore."""
-        nodes = await self._rack(scope)
-        sizes = await asyncio.gather(*(self._ask(node, self._dialect.sizes()) for node in nodes))
-        counts = [one.get(scope.database, 0) for one in sizes]
-        if not any(counts):
+        counts = await self._counts(scope)
+        if not any(counts.values()):
             return None
-        (node,) = random.choices(nodes, counts)
+        (node,) = random.choices(list(counts), list(counts.values()))
         return await self._ask(node, self._dialect.any_key(scope.database))
 
     async def _page(self, scope: Scope, options: Sequence[bytes]) -> tuple[bytes, list[bytes]]:

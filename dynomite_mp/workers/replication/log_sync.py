@@ -36,13 +36,16 @@ def log_sync_of(context: WorkerContext) -> "LogSync | None":
 
 
 class LogSync:
-    """One a node. `files`: patterns, in the datastore's directory."""
+    """One a node. `files`: patterns, in that `folder` of the data directory."""
 
-    def __init__(self, data_dir: Path, files: Sequence[str], pause_s: float = PAUSE_S) -> None:
+    def __init__(
+        self, data_dir: Path, files: Sequence[str], pause_s: float = PAUSE_S, folder: str = "datastore"
+    ) -> None:
         self._pause_s = pause_s
-        self._directory = data_dir / "datastore"
+        self._directory = data_dir / folder
         self._files = files
         self._trouble = ""
+        self._synced: dict[Path, tuple[int, int]] = {}  # size and time of each file at its last sync
         self._mark = data_dir / MARK
 
     def begin(self) -> bool:
@@ -69,11 +72,14 @@ class LogSync:
 
     def sync(self) -> str:
         """What went wrong, or nothing."""
-        trouble = ""
+        trouble, before, self._synced = "", self._synced, {}
         for path in (path for pattern in self._files for path in self._directory.glob(pattern)):
             try:
                 with path.open("rb") as file:
-                    os.fdatasync(file.fileno())
+                    found = os.fstat(file.fileno())
+                    if before.get(path) != (found.st_size, found.st_mtime_ns):
+                        os.fdatasync(file.fileno())
+                    self._synced[path] = found.st_size, found.st_mtime_ns
             except FileNotFoundError:  # the datastore has just written its log anew
                 pass
             except OSError as problem:

@@ -20,6 +20,7 @@ from typing import Any
 
 import msgpack  # type: ignore[import-untyped]
 
+from dynomite_mp.cluster.log.shards import shard_counts
 from dynomite_mp.cluster.replicas.hints import Bounds, DirtyReason
 from dynomite_mp.cluster.replicas.key_sources import Sources
 from dynomite_mp.cluster.topology import Topology
@@ -57,7 +58,7 @@ from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.hint_lane import now_ms
 from dynomite_mp.workers.replication.key_copies.copies import KeyCopies
 from dynomite_mp.workers.replication.leader_handover import Leadership
-from dynomite_mp.workers.replication.log_sync import log_sync_of
+from dynomite_mp.workers.replication.log_sync import LogSync, log_sync_of
 from dynomite_mp.workers.replication.relay import Relay
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 from dynomite_mp.workers.replication.repair.unfinished_keys import UnfinishedKeys
@@ -125,13 +126,26 @@ class ReplicationWorker(Worker):
         self._arrivals = Arrivals(self.calls, self._reached_ms)
         self._far_c: set[str] = set()  # addresses of C nodes of other datacenters, since they were connected last
         self._store = StoreClient(context.datastore, context.dialect)
+        self._is_in_sync = False  # the replicas of the replication log, as the io worker says
         self._meet_all_nodes()
         self._place = KnownPlace(self.calls, has_gossip=config.enable_gossip, most_ms=config.catch_up_max_ms)
         self.returning = self._way_back()
-        self.repairs = Repairs(context, self.calls, self.copies, self.hints, self.warm_up.is_whole, self._lagging)
+        self.repairs = Repairs(context, self.calls, self.copies, self.hints, self._is_whole, self._lagging)
+        if config.has_log:
+            self.repairs.mend_by(self._from_leads.fetch)
         journals = context.port.journals
         self._unfinished = UnfinishedKeys(journals, lambda: chain(self.copies.left(), self.repairs.doubted))
         self._answers: set[asyncio.Task[None]] = set()
+
+    @property
+    def _is_out_of_sync(self) -> bool:
+        return self.config.has_log and bool(self._replicas) and not self._is_in_sync
+
+    def _is_whole(self, identity: bytes) -> bool:
+        return not self._is_out_of_sync if self.config.has_log else self.warm_up.is_whole(identity)
+
+    def on_log_state(self, is_in_sync: bool) -> None:
+        self._is_in_sync = is_in_sync
 
     def _meet_all_nodes(self) -> None:
         self._roll_call = RollCall(self.calls)
@@ -139,7 +153,7 @@ class ReplicationWorker(Worker):
         self._all_nodes = AllNodes(
             self.calls,
             lambda: StoreClient(self.context.datastore, self.context.dialect),
-            lambda: self.returning.is_returning,
+            lambda: self.returning.is_returning or self._is_out_of_sync,
         )
 
     def _missed_writes(self) -> HintLanes:
@@ -204,25 +218,33 @@ class ReplicationWorker(Worker):
         self._loop.add_reader(self._path.fd, self._path.turn)
         self.calls.start()
         self._swap(configured_topology(self.config))
-        if self.context.boot > 1:
-            self.returning.take_over()
-            self.repairs.doubted.want_all(self._unfinished.take_over())
-        self._leadership.start()
-        self.hints.start()
-        self._syncs.append(self._loop.create_task(self._sync_hints()))
+        if self.config.has_log:
+            files = LogSync(self.context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
+            self._syncs.append(self._loop.create_task(files.run()))
+        else:
+            if self.context.boot > 1:
+                self.returning.take_over()
+                self.repairs.doubted.want_all(self._unfinished.take_over())
+            self._leadership.start()
+            self.hints.start()
+            self._syncs.append(self._loop.create_task(self._sync_hints()))
         if self._log_sync is not None:
             self._syncs.append(self._loop.create_task(self._log_sync.run()))
         self._doubt_datastore()
 
     def _doubt_datastore(self) -> None:
         """After a failure of the machine, once there are replicas to compare it with."""
-        if self._log_sync is not None and self._replicas and self._log_sync.begin():
+        if self._log_sync is not None and self._replicas and not self.config.has_log and self._log_sync.begin():
             self.hints.lane(self.calls.local_address).log.mark_dirty(DirtyReason.MACHINE, now_ms())
+
+    @property
+    def _sync_pause_s(self) -> float:
+        return max(SYNC_MIN_S, self.config.hint_sync_ms / 1000)
 
     async def _sync_hints(self) -> None:
         """At most hint_sync_ms of hints are lost with the machine."""
         while True:
-            await asyncio.sleep(max(SYNC_MIN_S, self.config.hint_sync_ms / 1000))
+            await asyncio.sleep(self._sync_pause_s)
             await self.hints.sync()
 
     async def drain(self, deadline_s: float) -> None:
@@ -404,6 +426,7 @@ class ReplicationWorker(Worker):
 
     def _swap(self, topology: Topology) -> None:
         self._all_nodes.swap(topology)
+        self._all_nodes.positions = shard_counts(topology.local_dc) if self.config.has_log else {}
         self._roll_call.swap(topology)
         self._relay.swap(topology)
         self._mesh.swap(topology)

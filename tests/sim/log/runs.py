@@ -104,7 +104,8 @@ def differences(world):
         for key in sorted({key for own in contents.values() for key in own}):
             values = [own.get(key, (None, None)) for own in contents.values()]
             deadlines = [deadline or 0 for _, deadline in values]
-            if any(value != values[0][0] for value, _ in values) or max(deadlines) - min(deadlines) > DEADLINE_TOLERANCE_MS:
+            is_apart = max(deadlines) - min(deadlines) > DEADLINE_TOLERANCE_MS
+            if is_apart or any(value != values[0][0] for value, _ in values):
                 found.append(f"replicas differ in {key!r}: {dict(zip(contents, values, strict=True))}")
     return found
 
@@ -304,9 +305,8 @@ class Run:
 
     def _recover(self):
         def has_recovered():
-            replicas = [
-                (machine, replica) for machine in self.world.machines.values() for replica in machine.node.replicas.values()
-            ]
+            machines = self.world.machines.values()
+            replicas = [(machine, replica) for machine in machines for replica in machine.node.replicas.values()]
             return all(
                 machine.readable.get(one.shard.name) and one.copy.ballot.remembers and not one.copy.ballot.unmerged_from
                 and one.status().leader

@@ -28,6 +28,7 @@ class Store:
     def __init__(self):
         self.keys = Keys()
         self.evicts = False
+        self.touched = []
         self._versions = {}
 
     def snapshot(self):
@@ -71,6 +72,9 @@ class Store:
         keys.now_ms = now_ms
         if name == b"PING":
             return b"+PONG\r\n"
+        if name == b"TOUCH":
+            self.touched.append(words[1])
+            return number(int(keys.get(words[1]) is not None))
         if name == b"INFO":
             return bulk(b"#\r\nmaxmemory:9\r\nmaxmemory_policy:allkeys-lru\r\n" if self.evicts else b"#\r\n")
         if name == b"SCAN":

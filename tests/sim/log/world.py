@@ -144,7 +144,7 @@ class World:
             keys = self.machines[member].store.keys
             keys.now_ms = (UNIX_START_US + self.now_us) // 1000
             own = [key for key in list(keys.values) if not key.startswith(RESERVED) and self.shard_index(key) == index]
-            found[member] = {key: (value, keys.expiries.get(key)) for key in own if (value := keys.get(key)) is not None}
+            found[member] = {key: (keys.get(key), keys.expiries.get(key)) for key in own if keys.get(key) is not None}
         return found
 
     def is_settled(self):

@@ -20,6 +20,7 @@ EXAMPLES = {
     messages.REPLICA_REPLY: (1, 2, 3, b"+OK\r\n"),
     messages.PEER_CALL: (7, "127.0.0.2:40000", b"\x91\xa4ping"),
     messages.LEAD_READY: (2**63,),
+    messages.LOG_STATE: (True,),
     messages.LEAD_DOUBT: ("127.0.0.2:8101",),
     messages.LEADING: (3, "127.0.0.2:8101", True),
     messages.LEADING_SEEN: (3, False),

@@ -25,12 +25,14 @@ from dynomite_mp.proto.log.entries import (
     OVERWRITE,
     RELOAD,
     REPLAY,
+    RESERVED,
     Write,
 )
 from dynomite_mp.proto.redis import script_notes, script_rights, units
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import named, unaddressed
 from dynomite_mp.proto.redis.expiry import absolute
+from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.log.transactions import EXEC, MULTI, Full, Rejected, Step, Transactions, force, trouble
 from dynomite_mp.proto.redis.log.writes import Words, keys_of, row_of, split_name, writes_of
 from dynomite_mp.proto.redis.refusals import BECAUSE, fate
@@ -68,6 +70,7 @@ class Plan:
     how: bytes = b""
     watch: bytes = b""
     writes: Sequence[Write] = ()
+    refusal: bytes = b""
 
 
 @dataclass(slots=True)
@@ -142,6 +145,8 @@ class RedisExecutor:
         if row is None or row.access != "write":
             asked = request(b"TYPE", words[1]) if row and row.name == "dyno:await" else bare
             return Work(False, (), Plan(database, [asked]), len(bare), protocol)
+        if RESERVED in bare and any(key.startswith(RESERVED) for key in frame_keys(command).keys):
+            return Work(False, (), Plan(database, [], refusal=error_line("reserved_key")), len(bare))
         if row.name == "dyno:unit":
             return self._prepare_unit(database, words, len(bare), protocol, now_ms)
         keys = keys_of(row, words, bare, database)
@@ -240,7 +245,7 @@ class RedisExecutor:
             work.writes = [write for write in plan.writes if write[0] == CANCELLED]
             return [(write[1], write[3]) for write in plan.writes if write[3]]
         if not plan.commands:
-            work.reply = array_of([])
+            work.reply = plan.refusal or array_of([])
         return [(plan.database, command) for command in plan.commands]
 
     @staticmethod

@@ -66,6 +66,10 @@ class RedisStore:
     def pause(self) -> Job[None]:
         return self._transactions.pause()
 
+    def touch(self, keys: Iterable[bytes]) -> Job[None]:
+        steps = [(database, request(b"TOUCH", key)) for database, key in map(split_name, keys)]
+        yield from self._transactions.one_by_one(steps)
+
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
         (expiretime,) = yield Exchange(request(b"PEXPIRETIME", RESERVED), 1)

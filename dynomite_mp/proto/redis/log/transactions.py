@@ -145,7 +145,7 @@ class Transactions:
 
 def force(commands: Sequence[bytes]) -> bytes:
     """One command that runs these although the datastore is full. Its reply is the array of theirs."""
-    arguments = [word for words in map(words_in, commands) for word in (len(words), *words)]
+    arguments = [word for words in map(words_in, commands) for word in (b"%d" % len(words), *words)]
     return request(b"EVAL", FORCE, 1, UNUSED_KEY, *arguments)
 
 

@@ -8,9 +8,10 @@
 The rules are those of proto.redis.effects. This module adds what the log needs to check and to merge a write.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
-from dynomite_mp.proto.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, Write
+from dynomite_mp.proto.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
 from dynomite_mp.proto.redis import blocking, group_claims
 from dynomite_mp.proto.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.proto.redis.databases import NAME_MARK, named, unaddressed
@@ -85,7 +86,8 @@ def writes_of(database: int, row: Command, words: Words, command: bytes, reply: 
         return writes_of(database, row_of(words) or row, words, request(*words), reply)
     if name == "xreadgroup" and group_claims.has_claim(words):
         steps = [(list(step), said) for step, said in group_claims.steps_of(words, reply)]
-        return [one for step, said in steps for one in writes_of(database, row_of(step) or row, step, request(*step), said)]
+        each = (writes_of(database, row_of(step) or row, step, request(*step), said) for step, said in steps)
+        return [one for writes in each for one in writes]
     if row.replicate == "effect:keys" or name in AS_THEY_ARE:
         return _as_it_is(database, row, words, command)
     if name in ("lmove", "rpoplpush", "smove") and (parts := moved(command, reply)) is not None:
@@ -135,8 +137,14 @@ class RedisCommands:
     def error(self, name: str) -> bytes:
         return error_line(name)
 
+    def forget(self, shards: Sequence[str]) -> bytes:
+        return request(b"UNLINK", *(RESERVED + shard.encode() for shard in shards))
+
+    def keys_of(self, command: bytes) -> Sequence[bytes]:
+        return frame_keys(command).keys
+
     def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
-        if len(command) > BLIND_BYTES_MOST:
+        if len(command) > BLIND_BYTES_MOST or RESERVED in command:
             return None
         database, bare = unaddressed(absolute(command, now_ms))
         words = words_in(bare)

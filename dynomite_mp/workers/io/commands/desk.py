@@ -44,6 +44,7 @@ from dynomite_mp.workers.io.commands.tracking import TrackedClients
 from dynomite_mp.workers.io.commands.transactions import Transactions
 from dynomite_mp.workers.io.commands.watches import Watches
 from dynomite_mp.workers.io.hearing import Hearing
+from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
 WRONG_ARITY: Final = b"-ERR wrong number of arguments for '%b' command\r\n"
@@ -102,6 +103,10 @@ class Desk:
         sessions.on_leaving, sessions.on_closed = self._blocked.leave, self._closed
         path.conversations.desk = self
         path.forms.connect(self._execution)
+
+    def serve_log(self, service: LogService) -> None:
+        service.on_written, service.publish = self._execution.written, self._execution.publish
+        self.reach.hearing.handlers["copies"] = service.copies
 
     def attend(self, session: Session, command_id: int, words: list[bytes]) -> Verdict:
         return self._attend(session, COMMANDS[command_id - 1], words)

@@ -96,6 +96,11 @@ class Execution:
         for place in self.awaited.pop(key, ()):
             self._reach.hearing.ask(place, "changed", key)
 
+    def written(self, keys: Sequence[bytes]) -> None:
+        """Hears from the replication log which keys this node's datastore has written."""
+        for key in self.awaited.keys() & keys if self.awaited else ():
+            self.changed(key)
+
     def changed_elsewhere(self, key: bytes) -> None:
         """One that another io worker serves."""
         self._reach.hearing.ask(OWN_NODE, "written", key)

@@ -10,7 +10,9 @@ from functools import partial
 from typing import Final
 
 from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
+from dynomite_mp.proto.log.entries import RESERVED
 from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.log.hidden import RANDOM_TRIES, without_positions
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
@@ -44,7 +46,16 @@ class Keyspace:
         return Later(self._reach.ask_all(word, session.protocol, session.database, words[1:]))
 
     async def _here(self, session: Session, words: list[bytes]) -> bytes:
-        return await self._reach.ask(session, *words)
+        reach = self._reach
+        if not reach.positions:
+            return await reach.ask(session, *words)
+        await reach.until_logged()
+        if words[0].lower() != b"randomkey":
+            return without_positions(words[0], await reach.ask(session, *words), reach.positions)
+        for _ in range(RANDOM_TRIES):
+            if RESERVED not in (reply := await reach.ask(session, *words)):
+                return reply
+        return encode_reply(None, session.protocol)
 
     async def _alone(self, session: Session, words: list[bytes]) -> bytes:
         """A write whose keys nobody is told of."""

@@ -26,6 +26,7 @@ from dynomite_mp.workers.io.commands.connection import Session, Sessions
 from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
 from dynomite_mp.workers.io.commands.replica_count import ReplicaCount
 from dynomite_mp.workers.io.hearing import Hearing
+from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
 OK, END = b"OK\r\n", b"END\r\n"
@@ -55,6 +56,9 @@ class MemcacheDesk:
             "mc:gat.long": lambda session, words: Later(self._in_lines(session, words[1], words[2:-1], words[-1])),
         }
         path.conversations.desk = self
+
+    def serve_log(self, service: LogService) -> None:
+        self.reach.hearing.handlers["copies"] = service.copies
 
     def attend(self, session: Session, _command_id: int, words: list[bytes]) -> Verdict:
         return self._handlers[words[0].decode()](session, words)

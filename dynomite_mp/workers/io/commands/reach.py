@@ -6,11 +6,12 @@ import math
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
+from dynomite_mp.cluster.log.shards import shard_counts
 from dynomite_mp.cluster.places import place_of
 from dynomite_mp.cluster.token import hash_key, tagged
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config.reading import Config
-from dynomite_mp.enums import ClusterMode
+from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis import units
 from dynomite_mp.proto.redis.commands import command_of
 from dynomite_mp.proto.redis.databases import anchor, named
@@ -25,6 +26,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 UNREAD_BYTES: Final = 32 << 20  # as client-output-buffer-limit of Redis
 ANSWER_S: Final = 12.0  # a datastore may be busy, and listen again only after seconds
+LOGGED_POLL_S: Final = 0.001
 LEAD_LOST: Final = error_line("outcome_unknown")
 
 T = TypeVar("T")
@@ -67,6 +69,8 @@ class Reach:
         self.has_one_owner = True  # in every rack
         self.nodes = 1
         self.near: list[Node] = []  # those of this datacenter
+        self.positions = 0  # the keys of the replication log in this node's datastore
+        hearing.handlers["copies"] = lambda _serial: None
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def swap(self, topology: Topology) -> None:
@@ -76,6 +80,7 @@ class Reach:
         self.has_one_owner = max(sizes) == 1
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.hearing.place = place_of(topology.local)
+        self.positions = shard_counts(topology.local_dc).get(topology.local, 0) if self.config.has_log else 0
 
     def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
         """With that client's protocol and levels."""
@@ -121,17 +126,31 @@ class Reach:
         """
         if database and self.conversations.has_older_nodes:
             return error_line("older_nodes")
+        await self.until_logged()
         name = anchor(database) if database else name
         token = None if name is None else self._token_of(name)
         reply: asyncio.Future[bytes] = self.loop.create_future()
         self.hearing.call((word, protocol, database, options, token), ANSWER_S, reply.set_result)
         return await reply or error_line("call_lost")
 
+    async def copies(self, serial: int | None) -> tuple[int | None, int]:
+        """See LogService.copies."""
+        return next(map(tuple, await self.hearing.ask(OWN_NODE, "copies", serial)), (serial, 0))
+
+    async def until_logged(self) -> None:
+        """Waits until the datastores have the overwrites that this node has acknowledged, at most for `timeout`."""
+        serial, end_s = None, self.loop.time() + self.config.timeout / 1000
+        while self.conversations.is_logged and self.loop.time() < end_s:
+            serial, copies = await self.copies(serial)
+            if copies:
+                return
+            await asyncio.sleep(LOGGED_POLL_S)
+
     def _token_of(self, name: bytes) -> int | None:
         """Return None for a key with an empty hash tag that stays at the node that was asked."""
         config = self.config
         hashed = tagged(name, config.hash_tag)
-        has_owner = hashed or not name or config.replicate_empty_tags or config.cluster_mode is ClusterMode.SLOTS
+        has_owner = hashed or not name or config.owns_empty_tags
         return hash_key(config.hash, hashed) if has_owner else None
 
     @property

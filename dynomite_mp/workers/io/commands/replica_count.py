@@ -2,13 +2,14 @@
 
 Every io worker says for which nodes it still has a write of that time, on its way or missed. A rack counts when all of
 its io workers answer and none of its nodes is named. So no write pays for a WAIT that may follow, and the number may be
-too low: it is about the writes of all clients.
+too low: it is about the writes of all clients. With the replication log, the count is that of the in-sync replicas.
 """
 
 import asyncio
 import contextlib
 import time
 from collections import Counter
+from collections.abc import AsyncIterator
 from typing import Final
 
 from dynomite_mp.cluster.places import place_of
@@ -40,15 +41,23 @@ class ReplicaCount:
             return error_line("not_an_integer")
         if timeout_ms is None or timeout_ms < 0:
             return NO_TIMEOUT if timeout_ms is None else b"-ERR timeout is negative\r\n"
-        began_ns, rest_s, count = time.monotonic_ns(), FIRST_REST_S, 0
+        rest_s, count, counts = FIRST_REST_S, 0, self._counts()
         session.is_blocked = True
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000 or None):
-                while (count := await self._count(began_ns)) < wanted and not (session.is_leaving or self._is_draining):
+                while (count := await anext(counts)) < wanted and not (session.is_leaving or self._is_draining):
                     await asyncio.sleep(rest_s)
                     rest_s = min(2 * rest_s, LONGEST_REST_S)
         session.is_blocked = False
         return b":%d\r\n" % count
+
+    async def _counts(self) -> AsyncIterator[int]:
+        began_ns, serial = time.monotonic_ns(), None
+        while self._reach.conversations.is_logged:
+            serial, copies = await self._reach.copies(serial)
+            yield max(copies - 1, 0)
+        while True:
+            yield await self._count(began_ns)
 
     async def _count(self, began_ns: int) -> int:
         said = await self._reach.hearing.ask(OWN_DATACENTER, "lagging", time.monotonic_ns() - began_ns)

@@ -145,6 +145,11 @@ class Transactions:
 
     # ---- executing
 
+    @property
+    def _sets_deadlines(self) -> bool:
+        """Whether this node's clock turns an expiry into a deadline. With the log, the leader's clock does."""
+        return not (self._reach.is_alone or self._reach.conversations.is_logged)
+
     def _multi(self, session: Session, _words: list[bytes]) -> bytes:
         if session.queued:
             return b"-ERR MULTI calls can not be nested\r\n"
@@ -166,7 +171,7 @@ class Transactions:
             return None
         if reach.config.distinct_errors:  # the reply has to be looked at
             return None
-        keys, requests = packed(queued.commands, 0 if reach.is_alone else int(time.time() * 1000)) or ((), ())
+        keys, requests = packed(queued.commands, int(time.time() * 1000) if self._sets_deadlines else 0) or ((), ())
         if len(keys) != 1 and len({conversations.group_of(named(session.database, key)) for key in keys}) != 1:
             return None
         return Instead(units.unit(keys, units.PLAIN, requests), session.end_transaction)
@@ -210,7 +215,7 @@ class Transactions:
             if names is None:
                 of_all_keys = of_all_keys or (words[0] if row.name in OF_ALL_KEYS else b"")
                 continue
-            is_as_asked = self._reach.is_alone or isinstance(row, Described) or row.resp3_shape == "script"
+            is_as_asked = not self._sets_deadlines or isinstance(row, Described) or row.resp3_shape == "script"
             pieces = [(names, asked if is_as_asked else expiry.absolute(asked, now_ms))]
             if len({self._owner_of(database, name) for name in names}) > 1:
                 if not (each := units.by_key(row, words)):

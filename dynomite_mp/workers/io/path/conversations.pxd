@@ -29,6 +29,7 @@ cdef class Conversations:
     cdef set askers                 # whose requests are under way
     cdef list prompt_askers         # while a prompt task runs up to its first wait
     cdef uint64_t busy_turn         # up to this turn tasks may wait for the event loop
+    cdef public object log          # workers.io.log.service.LogService, in the io worker that has it
     cdef public object desk
     cdef public bint has_older_nodes
     cdef public bint attends_all

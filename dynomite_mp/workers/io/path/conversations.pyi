@@ -4,6 +4,7 @@ from typing import final
 from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.desk import Desk
 from dynomite_mp.workers.io.commands.memcache_desk import MemcacheDesk
+from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 from dynomite_mp.workers.io.path.source_conn import SourceConn
 
@@ -12,6 +13,8 @@ class Conversations:
     """Requests of clients that do not simply go to the owner of their key."""
 
     desk: Desk | MemcacheDesk | None
+    log: LogService | None
+    """Only the first io worker has it."""
     has_older_nodes: bool
     """Some know no units and no databases."""
     attends_all: bool
@@ -36,6 +39,9 @@ class Conversations:
         """Equal for keys that have the same owners everywhere, and the same io worker."""
     def leads(self, key: bytes) -> bool:
         """Of a key that this node has."""
+    @property
+    def is_logged(self) -> bool:
+        """Whether the replication log serves the keys."""
     @property
     def is_first_worker(self) -> bool: ...
     def count_error(self) -> None: ...

@@ -246,7 +246,13 @@ cdef class Conversations:
     def leads(self, bytes key):
         cdef uint32_t token = 0
         self.owners.token(key, len(key), &token)
+        if self.owners.is_logged:
+            return self.log is not None and self.log.leads(key, token)
         return self.staleness.leads.may_lead(token)
+
+    @property
+    def is_logged(self):
+        return self.owners.is_logged
 
     @property
     def is_first_worker(self):
@@ -307,7 +313,7 @@ cdef class Conversations:
         return self.staleness.reads_elsewhere
 
     def is_whole(self):
-        return self.owners.node_state == NodeState.NORMAL and not (
+        return self.owners.node_state == NodeState.NORMAL and not self.owners.is_logged and not (
             self.staleness.is_catching_up or self.staleness.is_store_closed)
 
 

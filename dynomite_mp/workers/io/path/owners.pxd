@@ -28,12 +28,15 @@ cdef class Owners:
     cdef uint64_t peer_timeout_ns
     cdef uint64_t peer_silence_ns
     cdef size_t peer_bytes
+    cdef bint is_logged             # the replication log serves all keys, in the first io worker
 
     cdef inline uint32_t shard_of(self, uint32_t token) noexcept:
         # The io worker that serves a token.
         # Mixed first: short hashes (crc32 has 15 bits) must spread over the workers too.
         if self.shard_count == 1:
             return self.shard_index
+        if self.is_logged:
+            return 0
         return <uint32_t>((<uint64_t>(<uint32_t>(token * <uint32_t>0x9E3779B1)) * self.shard_count) >> 32)
 
     cdef bint token(self, const char* key, size_t n, uint32_t* token) noexcept

@@ -46,13 +46,17 @@ cdef class Placing:
             if row.key_kind != KEYS_NUMKEYS or row.is_planned:
                 return scan.error_code
             place.flags |= WITH_LOCAL_ONLY          # every datastore refuses such a count, in words of that command
+            place.is_unowned = True
             return 0
         if found == 0:
             return 0
         if not self.owners.token(p + key.off, key.len, &place.token):
+            place.is_unowned = True
             place.flags |= WITH_LOCAL_ONLY          # an empty hash tag: this node's, whatever the rack, as in C
         place.shard = self.owners.shard_of(place.token)
-        if row.access == ACCESS_WRITE and self.stamps.is_stamping:
+        if row.access == ACCESS_WRITE and self.owners.is_logged:
+            place.conflict = CONFLICT_LEAD          # a client's reads of the key wait for it, and it waits for them
+        elif row.access == ACCESS_WRITE and self.stamps.is_stamping:
             is_begun = not place.flags & (WITH_LOCAL_ONLY | WITH_FORWARD) or place.flags & WITH_LEAD
             place.key_hash = self.stamps.begin_write(p + key.off, key.len, is_begun)
             place.conflict = <uint8_t>(

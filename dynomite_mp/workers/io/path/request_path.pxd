@@ -16,6 +16,7 @@ from dynomite_mp.workers.io.path.key_holds cimport KeyHolds
 from dynomite_mp.workers.io.path.lead_turns cimport LeadTurns
 from dynomite_mp.workers.io.path.leader_commands cimport LeaderCommands
 from dynomite_mp.workers.io.path.leads cimport Leads
+from dynomite_mp.workers.io.path.log_path cimport LogPath
 from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites
 from dynomite_mp.workers.io.path.outcomes cimport Outcomes
 from dynomite_mp.workers.io.path.owners cimport Owners
@@ -64,6 +65,7 @@ cdef class RequestPath(DataPath):
     cdef readonly WriteSpread spread
     cdef readonly Outcomes outcomes
     cdef readonly Fanout fanout
+    cdef readonly LogPath log
     cdef readonly Shipping shipping
     cdef readonly LeaderCommands commands
     cdef readonly LeadTurns turns

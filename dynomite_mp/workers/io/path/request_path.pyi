@@ -15,6 +15,7 @@ from dynomite_mp.workers.io.path.key_holds import KeyHolds
 from dynomite_mp.workers.io.path.lead_turns import LeadTurns
 from dynomite_mp.workers.io.path.leader_commands import LeaderCommands
 from dynomite_mp.workers.io.path.leads import Leads
+from dynomite_mp.workers.io.path.log_path import LogPath
 from dynomite_mp.workers.io.path.missed_writes import MissedWrites
 from dynomite_mp.workers.io.path.outcomes import Outcomes
 from dynomite_mp.workers.io.path.owners import Owners
@@ -54,6 +55,7 @@ class RequestPath(DataPath):
     conversations: Conversations
     outcomes: Outcomes
     fanout: Fanout
+    log: LogPath
     shipping: Shipping
     commands: LeaderCommands
     turns: LeadTurns

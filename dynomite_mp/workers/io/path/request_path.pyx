@@ -66,6 +66,7 @@ from dynomite_mp.workers.io.path.key_holds cimport KeyHolds
 from dynomite_mp.workers.io.path.lead_turns cimport LeadTurns
 from dynomite_mp.workers.io.path.leader_commands cimport LeaderCommands
 from dynomite_mp.workers.io.path.leads cimport Leads
+from dynomite_mp.workers.io.path.log_path cimport LogPath
 from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites
 from dynomite_mp.workers.io.path.outcomes cimport Outcomes
 from dynomite_mp.workers.io.path.owners cimport Owners
@@ -106,6 +107,8 @@ cdef class PathSteps(Steps):
     """What parts ask of those behind them, handed on."""
 
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1:
+        if self.path.owners.is_logged:
+            return self.path.log.read_next(request, row, p, n, is_first)
         return self.fanout.read_next(request, row, p, n, is_first)
 
     cdef int to_node(self, Request* request, int rack, const CommandRow* row,
@@ -135,6 +138,8 @@ cdef class PathSteps(Steps):
         return self.path.from_shard(link, request, p, n)
 
     cdef int begin_anew(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
+        if self.path.owners.is_logged:
+            return self.path.log.dispatch(request, row, p, n)
         return self.fanout.dispatch(request, row, p, n)
 
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
@@ -185,6 +190,7 @@ cdef class RequestPath(DataPath):
         self.fanout = Fanout(self, self.steps, self.order, self.owners, self.answers, self.stamps, self.leads,
                              self.admission, self.missed, self.staleness, self.errands, self.spread, self.outcomes,
                              self.forms)
+        self.log = LogPath(self, self.owners, self.answers, self.fanout)
         self.shipping = Shipping(self, self.owners, self.answers, self.stamps, self.leads, self.unsure, self.missed,
                                  self.outcomes, self.fanout)
         self.commands = LeaderCommands(self, self.owners, self.answers, self.stamps, self.leads, self.unsure,
@@ -355,6 +361,8 @@ cdef class RequestPath(DataPath):
         if is_for_node(p, scan):
             if scan.argc == 3 and arg_is(p, &scan.args[1], b"key"):
                 return self.serve_key(peer, p, scan)
+            if scan.argc >= 3 and arg_is(p, &scan.args[1], b"log"):
+                return self.log.take_frame(peer, p, scan)
             return self.questions.serve(peer, p, scan)
         row = self.lookup(p, scan)
         if row == NULL:
@@ -498,6 +506,8 @@ cdef class RequestPath(DataPath):
         if not (self.owners.table.is_node_rack or request.is_local_only or row.key_kind == KEYS_NONE) and (
                 self.owners.table.owner(self.owners.table.my_rack, place.token) != self.owners.table.local_node):
             self.slab.add(self.cells.forwarded, 1)
+        if self.owners.is_logged and row.key_kind != KEYS_NONE and not place.is_unowned:
+            return self.log.dispatch(request, row, p, n)
         return self.fanout.dispatch(request, row, p, n)
 
     @cython.final
@@ -607,6 +617,10 @@ cdef class RequestPath(DataPath):
                 self.chores_ns = 0
         if self.answers.held:
             self.answers.rerun_held()
+        while self.log.is_due:
+            self.log.act()
+            if self.answers.held:                   # the log's replies may have freed them
+                self.answers.rerun_held()
         return 0
 
     cdef int after_flush_turn(self) except -1:
@@ -691,8 +705,8 @@ cdef class RequestPath(DataPath):
         if self.answers.held or self.holds.draining or self.owners.shard_count > 1:
             self.want_turn()
         self.ticking = bool(
-            self.in_flight or self.answers.held or self.holds.draining or self.lingering or self.commands.later
-            or self.commands.spreading or len(self.unsure.mends)
+            self.log.tick() or self.in_flight or self.answers.held or self.holds.draining or self.lingering
+            or self.commands.later or self.commands.spreading or len(self.unsure.mends)
             or (self.owners.remote is not None and slots_len(&self.owners.remote.waiting)))
         return self.ticking
 

@@ -84,7 +84,7 @@ cdef class Stamps:
                 self.recent.keep_highest(newest)
         else:
             self.clock.configure(skew_max_ms, shift_ms)
-        self.is_stamping = self.owners.table.racks > 1 or self.owners.table.has_remote
+        self.follow_table()
 
     cdef uint64_t begin_write(self, const char* key, size_t n, bint is_begun_here) noexcept:
         """The hash of its key, of which the table's lines are on their way. Others send again what they have begun."""
@@ -276,4 +276,5 @@ cdef class Stamps:
 
     cdef void follow_table(self) noexcept:
         """After a new topology: whether anybody needs stamps."""
-        self.is_stamping = self.recent is not None and (self.owners.table.racks > 1 or self.owners.table.has_remote)
+        self.is_stamping = self.recent is not None and not self.owners.is_logged and (
+            self.owners.table.racks > 1 or self.owners.table.has_remote)

@@ -1,7 +1,7 @@
 """Everything of a replication process that compares and mends replicas, put together; no behaviour of its own."""
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Final
 
 from dynomite_mp.cluster.token import hash_key, tagged
@@ -55,7 +55,7 @@ class Repairs:
             return hash_key(config.hash, hashed) if hashed else 0
 
         self._calls = calls
-        self._copies = copies
+        self._copy: Callable[..., Awaitable[Collection[bytes]]] = copies.on_call
         self._silent = Rests(DOUBT_S, DOUBT_MAX_S)
         self._restless = Rests(DOUBT_S, DOUBT_MAX_S)
         self.tell_compared: Callable[[list[bytes]], None] = lambda _keys: None
@@ -76,11 +76,15 @@ class Repairs:
         calls.handlers[COMPARE_VERB] = self.rounds.compare
         calls.handlers[LACKING_VERB] = self.dirty.on_lacking
 
+    def mend_by(self, reload: Callable[[Sequence[bytes]], Awaitable[Collection[bytes]]]) -> None:
+        """With the replication log, a key that differs is reloaded from its leader, whichever replicas have it."""
+        self._copy = self._calls.handlers[COPY_VERB] = lambda keys, *_: reload(keys)
+
     async def _mend(
         self, address: str, keys: Sequence[bytes], sources: Sequence[str], loses_nothing: bool
     ) -> Collection[bytes]:
         if address == OWN:
-            return await self._copies.on_call(keys, sources, "", loses_nothing)
+            return await self._copy(keys, sources, "", loses_nothing)
         args = list(keys), list(sources), "", loses_nothing
         failed = await self._calls.call(address, COPY_VERB, *args[: 4 if loses_nothing else 2], timeout_ms=MEND_MS)
         return [bytes(key) for key in failed]

@@ -1,0 +1,220 @@
+"""The files of the replication log, in `data_dir/log`.
+
+    running                    the machine's boot id while the node runs; another one at the start means a power failure
+    members                    the nodes of the datacenter, so that a restart under gossip does not shrink a majority
+    SHARD/ballot, SHARD/terms  see cluster.log.local_copy and entry_log
+    SHARD/entries-N, outbox-N  segments; N is the number of the first record
+
+A record is its length and its CRC-32, four bytes each and little-endian, and then its bytes. Appending is one write to
+the page cache, which outlives the process. The replication process syncs the segments (workers.replication.log_sync).
+"""
+
+import logging
+import os
+import struct
+import zlib
+from array import array
+from bisect import bisect_right
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+log = logging.getLogger("dynomite_mp.io")
+
+SEGMENT_BYTES: Final = 4 << 20
+HEAD: Final = struct.Struct("<II")
+BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+
+
+def log_directory(data_dir: Path) -> Path:
+    return data_dir / "log"
+
+
+@dataclass(slots=True)
+class Segment:
+    first: int
+    path: Path
+    size_bytes: int
+    ends: "array[int] | None" = None
+    """Where each record ends; read when it is first needed."""
+
+    def index(self) -> "array[int]":
+        """Up to the first record that is torn or damaged."""
+        if self.ends is None:
+            content, at, self.ends = memoryview(self.path.read_bytes()), 0, array("Q")
+            while at + HEAD.size <= len(content):
+                size, checksum = HEAD.unpack_from(content, at)
+                record = content[at + HEAD.size : at + HEAD.size + size]
+                if not size or len(record) < size or zlib.crc32(record) != checksum:
+                    break
+                at += HEAD.size + size
+                self.ends.append(at)
+        return self.ends
+
+
+class SegmentFiles:
+    """See cluster.log.ports.Records. The newest segment may be empty; its name keeps the numbering."""
+
+    def __init__(self, directory: Path, name: str, *, verifies: bool = False) -> None:
+        self._directory = directory
+        self._name = name
+        self._fd = -1
+        paths = sorted(directory.glob(f"{name}-*"))
+        self._segments = [Segment(int(path.name.rpartition("-")[2]), path, path.stat().st_size) for path in paths]
+        for at, (segment, following) in enumerate(zip(self._segments, self._segments[1:], strict=False)):
+            if verifies and segment.first + len(segment.index()) != following.first:
+                self._drop(at + 1, len(self._segments))
+                break
+        if not self._segments:
+            self._segments = [self._new_segment(1)]
+        self._reopen()
+
+    @property
+    def first(self) -> int:
+        return self._segments[0].first
+
+    def _new_segment(self, first: int) -> Segment:
+        path = self._directory / f"{self._name}-{first:020d}"
+        path.touch(0o600)
+        return Segment(first, path, 0, array("Q"))
+
+    def _reopen(self, records: int | None = None) -> None:
+        """Appends go to the newest segment from now on, behind so many of its records."""
+        newest = self._segments[-1]
+        ends = newest.index()
+        del ends[len(ends) if records is None else records :]
+        newest.size_bytes, self.last = ends[-1] if ends else 0, newest.first + len(ends) - 1
+        self.close()
+        self._fd = os.open(newest.path, os.O_RDWR | os.O_CLOEXEC)
+        os.ftruncate(self._fd, newest.size_bytes)
+
+    def _drop(self, start: int, end: int) -> None:
+        """Old segments go oldest first and new ones newest first, so that a kill leaves no gap."""
+        doomed = self._segments[start:end]
+        for segment in doomed if end < len(self._segments) else reversed(doomed):
+            segment.path.unlink(missing_ok=True)
+        del self._segments[start:end]
+
+    def append(self, records: Sequence[bytes]) -> None:
+        if self._segments[-1].size_bytes >= SEGMENT_BYTES:
+            self._segments.append(self._new_segment(self.last + 1))
+            self._reopen()
+        newest = self._segments[-1]
+        content = b"".join([part for one in records for part in (HEAD.pack(len(one), zlib.crc32(one)), one)])
+        written = 0
+        try:
+            while written < len(content):
+                written += os.pwrite(self._fd, memoryview(content)[written:], newest.size_bytes + written)
+        except OSError:
+            os.ftruncate(self._fd, newest.size_bytes)
+            raise
+        ends = newest.index()
+        for record in records:
+            newest.size_bytes += HEAD.size + len(record)
+            ends.append(newest.size_bytes)
+        self.last += len(records)
+
+    def read(self, number: int, size_bytes: int) -> list[bytes]:
+        place = bisect_right(self._segments, number, key=lambda segment: segment.first) - 1
+        segment = self._segments[place]
+        ends, at = segment.index(), number - segment.first
+        if at >= len(ends):
+            log.error("%s is damaged; the log is kept from the next segment on", segment.path)
+            self._drop(0, min(place + 1, len(self._segments) - 1))
+            return []
+        start = ends[at - 1] if at else 0
+        stop = max(at + 1, bisect_right(ends, start + size_bytes))
+        with segment.path.open("rb", buffering=0) as file:
+            content = os.pread(file.fileno(), ends[stop - 1] - start, start)
+        spans = pairwise([start, *ends[at:stop]])
+        return [content[begin - start + HEAD.size : end - start] for begin, end in spans]
+
+    def truncate(self, last: int) -> None:
+        place = max(bisect_right(self._segments, last + 1, key=lambda segment: segment.first), 1)
+        self._drop(place, len(self._segments))
+        self._reopen(last + 1 - self._segments[-1].first)
+
+    def reset(self, last: int) -> None:
+        self._drop(0, len(self._segments) - 1)
+        self._reopen(0)
+        old, path = self._segments[0].path, self._directory / f"{self._name}-{last + 1:020d}"
+        old.rename(path)
+        self._segments, self.last = [Segment(last + 1, path, 0, array("Q"))], last
+
+    def trim(self, keep_from: int, least_bytes: int, most_bytes: int) -> None:
+        size_bytes, count = sum(segment.size_bytes for segment in self._segments), 0
+        for segment, following in zip(self._segments, self._segments[1:], strict=False):
+            is_spare = following.first <= keep_from and size_bytes - segment.size_bytes >= least_bytes
+            if not (is_spare or size_bytes > most_bytes):
+                break
+            size_bytes, count = size_bytes - segment.size_bytes, count + 1
+        self._drop(0, count)
+
+    def close(self) -> None:
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+
+class ShardFiles:
+    """See cluster.log.ports.Disk."""
+
+    def __init__(self, directory: Path, *, has_crashed: bool = False) -> None:
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._directory = directory
+        self._has_crashed = has_crashed
+        self._records: dict[str, SegmentFiles] = {}
+
+    def records(self, name: str) -> SegmentFiles:
+        if name not in self._records:
+            self._records[name] = SegmentFiles(self._directory, name, verifies=self._has_crashed)
+        return self._records[name]
+
+    def load(self, name: str) -> bytes | None:
+        try:
+            return (self._directory / name).read_bytes() or None
+        except FileNotFoundError:
+            return None
+
+    def save(self, name: str, content: bytes, *, sync: bool) -> None:
+        fresh = self._directory / f"{name}.new"
+        with fresh.open("wb", buffering=0) as file:
+            file.write(content)
+            if sync:
+                os.fdatasync(file.fileno())
+        fresh.replace(self._directory / name)
+        if sync:
+            sync_path(self._directory)
+
+    def close(self) -> None:
+        for records in self._records.values():
+            records.close()
+
+
+def sync_path(path: Path) -> None:
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(fd)
+    finally:
+        os.close(fd)
+
+
+class RunningMark:
+    """Tells a power failure, which loses the page cache, from a process that was killed or stopped."""
+
+    def __init__(self, directory: Path) -> None:
+        self._files = ShardFiles(directory)
+        self._directory = directory
+        self.has_crashed = self._files.load("running") not in (None, BOOT_ID.read_bytes())
+
+    def begin(self) -> None:
+        """To be called when the replicas have taken note of `has_crashed`."""
+        self._files.save("running", BOOT_ID.read_bytes(), sync=True)
+        self.has_crashed = False
+
+    def end(self) -> None:
+        for path in self._directory.glob("*/*"):
+            sync_path(path)
+        (self._directory / "running").unlink(missing_ok=True)

@@ -1,0 +1,48 @@
+"""The nodes of the datacenter, remembered across restarts.
+
+A node that starts under gossip knows only its seeds at first. If it computed a majority from them, it could lead a
+shard alone while the other racks have a leader too. So a node that was once a member stays one.
+"""
+
+import json
+import logging
+from pathlib import Path
+from typing import Any, Final
+
+from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.workers.io.log.files import ShardFiles
+
+log = logging.getLogger("dynomite_mp.io")
+
+NAME: Final = "members"
+
+
+def with_remembered(topology: Topology, directory: Path) -> Topology:
+    """Adds the remembered nodes whose address and tokens no node of `topology` has taken."""
+    nodes = list(topology.nodes())
+    addresses = {(node.host, node.port) for node in nodes}
+    tokens = {(node.rack, token) for node in nodes if node.dc == topology.local.dc for token in node.tokens}
+    missing = [
+        Node(topology.local.dc, rack, host, port, tuple(own))
+        for rack, host, port, own in _rows(directory)
+        if (host, port) not in addresses and tokens.isdisjoint((rack, token) for token in own)
+    ]
+    return Topology.build([*nodes, *missing], topology.version) if missing else topology
+
+
+def remember(topology: Topology, directory: Path) -> None:
+    nodes = (node for rack in topology.local_dc.racks for node in rack.nodes)
+    rows = [[node.rack, node.host, node.port, list(node.tokens)] for node in nodes]
+    if rows != _rows(directory):
+        try:
+            ShardFiles(directory).save(NAME, json.dumps(rows).encode(), sync=True)
+        except OSError as failure:
+            log.error("%s cannot be written: %s; check the disk of data_dir", directory / NAME, failure.strerror)
+
+
+def _rows(directory: Path) -> list[list[Any]]:
+    try:
+        rows: list[list[Any]] = json.loads((directory / NAME).read_bytes())
+    except FileNotFoundError:
+        return []
+    return rows

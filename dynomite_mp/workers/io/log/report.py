@@ -1,0 +1,41 @@
+"""What `status` and /metrics show of the replication log: one row for each replica of each shard."""
+
+from collections.abc import Mapping
+
+from dynomite_mp.cluster.log.node import LogNode
+from dynomite_mp.ipc.bulletin import ReplicaRow
+from dynomite_mp.proto.log.messages import Contents, Status
+
+
+def replica_rows(node: LogNode, me: str, addresses: Mapping[str, str]) -> tuple[ReplicaRow, ...]:
+    """This node's own shards come first, since a board that is full leaves out the last rows."""
+    rows = []
+    skews = node.clock_skews_us()
+    for shard in sorted(node.shards, key=lambda one: me not in one.members):
+        statuses = node.statuses(shard)
+        leader = max(statuses.values(), key=lambda one: (one.term > 0, abs(one.term)), default=None)
+        leader = leader if leader is not None and leader.term else None
+        lags = {member: (entries, ms) for member, entries, ms in leader.lags} if leader else {}
+        for member in sorted(shard.members):
+            status = statuses.get(member)
+            trouble = node.replicas[shard.name].trouble if member == me else ""
+            if skew_us := skews.get(member, 0):
+                trouble = f"its clock differs from this node's by {abs(skew_us) / 1e6:.1f} s"
+            role = _role(member, status, leader)
+            epoch = status.epoch if status else 0
+            rows.append(ReplicaRow(shard.name, addresses[member], role, epoch, *lags.get(member, (0, 0)), trouble))
+    return tuple(rows)
+
+
+def _role(member: str, status: Status | None, leader: Status | None) -> str:
+    if status is None:
+        return "unreachable"
+    if status.term:
+        return "leader" if status.term > 0 else "isolated"
+    if not status.is_open:
+        return "no datastore"
+    if leader is None or leader.term < 0:
+        return "no leader"
+    if status.contents >= Contents.LOST:
+        return "full sync" if status.contents == Contents.LOST else "unknown data"
+    return "follower" if member in leader.in_sync else "catching up"

@@ -1,0 +1,310 @@
+"""The replication log in the first io worker: the Host of its LogNode, with real sockets, files and clocks.
+
+The other io workers pass every request with a key to the first one.
+"""
+
+import asyncio
+import logging
+import secrets
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from dynomite_mp.cluster.log.node import LogNode
+from dynomite_mp.cluster.log.ports import Limits
+from dynomite_mp.cluster.log.replica import Replica
+from dynomite_mp.cluster.log.shards import Shard, ShardMap, member_of, shards_of
+from dynomite_mp.cluster.token import KeysIn, hash_key, tagged
+from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.config.reading import Config
+from dynomite_mp.enums import NodeState
+from dynomite_mp.ipc.bulletin import ReplicaRow
+from dynomite_mp.proto.dnode.questions import log_request
+from dynomite_mp.proto.log.datastore import Datastore, Exchange, StoreOptions
+from dynomite_mp.proto.log.entries import RESERVED
+from dynomite_mp.store.log_stores import LOG_STORES
+from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles, log_directory
+from dynomite_mp.workers.io.log.members import remember
+from dynomite_mp.workers.io.log.report import replica_rows
+from dynomite_mp.workers.io.log.store_link import StoreLink
+from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.links.peer_link import PeerLink
+
+log = logging.getLogger("dynomite_mp.io")
+
+SKEW_MS_MOST: Final = 1000  # the default of max_clock_skew_ms is too wide for locks that expire
+POLL_S: Final = 0.002
+LEAVE_S: Final = 1.0
+RELOAD_S: Final = 20.0
+SAMPLED_READS: Final = 16
+LEADER_DIFFERS: Final = (
+    "shard %s: repair finds %d keys that differ at its leader, and a leader's values are never replaced. Restart this "
+    "node, so that another one leads, and run the repair again"
+)
+
+
+def limits_of(config: Config) -> Limits:
+    skew_ms = min(config.max_clock_skew_ms, SKEW_MS_MOST)
+    return Limits(config.peer_silence_ms, config.timeout, skew_ms, config.hint_log_bytes_max)
+
+
+class LogService:
+    """`on_readable(bool)` hears whether this node's datastore serves the reads of all its shards."""
+
+    def __init__(
+        self, context: WorkerContext, path: RequestPath, topology: Topology, on_readable: Callable[[bool], None]
+    ) -> None:
+        self._context = context
+        self._path = path
+        self._log_path = path.log
+        self._on_readable = on_readable
+        self._directory = log_directory(context.data_dir)
+        self._kind = LOG_STORES[context.config.data_store]
+        self._shift_us = context.config.debug_clock_offset_ms * 1000
+        self._part_bytes = context.config.max_value_bytes
+        self._mark = RunningMark(self._directory)
+        self._files: dict[str, ShardFiles] = {}
+        self._links: dict[str, StoreLink] = {}
+        self._readable: dict[str, bool] = {}
+        self._nodes: dict[str, int] = {}  # each member's place in the route table
+        self._racks: dict[str, int] = {}
+        self._addresses: dict[str, str] = {}
+        self._is_resting = self._is_closed = False
+        self.commands = self._kind.commands
+        self.reply = path.log.reply
+        self.on_written: Callable[[Sequence[bytes]], None] = lambda _keys: None
+        self.publish: Callable[[Sequence[Sequence[bytes]]], None] = lambda _messages: None
+        path.log.await_id = self._kind.await_id
+        path.conversations.log = self
+        self._begin(topology)
+
+    def _begin(self, topology: Topology) -> None:
+        self._note_members(topology)
+        shards = shards_of(topology.local_dc)
+        self._map = ShardMap(shards)
+        self._indexes = {shard.name: index for index, shard in enumerate(shards)}
+        self._me = member_of(topology.local)
+        self.node = LogNode(self._me, shards, self, limits_of(self._context.config), self._mark.has_crashed)
+        self._mark.begin()
+        submits = [coordinator.submit for coordinator in self.node.coordinators]
+        self._log_path.connect(self, self._map.ends, self._map.indexes, submits, self.node.outboxes.tokens)
+        self._readable = dict.fromkeys(self.node.replicas, False)
+        self._on_readable(False)
+        store = self._context.datastore
+        for name, replica in self.node.replicas.items() if store is not None else ():
+            assert store is not None
+            changed, replied = partial(self._on_datastore, replica.shard), partial(self._on_replies, replica.shard)
+            self._links[name] = StoreLink(self._path, store, self._context.dialect, changed, replied)
+
+    def _note_members(self, topology: Topology) -> None:
+        nodes = [(place, node) for place, rack in enumerate(topology.local_dc.racks) for node in rack.nodes]
+        self._nodes = {member_of(node): index for index, (_, node) in enumerate(nodes)}
+        self._racks = {member_of(node): rack for rack, node in nodes}
+        self._addresses = {member_of(node): node.address for _, node in nodes}
+        if self._context.config.enable_gossip:
+            remember(topology, self._directory)
+
+    def swap(self, topology: Topology, links: Sequence[PeerLink]) -> None:
+        """Takes a new topology into use. The replicas start anew from their files if a shard has changed."""
+        if shards_of(topology.local_dc) != list(self.node.shards):
+            log.warning("the racks or tokens have changed; the replicas of this node start anew")
+            self._close()
+            self._begin(topology)
+            self.set_resting(self._is_resting)
+        self._note_members(topology)
+        for coordinator, shard in zip(self.node.coordinators, self.node.shards, strict=True):
+            self.allow_reads(shard, coordinator.in_sync)
+        for link in links:
+            self.on_link(link)
+
+    def _close(self) -> None:
+        for coordinator in self.node.coordinators:
+            coordinator.close()
+        for link in self._links.values():
+            link.close()
+        for files in self._files.values():
+            files.close()
+        self._links, self._files = {}, {}
+
+    async def leave(self, end_s: float) -> None:
+        """Hands over the shards that this node leads."""
+        for replica in self.node.replicas.values():
+            replica.is_leaving = True
+        self._note_order()
+        end_s = min(end_s, asyncio.get_running_loop().time() + LEAVE_S)
+        await self._until(lambda: not any(one.status().term for one in self.node.replicas.values()), end_s)
+
+    async def close(self, end_s: float) -> None:
+        end_s = min(end_s, asyncio.get_running_loop().time() + LEAVE_S)
+        await self._until(lambda: all(one.is_idle or not one.leader for one in self.node.coordinators), end_s)
+        self._is_closed = True
+        self._close()
+        self._mark.end()
+
+    async def _until(self, condition: Callable[[], bool], end_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        while not condition() and loop.time() < end_s:
+            await asyncio.sleep(POLL_S)
+
+    # ---- events
+
+    def on_link(self, link: PeerLink) -> None:
+        if link.index == 0 and not link.is_for_leads:
+            self.node.on_link(member_of(link.node), link.is_up and link.is_ours, has_ended=link.has_ended)
+            self._log_path.wake()
+
+    def on_frame(self, frame: bytes) -> None:
+        if not self._is_closed:
+            self.node.on_frame(frame)
+
+    def _on_datastore(self, shard: Shard, is_up: bool) -> None:
+        self.node.on_datastore(shard, is_up)
+        self._log_path.wake()
+
+    def _on_replies(self, shard: Shard, replies: list[bytes]) -> None:
+        self._log_path.is_due = True
+        self.node.on_datastore_replies(shard, replies)
+
+    def flush(self) -> bool:
+        """Returns whether it needs ticks every few milliseconds."""
+        if self._is_closed:
+            return False
+        self.node.flush()
+        return self.node.is_busy
+
+    def tick(self) -> bool:
+        if self._is_closed:
+            return False
+        self.node.tick()
+        self._log_path.wake()
+        return self.node.is_busy
+
+    def set_state(self, state: NodeState) -> None:
+        self.set_resting(state in (NodeState.STANDBY, NodeState.WRITES_ONLY))
+
+    def set_resting(self, is_resting: bool) -> None:
+        self._is_resting = is_resting
+        for replica in self.node.replicas.values():
+            replica.is_resting = is_resting
+        self._note_order()
+
+    def force_election(self) -> None:
+        for replica in self.node.replicas.values():
+            replica.is_forced = not replica.status().leader
+        self._note_order()
+
+    def _note_order(self) -> None:
+        self.node.note_order()
+        self._log_path.wake()
+
+    def note_read(self, index: int, command: bytes) -> None:
+        """One of a sample of the reads that a single replica answers."""
+        self.node.note_read(self.node.shards[index], self.commands.keys_of(command))
+
+    # ---- what the io worker asks
+
+    def leads(self, key: bytes, token: int) -> bool:
+        shard = self.node.shards[self._map.index_of(token)]
+        return not key.startswith(RESERVED) and self.node.coordinators[self._indexes[shard.name]].leader == self._me
+
+    def copies(self, serial: int | None) -> tuple[int, int]:
+        """How many racks have every write that this node had acknowledged when it returned `serial`, or has now.
+
+        Returns the serial number to ask with again, and that count."""
+        outboxes, coordinators = self.node.outboxes, self.node.coordinators
+        serial = outboxes.serial if serial is None else serial
+        return serial, min(len(one.in_sync) for one in coordinators) if outboxes.is_confirmed(serial) else 0
+
+    async def reload(self, keys: Sequence[bytes]) -> list[bytes]:
+        """Replaces this node's values by the leaders'. Returns the keys for which that has failed, such as those that
+        this node leads."""
+        owned, failed = self._by_replica(keys)
+        for replica, own in list(owned.items()):
+            if replica.status().term:
+                failed += owned.pop(replica)
+                log.error(LEADER_DIFFERS, replica.shard.name, len(own))
+            else:
+                replica.reload(own)
+        self._log_path.wake()
+        end_s = asyncio.get_running_loop().time() + RELOAD_S
+        await self._until(lambda: all(one.has_reloaded(own) for one, own in owned.items()), end_s)
+        return failed + [key for one, own in owned.items() if not one.has_reloaded(own) for key in own]
+
+    def _by_replica(self, keys: Sequence[bytes]) -> tuple[dict[Replica, list[bytes]], list[bytes]]:
+        """The keys of each replica at this node, and the others."""
+        config = self._context.config
+        owned: dict[Replica, list[bytes]] = {}
+        others: list[bytes] = []
+        for key in keys:
+            shard = self.node.shards[self._map.index_of(hash_key(config.hash, tagged(key, config.hash_tag)))]
+            replica = self.node.replicas.get(shard.name)
+            (others if replica is None else owned.setdefault(replica, [])).append(key)
+        return owned, others
+
+    def rows(self) -> tuple[ReplicaRow, ...]:
+        evicts = any(replica.copy.datastore.evicts for replica in self.node.replicas.values())
+        self._log_path.sample_mask = SAMPLED_READS - 1 if evicts else 2**64 - 1
+        self._context.port.slab.set_gauge("log_outbox_writes", sum(one.outbox_writes for one in self.node.coordinators))
+        self._on_readable(all(self._readable.values()))
+        return replica_rows(self.node, self._me, self._addresses)
+
+    # ---- cluster.log.ports.Host
+
+    def monotonic_us(self) -> int:
+        return time.monotonic_ns() // 1000
+
+    def wall_us(self) -> int:
+        return time.time_ns() // 1000 + self._shift_us
+
+    def nonce(self) -> int:
+        return (1 << 40) + secrets.randbits(61)
+
+    def disk(self, shard: Shard) -> ShardFiles:
+        if shard.name not in self._files:
+            self._files[shard.name] = ShardFiles(self._directory / shard.name, has_crashed=self._mark.has_crashed)
+        return self._files[shard.name]
+
+    def datastore(self, shard: Shard) -> Datastore:
+        config, store = self._context.config, self._context.datastore
+        in_ranges = KeysIn(config.hash, config.hash_tag, shard.ranges)
+        user, password = (store.user, store.password) if store else (None, None)
+        secret = secrets.token_hex(16).encode()
+        options = StoreOptions(config.databases, config.stray_script_keys, user, password, secret)
+        return self._kind.datastore(shard.name, lambda key: in_ranges(key) and _has_owner(config, key), options)
+
+    def exchange(self, shard: Shard, exchange: Exchange) -> None:
+        self._links[shard.name].exchange(exchange)
+
+    def send(self, member: str, frame: bytes) -> None:
+        self._log_path.send(self._nodes[member], log_request(frame, self._part_bytes))
+
+    def allow_reads(self, shard: Shard, members: Sequence[str]) -> None:
+        racks = sum(1 << self._racks[member] for member in members if self._racks.get(member, 64) < 64)
+        self._log_path.allow_reads(self._indexes[shard.name], racks)
+
+    def serve_reads(self, shard: Shard, is_readable: bool) -> None:
+        self._readable[shard.name] = is_readable
+        self._log_path.serve_reads(self._indexes[shard.name], is_readable)
+        self._on_readable(all(self._readable.values()))
+
+    def on_strays(self, keys: Sequence[bytes]) -> None:
+        config = self._context.config
+        owned, others = self._by_replica([key for key in keys if _has_owner(config, key)])
+        for replica, own in owned.items():
+            replica.reload(own)
+        if others:
+            next(iter(self.node.replicas.values())).remove(others)
+
+    def count(self, name: str, amount: int = 1) -> None:
+        self._context.port.slab.count(name, amount)
+
+
+def _has_owner(config: Config, key: bytes) -> bool:
+    """A key with an empty hash tag stays at the node that was asked, outside the log."""
+    return bool(config.owns_empty_tags or not key or tagged(key, config.hash_tag))
+
+
+def leave_log_to_first_worker(path: RequestPath) -> None:
+    path.log.connect(None, [2**32 - 1], [0], [], {})

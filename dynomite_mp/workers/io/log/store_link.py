@@ -1,0 +1,94 @@
+"""One replica's connection to the datastore, made again after every loss."""
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+from typing import Final
+
+from dynomite_mp.proto.log.datastore import Exchange
+from dynomite_mp.store.dialect import Dialect
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.path.log_path import ExchangeConn
+from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.links import dialling
+from dynomite_mp.workers.links.security import SECURITY
+
+log = logging.getLogger("dynomite_mp.io")
+
+AGAIN_S: Final = 0.05
+STEADY_S: Final = 1.0  # a connection that has lasted so long is made anew at once
+
+
+class StoreLink:
+    """`on_change(is_up)` hears of the connection, and `on_replies` gets the replies of each exchange."""
+
+    def __init__(
+        self,
+        path: RequestPath,
+        store: DatastoreAddress,
+        dialect: Dialect,
+        on_change: Callable[[bool], None],
+        on_replies: Callable[[list[bytes]], None],
+    ) -> None:
+        self._path = path
+        self._store = store
+        self._dialect = dialect
+        self._on_change = on_change
+        self._on_replies = on_replies
+        self._loop = asyncio.get_running_loop()
+        self._conn: ExchangeConn | None = None
+        self._up_since_s: float | None = None
+        self._is_closed = False
+        self._connecting: asyncio.Task[None] | None = None
+        self._start()
+
+    def exchange(self, exchange: Exchange) -> None:
+        assert self._conn is not None
+        self._conn.exchange(*exchange)
+
+    def close(self) -> None:
+        self._is_closed = True
+        if self._conn is not None:
+            self._conn.close()
+
+    def _start(self) -> None:
+        if not self._is_closed:
+            self._connecting = self._loop.create_task(self._connect())
+
+    async def _connect(self) -> None:
+        try:
+            sock = await dialling.dial(self._loop, self._store.address)
+        except OSError as failure:  # the io worker's own link to the datastore reports it
+            log.debug("the log cannot connect to the datastore: %s", failure)
+            self._loop.call_later(AGAIN_S, self._start)
+            return
+        if self._is_closed:
+            sock.close()
+            return
+        self._conn = ExchangeConn(self._path, self)
+        self._conn.open(sock, SECURITY.to_datastore())
+
+    # ---- called by ExchangeConn
+
+    def on_connected(self, conn: ExchangeConn) -> None:
+        login = self._dialect.login(self._store.user, self._store.password)
+        conn.exchange(login + self._dialect.ping, 2 if login else 1)
+
+    def on_replies(self, replies: list[bytes]) -> None:
+        if self._up_since_s is not None:
+            self._on_replies(replies)
+        elif any(map(self._dialect.refusal, replies)):  # it is loading, or refuses the password
+            assert self._conn is not None
+            self._conn.close()
+        else:
+            self._up_since_s = self._loop.time()
+            self._on_change(True)
+
+    def on_lost(self, _conn: ExchangeConn, error: int) -> None:
+        log.debug("the log's connection to the datastore has ended: %s", os.strerror(error) if error else "closed")
+        up_since_s, self._up_since_s, self._conn = self._up_since_s, None, None
+        if up_since_s is not None and not self._is_closed:
+            self._on_change(False)
+        is_steady = up_since_s is not None and self._loop.time() > up_since_s + STEADY_S
+        self._loop.call_later(0 if is_steady else AGAIN_S, self._start)

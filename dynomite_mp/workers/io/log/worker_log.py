@@ -1,0 +1,113 @@
+"""What every io worker does about the replication log, whether or not it runs one.
+
+The log starts when the datacenter has replicas, which under gossip may be long after the node has started. Only the
+first io worker runs it; the others pass their requests to that one.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, Final
+
+from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.enums import NodeState
+from dynomite_mp.ipc.bulletin import ReplicaRow
+from dynomite_mp.ipc.proxies import ReplicationProxy
+from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.io.log.files import log_directory
+from dynomite_mp.workers.io.log.leaving import forget_log
+from dynomite_mp.workers.io.log.members import with_remembered
+from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker
+from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.links.peer_link import PeerLink
+
+FORGET_S: Final = 2.0  # the node starts although its datastore does not answer
+
+
+class WorkerLog:
+    """`on_start` gets the service when this worker starts to run the log."""
+
+    def __init__(
+        self, context: WorkerContext, replication: ReplicationProxy, on_start: Callable[[LogService], None]
+    ) -> None:
+        self._context = context
+        self._replication = replication
+        self._on_start = on_start
+        self._directory = log_directory(context.data_dir)
+        self._service: LogService | None = None
+        self._state = NodeState.NORMAL
+        self._is_in_sync = False
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def known(self, topology: Topology) -> Topology:
+        """The topology, with the members that gossip has not found again since the start."""
+        config = self._context.config
+        return with_remembered(topology, self._directory) if config.has_log and config.enable_gossip else topology
+
+    def swap(self, path: RequestPath, topology: Topology, links: Sequence[PeerLink]) -> None:
+        """To be called when the data path has the route table of that topology."""
+        if self._service is None and self._context.config.has_log and len(topology.local_dc.racks) > 1:
+            if self._context.index:
+                leave_log_to_first_worker(path)
+                return
+            self._service = LogService(self._context, path, topology, self._on_readable)
+            self._service.set_state(self._state)
+            self._on_start(self._service)
+        if self._service is not None:
+            self._service.swap(topology, links)
+
+    async def start(self) -> None:
+        if self._context.index == 0 and self._service is None and self._directory.exists():
+            await asyncio.wait([self._spawn(forget_log(self._context, self._directory))], timeout=FORGET_S)
+
+    async def leave(self, end_s: float) -> None:
+        if self._service is not None:
+            await self._service.leave(end_s)
+
+    async def close(self, end_s: float) -> None:
+        if self._service is not None:
+            await self._service.close(end_s)
+
+    def tick(self) -> None:
+        """To be called while nothing is in flight; otherwise the data path does it."""
+        if self._service is not None:
+            self._service.tick()
+
+    def on_link(self, link: PeerLink) -> None:
+        if self._service is not None:
+            self._service.on_link(link)
+
+    def set_state(self, state: NodeState) -> None:
+        self._state = state
+        if self._service is not None:
+            self._service.set_state(state)
+
+    def force_election(self) -> None:
+        if self._service is not None:
+            self._service.force_election()
+
+    def reload(self, copy_id: int, keys: list[bytes]) -> None:
+        """A repair has found that this node's values of these keys differ."""
+
+        async def reload() -> None:
+            self._replication.key_came(copy_id, await self._service.reload(keys) if self._service else [])
+
+        self._spawn(reload())
+
+    def report(self) -> tuple[ReplicaRow, ...]:
+        """To be called once a second."""
+        if self._service is None:
+            return ()
+        self._replication.log_state(self._is_in_sync)  # that process may have been restarted
+        return self._service.rows()
+
+    def _on_readable(self, is_readable: bool) -> None:
+        if is_readable != self._is_in_sync:
+            self._is_in_sync = is_readable
+            self._replication.log_state(is_readable)
+        self._context.port.slab.set_gauge("catching_up", not is_readable)
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task

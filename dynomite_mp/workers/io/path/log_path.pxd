@@ -1,0 +1,59 @@
+# The face of log_path.pyx: requests on their way to the replication log, and reads that need not pass it.
+cimport cython
+from libc.stdint cimport uint32_t, uint64_t
+
+from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.proto.frames cimport ReplyScan, RequestScan
+from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.fanout cimport Fanout
+from dynomite_mp.workers.io.path.owners cimport Owners
+from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
+from dynomite_mp.workers.links.hooks cimport DataPath
+from dynomite_mp.workers.links.request cimport Request
+from dynomite_mp.workers.links.target_conn cimport TargetConn
+
+
+cdef struct ShardReads:
+    uint64_t racks                  # whose replicas this node may read from
+    bint is_served                  # this node's datastore answers reads
+
+
+@cython.final
+cdef class LogPath:
+    cdef DataPath path
+    cdef Owners owners
+    cdef Answers answers
+    cdef Fanout fanout
+    cdef object service             # None in an io worker that leaves the log to the first one
+    cdef list submits               # Coordinator.submit, by shard
+    cdef dict outbox                # Outboxes.tokens
+    cdef uint32_t* ends             # the last token of each range, ascending
+    cdef uint32_t* shards           # the shard of each range
+    cdef size_t ranges
+    cdef ShardReads* reads          # by shard
+    cdef list unflushed             # peers whose frames have been answered, but not sent the answer
+    cdef uint64_t reads_seen
+    cdef public uint64_t sample_mask  # one of so many + 1 reads is told to the service
+    cdef public uint32_t await_id   # the command that asks a replica to report a key's next write
+    cdef public bint is_due         # the log has events that it has not acted on
+
+    cdef uint32_t shard_of(self, uint32_t token) noexcept
+    cdef int dispatch(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
+    cdef int serve_peer(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
+    cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
+    cdef int submit(self, Request* request, const char* p, size_t n) except -1
+    cdef int take_frame(self, PeerInConn peer, const char* p, RequestScan* scan) except -1
+    cdef int act(self) except -1
+    cdef bint tick(self) except -1
+
+
+@cython.final
+cdef class LogAsker:
+    cdef Request* request
+
+
+@cython.final
+cdef class ExchangeConn(TargetConn):
+    cdef ReplyScan scan
+    cdef size_t wanted
+    cdef list replies

@@ -1,0 +1,37 @@
+from collections.abc import Callable, Sequence
+from typing import Any, final
+
+from dynomite_mp.workers.links.hooks import DataPath
+from dynomite_mp.workers.links.target_conn import TargetConn
+
+@final
+class LogAsker:
+    """A request that the log has to answer."""
+
+@final
+class LogPath:
+    """Where the request path meets the replication log."""
+
+    is_due: bool
+    sample_mask: int
+    await_id: int
+    def connect(
+        self,
+        service: Any,
+        ends: Sequence[int],
+        shards: Sequence[int],
+        submits: Sequence[Callable[..., None]],
+        outbox: dict[int, Any],
+    ) -> None: ...
+    def allow_reads(self, shard: int, racks: int) -> None: ...
+    def serve_reads(self, shard: int, is_served: bool) -> None: ...
+    def reply(self, asker: LogAsker, reply: bytes) -> None: ...
+    def send(self, node: int, request: bytes) -> None: ...
+    def wake(self) -> None: ...
+
+@final
+class ExchangeConn(TargetConn):
+    """A replica's connection to its datastore."""
+
+    def __init__(self, path: DataPath, owner: Any) -> None: ...
+    def exchange(self, payload: bytes, replies: int) -> None: ...

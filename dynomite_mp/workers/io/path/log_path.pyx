@@ -1,0 +1,263 @@
+"""Where the request path meets the replication log (cluster.log).
+
+    read at DC_ONE --> a replica that is in sync, this rack's first --declined or lost--> the next one, then as below
+    anything else  --> the shard's Coordinator --> LogPath.reply
+
+A direct read makes no Python object. The log's frames travel as requests `DYNO LOG part ..` on the ordinary peer
+connections, so they get whatever encryption and identity checks those have.
+
+Invariant: only the log writes a replicated key. A peer that asks for a write, because it runs without the log, is
+refused.
+"""
+
+cimport cython
+from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.stdlib cimport calloc, free
+
+from dynomite_mp.cluster.route cimport LEVEL_ONE, PLAN_LOCAL, PLAN_ONE_READ
+from dynomite_mp.proto.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
+from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CommandRow
+from dynomite_mp.proto.dnode.header cimport DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_MOST, EXTENSION_NOT_EXECUTED
+from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, RequestScan, reply_scan_reset
+from dynomite_mp.workers.io.path.codes cimport E_STATE, E_TAKES_LESS
+from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.fanout cimport Fanout
+from dynomite_mp.workers.io.path.owners cimport Owners
+from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
+from dynomite_mp.workers.io.path.steps cimport DOWN
+from dynomite_mp.workers.links.conn cimport KEEP_BYTES
+from dynomite_mp.workers.links.hooks cimport REFUSED, TAKEN, DataPath
+from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
+from dynomite_mp.workers.links.request cimport SLOT_PROBE, Request, Slot, request_release
+from dynomite_mp.workers.links.target_conn cimport TargetConn
+
+cdef enum:
+    DIRECT_RACKS_MOST = 64
+
+
+cdef class LogPath:
+    def __cinit__(self, DataPath path, Owners owners, Answers answers, Fanout fanout):
+        self.path = path
+        self.owners = owners
+        self.answers = answers
+        self.fanout = fanout
+        self.outbox = {}
+        self.unflushed = []
+        self.sample_mask = ~<uint64_t>0
+
+    def __dealloc__(self):
+        free(self.ends)
+        free(self.shards)
+        free(self.reads)
+
+    def connect(self, service, ends, shards, submits, dict outbox):
+        """From now on all keys are served by the log. `ends` and `shards` are those of a ShardMap."""
+        cdef size_t at
+        free(self.ends)
+        free(self.shards)
+        free(self.reads)
+        self.ranges = len(ends)
+        self.ends = <uint32_t*>calloc(self.ranges, sizeof(uint32_t))
+        self.shards = <uint32_t*>calloc(self.ranges, sizeof(uint32_t))
+        self.reads = <ShardReads*>calloc(max(shards) + 1, sizeof(ShardReads))
+        if self.ends == NULL or self.shards == NULL or self.reads == NULL:
+            raise MemoryError
+        for at in range(self.ranges):
+            self.ends[at], self.shards[at] = ends[at], shards[at]
+        self.service, self.submits, self.outbox = service, list(submits), outbox
+        self.owners.is_logged = True
+        self.fanout.stamps.follow_table()
+
+    def allow_reads(self, size_t shard, uint64_t racks):
+        self.reads[shard].racks = racks
+
+    def serve_reads(self, size_t shard, bint is_served):
+        self.reads[shard].is_served = is_served
+
+    cdef uint32_t shard_of(self, uint32_t token) noexcept:
+        cdef size_t low = 0, high = self.ranges - 1, middle
+        while low < high:
+            middle = (low + high) // 2
+            if self.ends[middle] < token:
+                low = middle + 1
+            else:
+                high = middle
+        return self.shards[low]
+
+    # ---- requests
+
+    cdef int dispatch(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
+        """A request with keys: TAKEN, REFUSED or HOLD."""
+        request.is_write = row.access == ACCESS_WRITE
+        if request.is_local_only:
+            return self.serve_peer(request, row, p, n)
+        if request.is_write and n > self.fanout.values.largest and self.fanout.values.is_too_large(p, n):
+            self.answers.fail(request, E_TAKES_LESS)    # the datastore would close the log's connection
+            return REFUSED
+        if request.is_write:
+            return self.submit(request, p, n)
+        self.reads_seen += 1
+        if self.reads_seen & self.sample_mask == 0:
+            self.service.note_read(self.shard_of(request.token), p[:n])
+        if row.id != self.await_id and (request.level != LEVEL_ONE or (
+                self.outbox and (request.is_wide or row.is_planned or request.token in self.outbox))):
+            return self.submit(request, p, n)
+        request.mode = PLAN_ONE_READ
+        return self.read_next(request, row, p, n, request.parent == NULL)
+
+    cdef int serve_peer(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
+        cdef int taken = DOWN
+        request.mode = PLAN_LOCAL
+        request.error_code = E_STATE
+        if not request.is_write and self.reads[self.shard_of(request.token)].is_served:
+            taken = self.fanout.to_datastore(request, self.owners.table.my_rack, row, p, n, request.parent == NULL)
+        if taken != DOWN:
+            return taken
+        request.reply_marks |= EXTENSION_NOT_EXECUTED
+        self.answers.fail(request, request.error_code)
+        return REFUSED
+
+    cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1:
+        """Asks the next replica that is in sync; `leads_tried` has the racks that were asked."""
+        cdef ShardReads* reads = &self.reads[self.shard_of(request.token)]
+        cdef int distance, rack, taken
+        for distance in range(self.owners.table.racks):
+            rack = (self.owners.table.my_rack + distance) % self.owners.table.racks
+            if rack >= DIRECT_RACKS_MOST or not (reads.racks & ~request.leads_tried) >> rack & 1:
+                continue
+            if self.owners.table.owner(rack, request.token) == self.owners.table.local_node and not reads.is_served:
+                continue
+            self.fanout.staleness.reads_elsewhere += distance != 0
+            request.leads_tried |= <uint64_t>1 << rack
+            taken = self.fanout.to_node(request, rack, row, p, n, is_first)
+            if taken != DOWN:
+                return taken
+        self.fanout.staleness.reads_elsewhere += 1
+        return self.submit(request, p, n)
+
+    cdef int submit(self, Request* request, const char* p, size_t n) except -1:
+        cdef LogAsker asker
+        if self.service is None:                    # a read that the first io worker has left unanswered
+            self.answers.fail(request, E_STATE)
+            return REFUSED
+        asker = LogAsker.__new__(LogAsker)
+        asker.request = request
+        request.refs += 1
+        self.path.in_flight += 1
+        if not self.path.ticking:
+            self.path.start_ticking()
+        self.is_due = True
+        self.submits[self.shard_of(request.token)](
+            asker, p[:n], -1 if request.is_wide else <int64_t>request.token, request.is_write != 0,
+            request.level == LEVEL_ONE, 2 + request.group)
+        if not self.path.in_turn:
+            self.path.want_turn()
+        return TAKEN
+
+    def reply(self, LogAsker asker, bytes reply):
+        cdef Request* request = asker.request
+        assert request != NULL, "a request is answered once"
+        asker.request = NULL
+        self.path.in_flight -= 1
+        if reply.startswith(b"-"):
+            self.path.slab.add(self.path.cells.error_responses, 1)
+        self.answers.complete(request, reply, len(reply))
+        request_release(request)
+
+    # ---- frames
+
+    def send(self, int node, bytes request):
+        """Best effort: a frame is dropped if the connection is down or over its budget."""
+        cdef char[DNODE_HEADER_MOST + EXTENSION_MOST] head
+        cdef PeerOutConn conn = self.owners.peer(node, 0)
+        cdef Slot* slot
+        if conn is None or buf_len(&conn.outbuf) > self.owners.peer_bytes:
+            return
+        slot = conn.enqueue_frame(head, DNODE_REQ, b"d", 1, request, len(request))
+        if slot == NULL:
+            raise MemoryError
+        slot.kind = SLOT_PROBE                      # nobody waits for its reply
+        self.path.slab.add_one(self.path.cells.peer_requests, self.path.cells.peer_request_bytes, len(request))
+
+    cdef int take_frame(self, PeerInConn peer, const char* p, RequestScan* scan) except -1:
+        """The reply only frees the sender's buffer, so it waits for the next tick and saves a system call."""
+        cdef bint is_dirty = peer.is_dirty
+        cdef list words = self.path.protocol.arguments(p, scan)
+        if self.service is None:
+            return self.answers.refuse(peer, E_STATE)
+        self.is_due = True
+        self.service.on_frame(words[2] if scan.argc == 3 else b"".join(words[2:]))
+        if not self.path.ticking:
+            return self.answers.answer(peer, self.path.protocol.ok, self.path.protocol.ok_len)
+        peer.is_dirty = True
+        try:
+            self.answers.answer(peer, self.path.protocol.ok, self.path.protocol.ok_len)
+        finally:
+            peer.is_dirty = is_dirty
+        if peer not in self.unflushed:
+            self.unflushed.append(peer)
+        return TAKEN
+
+    # ---- turns
+
+    cdef int act(self) except -1:
+        self.is_due = False
+        if self.service.flush() and not self.path.ticking:
+            self.path.start_ticking()
+        return 0
+
+    def wake(self):
+        """The log has had an event outside a turn."""
+        self.is_due = True
+        if not self.path.in_turn:
+            self.path.want_turn()
+
+    cdef bint tick(self) except -1:
+        """Whether it wants to be called again."""
+        cdef PeerInConn peer
+        for peer in self.unflushed:
+            self.path.mark_dirty(peer)
+        self.unflushed.clear()
+        return self.service is not None and self.service.tick()
+
+
+@cython.freelist(1024)
+cdef class LogAsker:
+    """A request that the log has to answer."""
+
+
+cdef class ExchangeConn(TargetConn):
+    """A replica's connection to its datastore. Its owner gets all replies to one exchange together."""
+
+    def __init__(self, DataPath path, owner):
+        self.poll = self.path = path
+        self.owner = owner
+        reply_scan_reset(&self.scan)
+
+    def exchange(self, bytes payload, size_t replies):
+        assert self.wanted == 0 and replies > 0, "one exchange at a time"
+        self.wanted, self.replies = replies, []
+        self.send_handshake(payload)
+
+    cdef int feed(self) except -1:
+        cdef Slot slot
+        cdef int framed
+        self.heard()
+        while buf_len(&self.inbuf) and self.fd >= 0:
+            framed = self.path.protocol.next_reply(buf_ptr(&self.inbuf), buf_len(&self.inbuf), &self.scan)
+            if framed == FRAME_MORE:
+                break
+            if framed == FRAME_ERROR or self.wanted == 0:
+                return self.close_now(0)
+            self.replies.append(buf_ptr(&self.inbuf)[:self.scan.pos])
+            buf_consume(&self.inbuf, self.scan.pos)
+            reply_scan_reset(&self.scan)
+            if <size_t>len(self.replies) == self.wanted:
+                if self.take(&slot):
+                    return 0
+                self.let_go(&slot)
+                replies, self.replies, self.wanted = self.replies, None, 0
+                self.owner.on_replies(replies)
+        if self.inbuf.cap > KEEP_BYTES:
+            buf_shrink_idle(&self.inbuf, 0)
+        return 0
