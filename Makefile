@@ -15,7 +15,7 @@ JOBS := $(shell nproc 2>/dev/null || echo 2)
 PYTEST := $(PY) -m pytest -p no:cacheprovider
 
 # Where to find what is compiled. The stamps below are newer than all of it when nothing is to be done.
-NATIVE := $(shell find dynomite_mp -name '*.pyx' -o -name '*.pxd' -o -name '*.h' 2>/dev/null)
+NATIVE := $(shell find dynomite_mp -name '*.pyx' -o -name '*.pxd' -o -name '*.[ch]' 2>/dev/null)
 COMPILED := $(subst /,.,$(patsubst %.pyx,%,$(shell find dynomite_mp -name '*.pyx' 2>/dev/null)))
 
 ARGS ?=

@@ -51,6 +51,8 @@ PACKAGE = Path("dynomite_mp")
 COPIES = Path("build/cython")
 APART = {PACKAGE / "proto"}
 """Folders whose files stay modules of their own: those of proto/redis stand between them."""
+SERVER_MODULE = PACKAGE / "disk/workbench_module.c"
+"""Plain C that a Valkey loads, not Python. It is built as an extension only to be installed like one."""
 IMPORT = re.compile(r"^from (dynomite_mp[\w.]+) c?import (?:\([^)]*\)|.*)", re.MULTILINE)
 
 
@@ -77,7 +79,8 @@ def extensions() -> list[Extension]:
         "extra_link_args": LINK,
     }
     found = [Extension(dotted(whole), [str(whole)], **how) for whole in sorted(sizes, key=sizes.get, reverse=True)]
-    return [*found, Extension(SUPPORT, [], **how)]
+    server_module = Extension(dotted(SERVER_MODULE), [str(SERVER_MODULE)], extra_compile_args=["-O2", "-g0"])
+    return [*found, Extension(SUPPORT, [], **how), server_module]
 
 
 def copies() -> dict[Path, str]:
@@ -85,7 +88,7 @@ def copies() -> dict[Path, str]:
     wholes = compiled_as()
     homes = {dotted(path): dotted(whole) for path, whole in wholes.items()}
     texts = dict.fromkeys(PACKAGE.rglob("__init__.py"), "")
-    texts |= {path: path.read_text(encoding="utf-8") for path in PACKAGE.rglob("*.h")}
+    texts |= {path: path.read_text(encoding="utf-8") for path in [*PACKAGE.rglob("*.h"), SERVER_MODULE]}
     needs: dict[Path, list[Path]] = {path: [] for path in wholes}
     for path in [*PACKAGE.rglob("*.pxd"), *wholes]:
         part = path.with_suffix(".pyx")

@@ -9,9 +9,11 @@ import sys
 import threading
 from pathlib import Path
 
+import psutil
 from setproctitle import setproctitle
 
 from dynomite_mp import log
+from dynomite_mp.disk import free_space
 from dynomite_mp.disk.data_set import BOOT_ID, DataSet
 from dynomite_mp.disk.server import Server
 from dynomite_mp.errors import DynomiteError
@@ -23,8 +25,25 @@ MALLOC = {-8: 2, -3: 1 << 20, -1: 8 << 20}
 glibc keeps the largest checkpoint, and the largest compaction of each thread, for good."""
 
 
+def open_data_set(options: DiskOptions) -> DataSet:
+    """Open the data set. If the disk is too full for that, wait for space and start this program again.
+
+    Exiting would stop a node that is just starting, and a half-opened engine cannot be opened a second time.
+    """
+    try:
+        return DataSet(options, BOOT_ID.read_text())
+    except Exception as problem:  # each engine has its own errors
+        if not free_space.is_disk_full(problem):
+            raise
+        for workbench in psutil.Process().children():
+            workbench.kill()
+            workbench.wait()
+        free_space.wait_for_more(options.directory, f"{options.engine} cannot start: {problem}")
+        os.execve(sys.executable, sys.orig_argv, os.environ)
+
+
 def serve(options: DiskOptions) -> None:
-    data = DataSet(options, BOOT_ID.read_text())
+    data = open_data_set(options)
     server = Server(data)
     signal.signal(signal.SIGTERM, lambda *_: setattr(server, "is_ending", True))
     threading.Thread(target=data.journal.keep_syncing, daemon=True).start()

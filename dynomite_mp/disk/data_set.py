@@ -8,19 +8,23 @@
 Invariant: the identity stays exactly when every acknowledged write is there. The node fills a store with another one.
 """
 
+import errno
 import importlib
 import logging
+import os
 import secrets
+import shutil
 import time
 from pathlib import Path
 from typing import Final
 
-from dynomite_mp.disk import journal, layout
+from dynomite_mp.disk import free_space, journal, layout
 from dynomite_mp.disk.engines import Engine
 from dynomite_mp.disk.journal import Journal
 from dynomite_mp.disk.layout import Record, State
 from dynomite_mp.disk.loans import Loans, Replay, Versions
 from dynomite_mp.disk.records import Records
+from dynomite_mp.disk.value_limit import ValueLimit
 from dynomite_mp.disk.workbench import Workbench
 from dynomite_mp.proto.redis.replies import text_of
 from dynomite_mp.proto.redis.requests import request
@@ -38,7 +42,9 @@ class DataSet:
     def __init__(self, options: DiskOptions, boot: str) -> None:
         self.options = options
         self.engine: Engine = importlib.import_module(ENGINES[options.engine].module).Opened(options)
+        shutil.rmtree(options.directory / "workbench", ignore_errors=True)  # of release 0.2; it held no data
         self.state = self._stored_state()
+        self._has_new_identity = False
         self.records = Records(self.engine, self.state.seed)
         self.records.arrange(self.state.spaces, self.state.tallies)
         replay = Replay(self.records)
@@ -47,12 +53,14 @@ class DataSet:
             self._is_another("the machine has failed, and the last writes may be lost")
         functions = [request("FUNCTION", "RESTORE", self.state.functions)] if self.state.functions else []
         self.bench, self.versions = _workbench(options, functions, replay)
-        self.loans = Loans(self.records, self.bench, self.versions, replay.loans)
+        limit = ValueLimit(self.bench, options.value_bytes_max)
+        self.loans = Loans(self.records, self.bench, self.versions, replay.loans, limit)
         self.state.boot = boot if options.sync_ms else ""
         self.records.now_ms = int(time.time() * 1000)
         self.settle()
         self.journal = Journal(options.directory, number, end, options.sync_ms)  # until here all damage stays in sight
-        self.journal.write(self.records.take_notes())
+        if not self.journal.write(self.records.take_notes()) and self._has_new_identity:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self.journal.sync()
 
     def _stored_state(self) -> State:
@@ -64,13 +72,14 @@ class DataSet:
         return state
 
     def _is_another(self, why: str) -> None:
-        self.state.identity = secrets.token_hex(20)
+        free_space.wait_for_margin(self.options.directory, why)  # once the damage is removed, this must be written
+        self.state.identity, self._has_new_identity = secrets.token_hex(20), True
         log.warning("%s; the data set gets another identity", why)
 
     def _replay(self, replay: Replay) -> tuple[int, int]:
         """The segment with which the journal goes on, and behind which byte."""
         directory, number = self.options.directory, self.state.segment
-        if not (end := self._replay_segment(number, replay)):
+        if not (end := self._replay_segment(number, replay, is_first=True)):
             return self._begin_journal()
         while self.state.segment > number:  # it was sealed
             number, end = number + 1, self._replay_segment(number + 1, replay)
@@ -79,14 +88,20 @@ class DataSet:
             journal.segment_path(directory, later).unlink()
         return number, end
 
-    def _replay_segment(self, number: int, replay: Replay) -> int:
-        """Where its last whole frame ends; 0 of another data set's."""
+    def _replay_segment(self, number: int, replay: Replay, *, is_first: bool = False) -> int:
+        """Apply one segment. Return where its last whole frame ends, or 0 if it does not belong to the engine's data.
+
+        The first segment must also have the engine's identity: another node may have used a MySQL database meanwhile.
+        """
         path, end = journal.segment_path(self.options.directory, number), 0
         try:
             for frame, end_of_frame in journal.frames_of(path) if path.exists() else ():
                 notes = list(layout.notes_in(frame))
                 states = (State.of(content) for tag, content in notes if tag == layout.NOTE_STATE)
-                if not end and any(state.seed != self.state.seed for state in states):
+                if not end and any(
+                    state.seed != self.state.seed or (is_first and state.identity != self.state.identity)
+                    for state in states
+                ):
                     break
                 self._apply(notes, replay)
                 end = end_of_frame
@@ -121,7 +136,8 @@ class DataSet:
         state.segment, state.boot = state.segment + 1, ""
         begun = Journal(directory, state.segment, 0, self.options.sync_ms)
         self.records.note(layout.NOTE_STATE, state.packed())
-        begun.write(self.records.take_notes())
+        if not begun.write(self.records.take_notes()):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         begun.sync()
         self.engine.write([(layout.STATE_ROW, state.packed())])
         return begun.number, begun.size_bytes
@@ -142,7 +158,7 @@ class DataSet:
         """No command of the journal is needed behind this point. Returns the state that says so."""
         self.loans.settle()
         if self.loans.has_new_functions:
-            listed, dump = self.bench.lines[2].must([request("FUNCTION", "LIST"), request("FUNCTION", "DUMP")])
+            listed, dump = self.bench.must([request("FUNCTION", "LIST"), request("FUNCTION", "DUMP")])
             self.state.functions = b"" if listed == b"*0\r\n" else text_of(dump)
             self.loans.has_new_functions = False
         self.state.tallies = self.records.tallied()
@@ -163,7 +179,8 @@ class DataSet:
         self.journal.sync()
         self.state.boot = ""
         self.settle()
-        self.journal.write(self.records.take_notes())
+        if not (self.journal.write(self.records.take_notes()) or self.journal.flush()):
+            log.warning("the disk is too full to record a clean shutdown; after a reboot this node needs a full sync")
         self.journal.sync()
         self.bench.close()
 
@@ -171,7 +188,7 @@ class DataSet:
 def _workbench(options: DiskOptions, first: list[bytes], replay: Replay) -> tuple[Workbench, Versions]:
     """Which values it takes it says only when it runs; where it has to begin with some, it is started twice."""
     bench = Workbench(options, first)
-    dump = bench.lines[2].must([request("FUNCTION", "DUMP")])[0]
+    dump = bench.must([request("FUNCTION", "DUMP")])[0]
     versions = Versions(int.from_bytes(text_of(dump)[-10:-8], "little"))
     if requests := replay.requests(versions):
         bench.close()

@@ -1,89 +1,93 @@
 """What the workbench is sent for a command: which keys it has to be lent, and what stands around the command.
 
-Invariants: it never blocks, and never looks at a key that was not named here.
+Invariants: the workbench never blocks. Only a script may use a key that was not named here (script_calls.py).
 """
 
 import itertools
-import re
+import logging
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from dynomite_mp.disk import layout
-from dynomite_mp.disk.loans import Job, Name, Versions
-from dynomite_mp.disk.workbench import Line
+from dynomite_mp.disk.loans import Job, Versions
+from dynomite_mp.disk.value_limit import ValueLimit, grown_key
+from dynomite_mp.disk.workbench import Name, Workbench
+from dynomite_mp.proto.redis import field_expiry
 from dynomite_mp.proto.redis.blocking import FORMS
 from dynomite_mp.proto.redis.commands import CONTAINERS, Command
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.plain_values import plain_value
-from dynomite_mp.proto.redis.replies import NULLS, array_of, elements_of, encode_reply, is_error, text_of
+from dynomite_mp.proto.redis.replies import NULLS, Error, elements_of, encode_reply, is_error, text_of
 from dynomite_mp.proto.redis.requests import integer_of, request
+
+log = logging.getLogger("dynomite_mp.disk")
 
 SCRIPTS: Final = frozenset({"eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"})
 OF_CONSUMERS: Final = frozenset({"xclaim", "xautoclaim", "xreadgroup"})
-NOT_FOR_SCRIPTS: Final = "-select -move -swapdb -flushdb -flushall -keys -scan -randomkey -dbsize -migrate"
-SCRIPT_USER: Final = request("ACL", "SETUSER", "script", "on", "nopass", "&*", "+@all", *NOT_FOR_SCRIPTS.split())
-AS_SCRIPT, AS_STORE = request("AUTH", "script", "-"), request("AUTH", "default", "-")
-MULTI, EXEC = request("MULTI"), request("EXEC")
-SPECIAL: Final = re.compile(rb"[*?\[\\]")
-BLANK: Final = re.compile(rb"[\s\0]")
-ANY_BLANK: Final = b"[^\x01-\x08\x0e-\x1f!-\x7f\x80-\xff]"  # no pattern of a user may hold one
-DENIED: Final = re.compile(
-    rb"(ACL failure in script: (No permissions to access|User script has no permissions to run)|The user executing the"
-    rb" script can't (access at least|run this))[^\r\n]*?(?= script: |\r\n)"
+PING: Final = request("PING")
+NO_FIELD_EXPIRY: Final = (
+    "a hash with expiring fields needs Valkey 9 or Redis 7.4 beside the disk engine;"
+    ' run: pip install "dynomite-mp[store]"'
 )
-UNDECLARED: Final = (
-    b"on disk a script has only the keys that it declares, and no command for a whole database;"
-    b" datastore_engine: valkey has no such limit"
-)
+# Commands of workbench_module.c.
+BEGIN: Final = b"DYNOMITE.BEGIN"
+END, LOG_DATABASE = request("DYNOMITE.END"), request("DYNOMITE.LOGDB")
 
 
 class Order(NamedTuple):
     job: Job
     finish: Callable[[bytes], bytes] | None = None
+    may_block: bool = False
+    """It has to run inside MULTI, where no command blocks."""
+    is_script: bool = False
 
 
 class Jobs:
-    def __init__(self, line: Line, versions: Versions) -> None:
-        self._line = line
+    def __init__(self, bench: Workbench, versions: Versions, limit: ValueLimit) -> None:
+        self._bench = bench
         self._versions = versions
-        line.must([SCRIPT_USER])
+        self._limit = limit
 
     def of_known(self, row: Command, database: int, words: Sequence[bytes], frame: bytes) -> Order | None:
         """None: nobody can say which keys it reads."""
-        is_write = row.access == "write"
+        is_write, grown = row.access == "write", grown_key(row.name, database, words)
         if row.key_spec == "1:1:1" and row.name not in ("dump", "restore", "move"):
-            return Order(Job((frame,), 0, ((database, words[1]),), is_write, row.name in OF_CONSUMERS))
+            return Order(Job((frame,), 0, ((database, words[1]),), is_write, row.name in OF_CONSUMERS, grown))
         found = frame_keys(frame)
         names = [(database, key) for key in found.keys]
         if found.refusal == "sort_by_other_keys":
             return None
         if row.name in SCRIPTS:
-            rights = request(b"ACL", b"SETUSER", b"script", b"resetkeys", *map(_pattern, found.keys))
-            return Order(Job((rights, AS_SCRIPT, frame, AS_STORE), 2, names, is_write), _explained)
+            begin = request(BEGIN, b"ALL" if self._limit.full else b"NEW", *found.keys)
+            return Order(Job((begin, frame, END), 1, names, is_write), is_script=True)
         if row.name in FORMS:
-            return Order(Job((MULTI, frame, EXEC), 2, names, is_write, row.name in OF_CONSUMERS), _only)
+            return Order(Job((frame,), 0, names, is_write, row.name in OF_CONSUMERS, grown), may_block=True)
         if row.name == "restore":
+            if field_expiry.has_expiring_fields(words[3]) and not self._versions.has_field_expiry:
+                log.error("%r is not stored: %s", words[1][:60], NO_FIELD_EXPIRY)
+                return Order(Job((PING,), 0, (), False), lambda _: encode_reply(Error(f"ERR {NO_FIELD_EXPIRY}"), 2))
             frame = request(*words[:3], self._versions.fitted(words[3]), *words[4:])
-        names += _elsewhere(row.name, words)
-        return Order(Job((frame,), 0, names, is_write), _plain if row.name == "dump" else None)
+        if others := keys_elsewhere(row.name, words):
+            return Order(Job((LOG_DATABASE, frame), 1, names + others, is_write))
+        return Order(Job((frame,), 0, names, is_write, grown=grown), _plain if row.name == "dump" else None)
 
     def unknown(self, words: Sequence[bytes], frame: bytes) -> bytes | None:
         """Of a command that is not in the table: the error, unless the workbench is newer and has it."""
         name = b"|".join(words[: 1 + (words[0].lower().decode("latin-1") in CONTAINERS)])
-        (known,) = elements_of(self._line.must([request(b"COMMAND", b"INFO", name)])[0])
-        return self._line.ask([frame])[0] if known in NULLS else None
+        (known,) = elements_of(self._bench.must([request(b"COMMAND", b"INFO", name)])[0])
+        return self._bench.ask([frame])[0] if known in NULLS else None
 
     def of_newer(self, database: int, words: Sequence[bytes], frame: bytes) -> Order | None:
         """None: it names no keys."""
-        (said,) = self._line.ask([request(b"COMMAND", b"GETKEYS", *words)])
+        (said,) = self._bench.ask([request(b"COMMAND", b"GETKEYS", *words)])
         if is_error(said):
             return None
         names = [(database, text_of(key)) for key in elements_of(said)]
-        return Order(Job((MULTI, frame, EXEC), 2, names, True), _only)
+        return Order(Job((frame,), 0, names, True), may_block=True)
 
 
-def _elsewhere(name: str, words: Sequence[bytes]) -> list[Name]:
-    """Keys of other databases."""
+def keys_elsewhere(name: str, words: Sequence[bytes]) -> list[Name]:
+    """Return the keys of other databases that MOVE or COPY uses."""
     if name == "move":
         key, numbers = words[1], words[2:]
     elif name == "copy":
@@ -98,28 +102,9 @@ def _elsewhere(name: str, words: Sequence[bytes]) -> list[Name]:
     ]
 
 
-def _pattern(key: bytes) -> bytes:
-    return b"~" + BLANK.sub(ANY_BLANK, SPECIAL.sub(rb"\\\g<0>", key))
-
-
-def _only(reply: bytes) -> bytes:
-    return reply if is_error(reply) else elements_of(reply)[0]
-
-
 def _plain(reply: bytes) -> bytes:
     return (
         encode_reply(plain_value(text_of(reply)) or text_of(reply), 2)
         if reply[0] == ord("$") and reply not in NULLS
         else reply
     )
-
-
-def _explained(reply: bytes) -> bytes:
-    """A node has its scripts return an error as text, in an array."""
-    if b"script" not in reply or not DENIED.search(reply):
-        return reply
-    if is_error(reply):
-        return DENIED.sub(UNDECLARED, reply)
-    if reply[:4] != b"*3\r\n" or not (parts := elements_of(reply))[1].startswith(b"$"):
-        return reply
-    return array_of([parts[0], encode_reply(text_of(DENIED.sub(UNDECLARED, parts[1])), 2), parts[2]])

@@ -9,16 +9,20 @@ Invariants: a frame is with the system before the replies of its turn leave, so 
 stands behind a frame that is not whole, or behind a segment without its seal, is never used.
 """
 
+import ctypes
+import errno
 import logging
 import os
 import struct
 import threading
 import time
 import zlib
+from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.disk.free_space import FULL
 from dynomite_mp.errors import StoreError
 
 log = logging.getLogger("dynomite_mp.disk")
@@ -26,6 +30,10 @@ log = logging.getLogger("dynomite_mp.disk")
 SIZE_AND_SUM: Final = struct.Struct("<QI")
 HEAD_BYTES: Final = 16
 PREFIX: Final = "journal."
+KEEP_SIZE: Final = 1  # FALLOC_FL_KEEP_SIZE: blocks are allocated, and the file does not get longer
+
+_fallocate = ctypes.CDLL(None, use_errno=True).fallocate
+_fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
 
 
 class Damaged(StoreError):
@@ -82,27 +90,72 @@ class Journal:
         self.synced = (0, 0)
         """All before this place of this segment is on the disk."""
         self.failure: OSError | None = None
+        self.backlog: deque[bytes | None] = deque()
+        """Frames that a full disk has not taken yet. None stands for the start of the next segment."""
+        self.reserved_bytes = 0
+        """The space after the end of the segment that no other program can take."""
 
     def _open(self, number: int) -> int:
         return os.open(segment_path(self._directory, number), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
-    def write(self, notes: bytes) -> None:
-        """OSError: the process has to end, as it has done what it cannot keep."""
+    def reserve(self, size_bytes: int) -> None:
+        """Allocate this much space after the last frame, if the file system can. Raise OSError if the disk is full."""
+        at, more_bytes = self.size_bytes + self.reserved_bytes, size_bytes - self.reserved_bytes
+        number = ctypes.get_errno() if more_bytes > 0 and _fallocate(self._fd, KEEP_SIZE, at, more_bytes) else 0
+        if number in FULL:
+            self._trim()
+            raise OSError(number, os.strerror(number))
+        if number != errno.EINTR:
+            self.reserved_bytes = max(self.reserved_bytes, size_bytes)
+
+    def _trim(self) -> None:
+        """Release what lies after the last whole frame: reserved space, or a part of a frame."""
+        os.ftruncate(self._fd, self.size_bytes)
+        self.reserved_bytes = 0
+
+    def write(self, notes: bytes) -> bool:
+        """Append one frame. Return False if the disk is full: the frame then stays in `backlog` until `flush`."""
+        self.backlog.append(notes)
+        return len(self.backlog) == 1 and self.flush()
+
+    def begin_next(self, notes: bytes) -> bool:
+        """Like `write`, with this frame as the first one of a new segment."""
+        self.backlog += (None, notes)
+        return len(self.backlog) == 2 and self.flush()
+
+    def flush(self) -> bool:
+        """Write the backlog, and tell whether the disk took all of it. Other errors than a full disk are raised."""
+        try:
+            while self.backlog:
+                if (notes := self.backlog[0]) is None:
+                    self._open_next()
+                else:
+                    self._append(notes)
+                self.backlog.popleft()
+        except OSError as problem:
+            if problem.errno not in FULL:
+                raise
+            self._trim()
+        if not self._sync_ms:
+            self.sync()
+        return not self.backlog
+
+    def _append(self, notes: bytes) -> None:
         head = head_of(len(notes), zlib.crc32(notes))
         written = os.writev(self._fd, (head, notes))
         while written < len(head) + len(notes):
-            written += os.write(self._fd, (head + notes)[written:])
+            written += os.writev(self._fd, (head[written:], memoryview(notes)[max(0, written - len(head)) :]))
         self.size_bytes += written
-        if not self._sync_ms:
-            self.sync()
+        self.reserved_bytes = max(0, self.reserved_bytes - written)
 
-    def begin_next(self, notes: bytes) -> None:
+    def _open_next(self) -> None:
+        self._trim()
+        fd = self._open(self.number + 1)
         # A thread that syncs meanwhile must never take the old size for one of the new segment.
         self._sealed.append(self._fd)
         self.size_bytes = 0
-        self._fd = self._open(self.number + 1)
+        self._fd = fd
         self.number += 1
-        self.write(notes)
 
     def sync(self) -> None:
         with self._lock:

@@ -25,6 +25,7 @@ DATABASES: Final = 16
 STATE_ROW: Final = bytes(4) + b"state"
 EXPIRIES: Final = b"\xff"
 ROW_BYTES: Final = 20
+RECORD_BYTES_MOST: Final = 0x7FFFFF00
 HEAD: Final = struct.Struct("<BqI")
 NOTE_HEAD: Final = struct.Struct("<BI")
 

@@ -74,6 +74,8 @@ class Listing:
                 lent.append(record.key)
             elif is_due and not 0 < record.expires_ms < records.now_ms:
                 found.append((record.key, layout.TYPE_NAMES[record.kind]))
+        new = self._data.loans.unrecorded().items()
+        lent += [key for row, key in new if row >= first and row[:4] == first[:4] and layout.position_of(row) < end]
         found += [one for one in zip(lent, self._data.loans.kinds(database, lent), strict=True) if one[1] != b"none"]
         return end % END >> SHIFT, found
 

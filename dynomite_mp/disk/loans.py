@@ -6,7 +6,7 @@
 A key is lent from its first such command until room is needed; each checkpoint takes some strings back. Meanwhile its
 record is what the journal's commands are applied to after a crash (`Replay`), and nothing else.
 
-A script sees only the keys that it declares: any other might be on the disk. The workbench's own rights see to that.
+A script is lent its declared keys before it starts, and any other key when it first uses it (script_calls.py).
 """
 
 import itertools
@@ -22,7 +22,9 @@ from dynomite_mp.disk import layout
 from dynomite_mp.disk.layout import Record
 from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.string_commands import string_in
-from dynomite_mp.disk.workbench import Workbench
+from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
+from dynomite_mp.disk.workbench import SELECT, Name, Workbench
+from dynomite_mp.proto.redis import field_expiry
 from dynomite_mp.proto.redis.plain_values import plain_value
 from dynomite_mp.proto.redis.replies import NULLS, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
@@ -30,13 +32,9 @@ from dynomite_mp.proto.redis.requests import request
 LOAN_COST: Final = 400  # bytes of this process
 SETTLED_AT_ONCE: Final = 256
 SOME: Final = 500  # keys: for so many clients may wait
-SELECT: Final = tuple(request("SELECT", database) for database in range(layout.DATABASES))
-USED: Final = re.compile(rb"used_memory:(\d+)")
 SIZES: Final = re.compile(rb"db(\d+):keys=(\d+),expires=(\d+)(?:.*(?:subexpiry|volatile_items)=(\d+))?")
+UNLOGGED: Final = b"DYNOMITE.UNLOGGED"  # see workbench_module.c
 COMMON_VERSION: Final = 11  # of DUMP: behind it Redis and Valkey have gone different ways
-
-Name = tuple[int, bytes]
-"""Database and key."""
 
 
 class Job(NamedTuple):
@@ -48,6 +46,8 @@ class Job(NamedTuple):
     is_write: bool
     may_be_unlogged: bool = False
     """Redis logs neither a consumer that has claimed nothing, nor that it was given its entries once more."""
+    grown: Name | None = None
+    """The collection to which the command adds."""
 
 
 @dataclass(slots=True)
@@ -66,14 +66,22 @@ class Versions:
         self._own = own
 
     def fitted(self, dump: bytes) -> bytes:
+        """Return the payload in a format that the workbench reads, or unchanged if there is none."""
         version = int.from_bytes(dump[-10:-8], "little")
-        is_taken = version == self._own or version <= min(self._own, COMMON_VERSION)
-        return dump if is_taken else plain_value(dump) or dump
+        if version == self._own or version <= min(self._own, COMMON_VERSION):
+            return dump
+        is_valkey = self._own >= field_expiry.VALKEY_VERSION
+        return plain_value(dump) or field_expiry.converted(dump, for_valkey=is_valkey) or dump
 
-    def placing(self, record: Record) -> bytes:
+    @property
+    def has_field_expiry(self) -> bool:
+        return self._own >= field_expiry.REDIS_VERSION
+
+    def placing(self, record: Record) -> tuple[bytes | int, ...]:
+        """Return the words of the command that puts this record into the workbench."""
         if record.kind != layout.STRING:
-            return request(b"RESTORE", record.key, record.expires_ms, self.fitted(record.value), b"ABSTTL")
-        return request(b"SET", record.key, record.value, *((b"PXAT", record.expires_ms) if record.expires_ms else ()))
+            return b"RESTORE", record.key, record.expires_ms, self.fitted(record.value), b"ABSTTL"
+        return b"SET", record.key, record.value, *((b"PXAT", record.expires_ms) if record.expires_ms else ())
 
 
 class Replay:
@@ -101,13 +109,15 @@ class Replay:
         self._steps += [SELECT[database], commands]
 
     def requests(self, versions: Versions) -> list[bytes]:
-        return [step if isinstance(step, bytes) else versions.placing(step) for step in self._steps]
+        return [step if isinstance(step, bytes) else request(*versions.placing(step)) for step in self._steps]
 
 
 class Loans:
     """`found`: what the workbench has of a Replay. Jobs of one database and protocol gather until `finish`."""
 
-    def __init__(self, records: Records, bench: Workbench, versions: Versions, found: dict[bytes, Loan]) -> None:
+    def __init__(
+        self, records: Records, bench: Workbench, versions: Versions, found: dict[bytes, Loan], limit: ValueLimit
+    ) -> None:
         self._records = records
         self._bench = bench
         self._versions = versions
@@ -118,10 +128,12 @@ class Loans:
         self._left = 0  # by `settle_some`
         self._new: list[bytes] = []
         self._jobs: list[Job] = []
+        self._undeclared: dict[Name, bytes] = {}  # keys, with their rows, that the batch's scripts were lent later
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
         self._is_measured = False
         self._used_bytes = 0
         self.has_new_functions = True  # commands of the journal may have loaded some
+        self.limit = limit
 
     @property
     def has_changes(self) -> bool:
@@ -131,50 +143,73 @@ class Loans:
 
     def add(self, job: Job) -> None:
         for name in job.names:
-            row = self._records.row(*name)
-            if (loan := self._lent.pop(row, None)) is None:
-                loan = Loan(*name)
-                self._new.append(row)
-            self._lent[row] = loan
+            row = self._use(name)
             if job.may_be_unlogged:
                 self._changed[row] = None
         self._jobs.append(job)
 
-    def finish(self, database: int, protocol: int) -> list[bytes]:
-        """The replies to the jobs."""
-        jobs, self._jobs, self._is_measured = self._jobs, [], False
+    def _use(self, name: Name) -> bytes:
+        """Make this key the most recently used one, and return its row. The next `_lend` loads it if necessary."""
+        row = self._records.row(*name)
+        if (loan := self._lent.pop(row, None)) is None:
+            loan = Loan(*name)
+            self._new.append(row)
+        self._lent[row] = loan
+        return row
+
+    def finish(self, database: int, protocol: int, *, in_multi: bool = False) -> list[bytes]:
+        """Execute the gathered jobs, note their writes for the journal, and return their replies."""
+        jobs, self._is_measured = self._jobs, False
         refusals = self._lend() if self._new else {}
         refused = [next(filter(None, map(refusals.get, job.names)), None) if refusals else None for job in jobs]
+        if self.limit.full:
+            refused = [refusal or self.limit.refusal(job.grown) for job, refusal in zip(jobs, refused, strict=True)]
         going = [job for job, refusal in zip(jobs, refused, strict=True) if refusal is None]
-        said = self._bench.lines[protocol].ask([SELECT[database], *(one for job in going for one in job.requests)])
+        requests = [one for job in going for one in job.requests]
+        said = self._bench.execute(database, requests, protocol, in_multi=in_multi)
         if commands := self._bench.written():
             self._note(database, going, commands)
-        replies, at = [], 1
+        self._jobs, self._undeclared = [], {}
+        replies, at = [], 0
         for job, refusal in zip(jobs, refused, strict=True):
             replies.append(refusal or said[at + job.reply_at])
             at += 0 if refusal else len(job.requests)
         return replies
 
+    def lend_to_script(self, names: Sequence[Name]) -> bytes | None:
+        """Lend keys to the paused script. Return an error for its command if the workbench rejects a stored value."""
+        self._undeclared.update((name, self._use(name)) for name in names)
+        refusals = self._lend() if self._new else {}
+        for name in refusals:
+            del self._undeclared[name]
+        return next(iter(refusals.values()), None)
+
     def _lend(self) -> dict[Name, bytes]:
-        """What the workbench says of the values that it does not take; these stay as they are."""
+        """Load the new keys into the workbench. Return an error for each value that it rejects; that stays stored."""
         rows, self._new = self._new, []
         found = [(row, Record.of(data)) for row, data in zip(rows, self._records.get(rows), strict=True) if data]
-        asked = [one for row, record in found for one in (self._select(row), self._versions.placing(record))]
-        said = self._bench.lines[2].ask(asked)[1::2] if asked else []
+        if not found:
+            return {}
+        asked = []
+        for row, record in found:
+            asked += [self._select(row), request(UNLOGGED, *self._versions.placing(record))]
+        with self._bench.accepting(max(map(len, asked))):
+            said = self._bench.ask(asked)[1::2]
         now_ms, refusals, late = int(time.time() * 1000), {}, []
         for (row, record), reply in zip(found, said, strict=True):
             if is_error(reply):
                 self._changed.pop(row, None)
                 refusals[self._lent.pop(row).database, record.key] = b"-ERR the stored value is not taken: " + reply[1:]
             elif 0 < record.expires_ms <= now_ms:  # it may never have been there, and then no log says that it went
-                late += [self._select(row), request(b"DEL", record.key)]
+                late += [self._select(row), request(UNLOGGED, b"DEL", record.key)]
                 self._records.set(row, b"")
             else:
                 self._count(self._lent[row], record)
+                self.limit.lent((self._lent[row].database, record.key), len(record.value))
         if late:
-            self._bench.lines[2].must(late)
-        if asked:
-            self._bench.written()
+            self._bench.must(late)
+            if not self._bench.is_paused:
+                self._bench.written()  # it may have logged their expiry, without naming the database
         return refusals
 
     def _select(self, row: bytes) -> bytes:
@@ -192,8 +227,14 @@ class Loans:
         records = self._records
         has_removed = b"DEL\r\n" in commands or b"UNLINK\r\n" in commands
         names = dict.fromkeys(name for job in jobs if job.is_write or has_removed for name in job.names)
-        if has_removed or records.written is not None:
-            names = {name: None for name in names if b"\n%b\r" % name[1] in commands}
+        if has_removed or self._undeclared or records.written is not None:
+            words = set(commands.split(b"\r\n"))
+            names = {
+                name: None
+                for name in (*names, *self._undeclared)
+                if name[1] in words or (b"\r\n" in name[1] and name[1] in commands)
+            }
+        self.limit.written(names)
         for name in names:
             self._changed[row := records.row(*name)] = None
             if not self._lent[row].is_counted:
@@ -223,9 +264,17 @@ class Loans:
         return len(self._changed) <= SOME
 
     def settle_new(self, *, are_all: bool) -> None:
-        """Every key that is there has a record, or all but a few."""
-        if are_all or len(self._unrecorded) > SOME:
+        """Give new keys a record: all of them, or only if there are many. Does nothing while a script is paused."""
+        if not self._bench.is_paused and (are_all or len(self._unrecorded) > SOME):
             self._settle(list(self._unrecorded))
+
+    def unrecorded(self) -> dict[bytes, bytes]:
+        """While a script is paused, return the lent keys, by row, that may exist although they have no record."""
+        if not self._bench.is_paused:
+            return {}
+        declared = (self._records.row(*name) for job in self._jobs for name in job.names)
+        rows = (row for row in (*self._unrecorded, *declared, *self._undeclared.values()) if row in self._lent)
+        return {row: self._lent[row].key for row in rows if not self._lent[row].is_counted}
 
     def _settle(self, rows: Sequence[bytes]) -> None:
         records = self._records
@@ -233,7 +282,7 @@ class Loans:
         for first in range(0, len(rows), SETTLED_AT_ONCE):
             part = rows[first : first + SETTLED_AT_ONCE]
             records.get(part, as_stored=True)
-            said = self._bench.lines[2].must([one for row in part for one in self._reading(row)])
+            said = self._bench.must([one for row in part for one in self._reading(row)])
             for row, expiry, dump in zip(part, said[1::3], said[2::3], strict=True):
                 loan = self._lent[row]
                 record = None if dump in NULLS else _record(loan.key, int(expiry[1:]), text_of(dump))
@@ -256,18 +305,21 @@ class Loans:
         asked = []
         for row in rows:
             asked += [self._select(row), request(b"DEL", self._lent[row].key)]
-            self._count(self._lent.pop(row), None)
+            self._count(loan := self._lent.pop(row), None)
+            self.limit.returned((loan.database, loan.key))
         self._clear(asked)
 
     def take_all_back(self) -> None:
         self.settle()
+        for loan in self._lent.values():
+            self.limit.returned((loan.database, loan.key))
         self._lent.clear()
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
         self._clear([request(b"FLUSHALL", b"ASYNC")])
 
     def _clear(self, asked: Sequence[bytes]) -> None:
         if asked:
-            self._bench.lines[2].must(asked)
+            self._bench.must(asked)
             self._bench.written()
             self._is_measured = False
 
@@ -275,11 +327,18 @@ class Loans:
         """Some of them."""
         return list(itertools.islice((row for row, loan in self._lent.items() if loan.is_string), SOME))
 
-    def oldest(self) -> list[bytes]:
-        return list(itertools.islice(self._lent, min(len(self._lent) // 4 + 1, SOME)))
+    def oldest(self, *, only_unchanged: bool) -> list[bytes]:
+        """Return the rows of some least recently used keys, never that of the last one used."""
+        older = itertools.islice(self._lent, len(self._lent) - 1)
+        rows = (row for row in older if not (only_unchanged and row in self._changed))
+        return list(itertools.islice(rows, min(len(self._lent) // 4 + 1, SOME)))
 
     def kinds(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
-        """As TYPE says."""
+        """Return what TYPE says of these lent keys."""
+        if self._bench.is_paused:
+            self.lend_to_script([(database, key) for key in keys])  # TYPE removes a key that has expired
+            said = self._bench.must([SELECT[database], *(request(b"TYPE", key) for key in keys)])
+            return [reply[1:-2] for reply in said[1:]]
         for key in keys:
             self.add(Job((request(b"TYPE", key),), 0, ((database, key),), False))
         return [reply[1:-2] for reply in self.finish(database, 2)] if keys else []
@@ -288,7 +347,7 @@ class Loans:
 
     def used_bytes(self) -> int:
         if self._lent and not self._is_measured:
-            self._used_bytes = int(USED.findall(self._bench.info(b"memory"))[0])
+            self._used_bytes = used_bytes(self._bench)
             self._is_measured = True
         return self._used_bytes + LOAN_COST * len(self._lent) if self._lent else 0
 

@@ -15,22 +15,34 @@ from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.jobs import Jobs, Order
 from dynomite_mp.disk.listing import SYNTAX, Listing
 from dynomite_mp.disk.loans import Job
+from dynomite_mp.disk.script_calls import Query, ScriptCalls
 from dynomite_mp.disk.session import Session
 from dynomite_mp.disk.upkeep import Upkeep
 from dynomite_mp.proto.redis.commands import Command, command_of
-from dynomite_mp.proto.redis.replies import OK_LINE, Error, Reply, encode_reply, no_array, plain_text, pushed
+from dynomite_mp.proto.redis.replies import (
+    OK_LINE,
+    Error,
+    array_of,
+    elements_of,
+    encode_reply,
+    no_array,
+    plain_text,
+    pushed,
+)
 from dynomite_mp.proto.redis.requests import integer_of, request
 
 PASSED: Final = re.compile(
     r"(command|function|script|slowlog|latency|commandlog|pubsub|memory|object|xinfo|xgroup)(\|(?!debug).*)?"
-    r"|config(\|(get|resetstat|help))?|module\|list|ping|echo|time|lolwut|lastsave|role|s?publish|pfselftest"
+    r"|config(\|(get|resetstat|help))?|ping|echo|time|lolwut|lastsave|role|s?publish|pfselftest"
 )
 WITH_KEYS_REFUSED: Final = frozenset({"migrate", "restore-asking", "ssubscribe", "sunsubscribe"})
 AT_ONCE: Final = frozenset({"multi", "exec", "discard", "watch", "quit"})
 SETTABLE: Final = re.compile(rb"\w+-max-.*|stream-node-.*|list-compress-depth|hll-.*|slowlog-.*|lua-time-limit|busy-.*")
 NO_INTEGER: Final = Error("ERR value is not an integer or out of range")
 NO_DATABASE: Final = Error("ERR DB index is out of range")
-OF_WORKBENCH: Final = re.compile(rb"^(master_repl\w*|second_repl_offset|repl_backlog\w*|aof_\w+|db\d+):.*\n", re.M)
+OF_WORKBENCH: Final = re.compile(
+    rb"^((master_repl\w*|second_repl_offset|repl_backlog\w*|aof_\w+|db\d+):|module:name=dynomite,).*\n", re.M
+)
 
 Handler = Callable[[Session, Sequence[bytes]], bytes]
 
@@ -53,22 +65,29 @@ class OtherCommands:
         self._data = data
         self._records = data.records
         self._upkeep = upkeep
-        self._jobs = Jobs(data.bench.lines[2], data.versions)
+        self._jobs = Jobs(data.bench, data.versions, data.loans.limit)
         self._finishes: list[Callable[[bytes], bytes] | None] = []
         self._gathered_for = (0, 2)
+        self._is_executing = False  # the commands of a transaction
+        self._needs_multi = False  # for the gathered jobs
         self._dealings: dict[Session, Dealings] = {}
         self._watchers: dict[bytes, set[Session]] = {}
         self._trackers: set[Session] = set()
+        self.queued_bytes = 0
+        """The size of all commands that wait for an EXEC."""
         self._tracked: list[bytes] | None = []  # None: all keys
         listing = Listing(data)
+        queries: dict[str, Query] = {
+            "dbsize": lambda database, _: data.loans.tallied()[database][0],
+            "scan": listing.scan, "keys": listing.keys, "randomkey": listing.any_key,
+        }  # fmt: skip
+        data.bench.on_script_call = ScriptCalls(data.loans, queries, self._unserved)
         self._handlers: dict[str, Handler] = {
             "multi": self._multi, "exec": self._exec, "discard": self._discard, "watch": self._watch,
             "unwatch": self._unwatch, "select": self._select, "hello": self._hello, "quit": self._quit,
             "client|tracking": self._track, "info": self._info, "config|set": self._configure, "bgsave": self._save,
-            "dbsize": self._told(lambda database, _: data.loans.tallied()[database][0]),
-            "scan": self._told(listing.scan), "keys": self._told(listing.keys),
-            "randomkey": self._told(listing.any_key),
-            "flushdb": self._flush, "flushall": self._flush, "swapdb": self._swap,
+            **{name: self._told(query) for name, query in queries.items()},
+            "flushdb": self._flush, "flushall": self._flush, "swapdb": self._swap, "module|list": self._modules,
         }  # fmt: skip
 
     # ---- for a session
@@ -80,6 +99,7 @@ class OtherCommands:
         if session.is_queueing and not (row and row.name in AT_ONCE and not refusal):
             dealings = self._dealings[session]
             dealings.queued.append(frame)
+            self.queued_bytes += len(frame)
             dealings.is_spoilt = dealings.is_spoilt or refusal is not None
             dealings.has_write = dealings.has_write or row is None or row.access == "write"
             return refusal or b"+QUEUED\r\n"
@@ -97,8 +117,9 @@ class OtherCommands:
 
     def finish(self) -> list[bytes]:
         finishes, self._finishes = self._finishes, []
-        replies = zip(finishes, self._data.loans.finish(*self._gathered_for), strict=True)
-        return [finish(reply) if finish else reply for finish, reply in replies]
+        replies = self._data.loans.finish(*self._gathered_for, in_multi=self._needs_multi)
+        self._needs_multi = False
+        return [finish(reply) if finish else reply for finish, reply in zip(finishes, replies, strict=True)]
 
     def _refusal(self, row: Command | None, words: Sequence[bytes], frame: bytes) -> bytes | None:
         if row is None:
@@ -124,6 +145,8 @@ class OtherCommands:
             self._gathered_for = (session.database, session.protocol)
         self._data.loans.add(order.job)
         self._finishes.append(order.finish)
+        self._needs_multi |= order.may_block or self._is_executing
+        session.has_pending_script |= order.is_script
         return None
 
     # ---- for the server
@@ -141,7 +164,7 @@ class OtherCommands:
     def forget(self, session: Session) -> None:
         self._trackers.discard(session)
         self._unwatch(session, ())
-        del self._dealings[session]
+        self.queued_bytes -= sum(map(len, self._dealings.pop(session).queued))
 
     # ---- transactions
 
@@ -158,6 +181,7 @@ class OtherCommands:
     def _discard(self, session: Session, words: Sequence[bytes]) -> bytes:
         if not session.is_queueing:
             return b"-ERR DISCARD without MULTI\r\n"
+        self.queued_bytes -= sum(map(len, self._dealings[session].queued))
         session.is_queueing, self._dealings[session].queued = False, []
         return self._unwatch(session, words)
 
@@ -176,8 +200,10 @@ class OtherCommands:
         if has_changed:
             return no_array(session.protocol)
         session.say(b"*%d\r\n" % len(queued))
+        self._is_executing = True
         for frame in queued:
             session.run(frame)
+        self._is_executing = False
         return b""
 
     def _watch(self, session: Session, words: Sequence[bytes]) -> bytes:
@@ -230,7 +256,7 @@ class OtherCommands:
         if words[1:] not in ([], [b"2"], [b"3"]):
             return b"-NOPROTO unsupported protocol version\r\n"
         session.protocol = int(words[1]) if words[1:] else session.protocol
-        return self._data.bench.lines[session.protocol].ask([request("HELLO", session.protocol)])[0]
+        return self._data.bench.ask([request("HELLO", session.protocol)], session.protocol)[0]
 
     def _quit(self, session: Session, _words: Sequence[bytes]) -> bytes:
         session.is_ending = True
@@ -247,7 +273,7 @@ class OtherCommands:
 
     # ---- the data set
 
-    def _told(self, answer: Callable[[int, Sequence[bytes]], Reply]) -> Handler:
+    def _told(self, answer: Query) -> Handler:
         return lambda session, words: encode_reply(answer(session.database, words), session.protocol)
 
     def _flush(self, session: Session, words: Sequence[bytes]) -> bytes:
@@ -289,7 +315,12 @@ class OtherCommands:
         for name in words[2::2]:
             if not SETTABLE.fullmatch(name.lower()):
                 return self._unserved(f"the setting {repr(name[:60])[1:]}")
-        return self._data.bench.lines[session.protocol].ask([request(*words)])[0]
+        return self._data.bench.ask([request(*words)], session.protocol)[0]
+
+    def _modules(self, session: Session, words: Sequence[bytes]) -> bytes:
+        """Answer MODULE LIST without the store's own module, which clients cannot use."""
+        listed = elements_of(self._data.bench.ask([request(*words)], session.protocol)[0])
+        return array_of([module for module in listed if b"\r\ndynomite\r\n" not in module])
 
     def _info(self, session: Session, words: Sequence[bytes]) -> bytes:
         """That of the workbench, with what is different of the store."""

@@ -17,6 +17,7 @@ from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.other_commands import OtherCommands
 from dynomite_mp.disk.session import Session
 from dynomite_mp.disk.upkeep import Upkeep
+from dynomite_mp.errors import StoreError
 from dynomite_mp.proto.redis.requests import request
 
 log = logging.getLogger("dynomite_mp.disk")
@@ -54,12 +55,12 @@ class Server:
             self._receive(0 if self._ready or upkeep.is_busy else TICK_S if records.changed_bytes else IDLE_S)
             began_s = time.monotonic()
             records.now_ms = int(time.time() * 1000)
-            served = self._serve()
+            served = self._serve_and_journal() if self._ready else []
             if began_s > tick_s or (upkeep.is_busy and not served):
                 upkeep.tick()
                 tick_s = time.monotonic() + TICK_S
-            if notes := records.take_notes():
-                self._data.journal.write(notes)
+                if notes := records.take_notes():
+                    self._data.journal.write(notes)  # no reply depends on these, so they may wait for space
             if records.written is not None:
                 served += self._others.tell_changes()
             for session in dict.fromkeys(served):
@@ -90,6 +91,22 @@ class Server:
         fd = connection.detach()
         self._sessions[fd] = Session(fd, self._records, self._others)
         self._poll.register(fd, select.EPOLLIN)
+
+    def _serve_and_journal(self) -> list[Session]:
+        """Execute the requests that have come, and journal their writes. Return the sessions that were served."""
+        request_bytes = self._others.queued_bytes
+        for session in self._ready:
+            request_bytes += session.unserved_bytes
+        self._upkeep.before_turn(request_bytes)
+        served = self._serve()
+        notes = self._records.take_notes()
+        # While writes are refused, the notes are only about expired keys and records that a replay would make again.
+        if notes and not self._data.journal.write(notes) and self._records.refusal is None:
+            raise StoreError(
+                f"the disk has no space for the {len(notes)} bytes that the last commands wrote",
+                "they were not acknowledged, and are discarded by this restart",
+            )
+        return served
 
     def _serve(self) -> list[Session]:
         served, self._ready = list(self._ready), {}

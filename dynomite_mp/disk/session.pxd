@@ -19,6 +19,7 @@ cdef class Session:
     cdef public int protocol
     cdef public bint is_queueing
     cdef public bint is_ending
+    cdef public bint has_pending_script
     cdef readonly bint has_more
     cdef readonly size_t served
 

@@ -12,7 +12,7 @@ from libc.stdint cimport int64_t
 from posix.unistd cimport read, write
 
 from dynomite_mp.disk.records cimport DATABASES_MOST, Records, must_append
-from dynomite_mp.disk.string_commands cimport Call, execute_plain, want_keys
+from dynomite_mp.disk.string_commands cimport Call, execute_plain, may_be_plain, want_keys
 from dynomite_mp.proto.buffer cimport (
     buf_consume, buf_free, buf_len, buf_produce, buf_ptr, buf_reserve, buf_room, buf_shrink_idle, buf_tail,
 )
@@ -44,6 +44,10 @@ cdef class Session:
     @property
     def unsent_bytes(self):
         return buf_len(&self.answers)
+
+    @property
+    def unserved_bytes(self):
+        return buf_len(&self.asked)
 
     def receive(self):
         cdef ssize_t got
@@ -110,6 +114,8 @@ cdef class Session:
         cdef Span arg
         cdef list words
         self.served += 1
+        if self.has_pending_script and not self.is_queueing and may_be_plain(self.records, &call):
+            self.fill_gaps()    # the script comes first: it may use this key without declaring it
         if not self.is_queueing and execute_plain(self.records, &call):
             return 0
         words = []
@@ -138,7 +144,7 @@ cdef class Session:
         cdef bytes behind
         if not self.gaps:
             return
-        gaps, self.gaps = self.gaps, []
+        gaps, self.gaps, self.has_pending_script = self.gaps, [], False
         replies = self.others.finish()
         first = gaps[0]
         behind = buf_ptr(&self.answers)[first:buf_len(&self.answers)] if buf_len(&self.answers) else b""

@@ -17,5 +17,7 @@ cdef struct Call:
 
 # True: it is executed and answered. False: nothing has happened, the workbench has to do it.
 cdef bint execute_plain(Records records, Call* call) except -1
+# False: execute_plain would leave it to the workbench, because of its name or because a key is lent.
+cdef bint may_be_plain(Records records, Call* call) except -1
 # Its keys are fetched with those of the others.
 cdef int want_keys(Records records, const char* p, RequestScan* scan, int database) except -1

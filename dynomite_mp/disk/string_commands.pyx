@@ -438,9 +438,25 @@ cdef int want_keys(Records records, const char* p, RequestScan* scan, int databa
     return 0
 
 
+cdef bint has_lent_key(Records records, const Plain* how, Call* call) except -1:
+    cdef ArgWalk walk
+    cdef Row row
+    walk_behind_name(&walk, call.p, call.scan)
+    while len(records.lent) and next_row(records, how, call.database, &walk, &row):
+        if records.is_lent(&row):
+            return True
+        if not how.step:
+            break
+    return False
+
+
+cdef bint may_be_plain(Records records, Call* call) except -1:
+    cdef const Plain* how = plain_of(call.p, call.scan)
+    return how != NULL and not has_lent_key(records, how, call)
+
+
 cdef bint execute_plain(Records records, Call* call) except -1:
     cdef const Plain* how = plain_of(call.p, call.scan)
-    cdef ArgWalk walk
     cdef Row row
     if how == NULL or (how.is_write and records.refusal is not None):
         return False
@@ -448,11 +464,7 @@ cdef bint execute_plain(Records records, Call* call) except -1:
     if not how.step:
         records.place(call.database, word(call, 1).p, word(call, 1).n, &row)
         return not records.is_lent(&row) and how.execute(records, call, records.living(&row))
-    walk_behind_name(&walk, call.p, call.scan)
-    while len(records.lent) and next_row(records, how, call.database, &walk, &row):
-        if records.is_lent(&row):
-            return False
-    return how.execute(records, call, NULL)
+    return not has_lent_key(records, how, call) and how.execute(records, call, NULL)
 
 
 def string_in(bytes dump):

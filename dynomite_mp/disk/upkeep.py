@@ -13,10 +13,11 @@ import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Final
 
-from dynomite_mp.disk import layout
+from dynomite_mp.disk import free_space, layout
 from dynomite_mp.disk.checkpoint import Checkpoint
 from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.pace import Pace
+from dynomite_mp.errors import StoreError
 
 log = logging.getLogger("dynomite_mp.disk")
 
@@ -30,7 +31,7 @@ SWEPT_MOST: Final = 100_000  # between two checkpoints
 DROPPED_AT_ONCE: Final = 1000
 COMPACT_FROM: Final = 10_000  # removed rows; and as many as there are keys
 DISK_LOOK_S: Final = 1.0
-DISK_KEPT: Final = 16 << 20
+RESERVED_LEAST: Final = 2 << 20  # for the journal, beyond the size of a turn's requests
 NEVER: Final = 1 << 63
 
 
@@ -42,10 +43,12 @@ class Upkeep:
         self._records = data.records
         self._cache_bytes = self._room_bytes = data.options.cache_bytes
         self._changes_most = min(self._cache_bytes // 8, CHANGES_MOST)
+        self._journal_most = min(JOURNAL_MOST, shutil.disk_usage(data.options.directory).total // 8)
         self.pace = Pace(self._changes_most)
         self._writer, self._compactor = ThreadPoolExecutor(1, "writer"), ThreadPoolExecutor(1, "compactor")
         self._writing: Future[None] | None = None
         self._unwritten: tuple[Checkpoint, bytes, int] | None = None
+        self._unwritten_bytes = 0
         self._dropping: Future[int] | None = None
         self._compacting: Future[None] | None = None
         self._due_s = time.monotonic()  # of a checkpoint
@@ -66,8 +69,14 @@ class Upkeep:
         """Whether the next tick has something to do at once."""
         return self._is_settling or self._has_expired()
 
+    def before_turn(self, request_bytes: int) -> None:
+        """Reserve journal space for requests of this total size, or refuse writes until the next look at the disk."""
+        journal, needed_bytes = self._data.journal, RESERVED_LEAST + request_bytes + request_bytes // 4
+        if not self._lack and (journal.backlog or journal.reserved_bytes < needed_bytes):
+            self._refuse(self._failure, self._reserve(needed_bytes + RESERVED_LEAST))
+
     def after_turn(self) -> None:
-        is_full = self._records.changed_bytes > self._changes_most or self._data.journal.size_bytes > JOURNAL_MOST
+        is_full = self._records.changed_bytes > self._changes_most or self._data.journal.size_bytes > self._journal_most
         if is_full or self._is_settling:
             self._checkpoint()
         self._records.shrink(self._room_bytes)
@@ -79,6 +88,7 @@ class Upkeep:
         if data.bench.has_ended:
             raise ConnectionError("the workbench has ended")
         self._make_room()
+        data.engine.check()
         data.loans.settle_new(are_all=False)
         self._sweep(now_s + SWEEP_S)
         self._look_at_writer()
@@ -117,7 +127,7 @@ class Upkeep:
 
     def _checkpoint(self) -> None:
         self._look_at_writer()
-        self._is_settling = self._unwritten is None and not self._lack
+        self._is_settling = self._unwritten is None and self._has_space_for(self._records.changed_bytes)
         if not (self._is_settling and self._data.loans.settle_some()):
             return
         data, records, began_s = self._data, self._records, time.monotonic()
@@ -129,12 +139,25 @@ class Upkeep:
         records.note(layout.NOTE_STATE, state)
         data.journal.begin_next(records.take_notes())
         self._due_s = began_s + max(CHECKPOINT_S, SETTLE_SHARE * (time.monotonic() - began_s))
-        self.pace.began(records.changed_bytes, began_s)
+        self._unwritten_bytes = records.changed_bytes
         changes = records.take_changes()
         changes.remove(self._swept)
         self._swept, self._written_spaces = [], data.state.spaces
         self._unwritten = (changes, state, data.state.segment)
-        self._writing = self._writer.submit(self._write, *self._unwritten)
+        self._start_writer()
+
+    def _has_space_for(self, changed_bytes: int) -> bool:
+        """Tell whether a checkpoint fits. It may use the margin, because it frees the journal's space afterwards."""
+        if self._data.journal.backlog:
+            return False
+        return not self._lack or shutil.disk_usage(self._data.options.directory).free > 2 * (
+            changed_bytes + RESERVED_LEAST
+        )
+
+    def _start_writer(self) -> None:
+        if self._unwritten is not None and not self._data.journal.backlog:
+            self.pace.began(self._unwritten_bytes, time.monotonic())
+            self._writing = self._writer.submit(self._write, *self._unwritten)
 
     def _write(self, changes: Checkpoint, state: bytes, segment: int) -> None:
         data = self._data
@@ -161,27 +184,51 @@ class Upkeep:
 
     def _refuse(self, failure: str, lack: str) -> None:
         if (failure, lack) != (self._failure, self._lack):
-            log.error("%s", failure or lack or "writes are taken again")
+            level = logging.ERROR if failure or lack else logging.WARNING
+            log.log(level, "%s", failure or lack or "writes are accepted again")
         self._failure, self._lack = failure, lack
         why = " ".join((failure or lack).split())
         self._records.refusal = f"-MISCONF {why}\r\n".encode(errors="replace") if why else None
 
+    def _reserve(self, size_bytes: int) -> str:
+        """Reserve journal space of this size. Return why that is not possible, or ""."""
+        journal, directory = self._data.journal, self._data.options.directory
+        if journal.backlog:
+            return f"the journal cannot be written in {directory}; free some space or enlarge the disk"
+        if lack := free_space.shortage(directory, max(0, size_bytes - journal.reserved_bytes)):
+            return lack
+        try:
+            journal.reserve(size_bytes)
+        except OSError as problem:
+            return f"{problem.strerror} in {directory}; free some space or enlarge the disk"
+        return ""
+
     def _look_at_disk(self) -> None:
-        """What is left when writes are refused has to hold a second of them, and their checkpoint."""
-        directory = self._data.options.directory
-        usage = shutil.disk_usage(directory)
-        kept = max(DISK_KEPT, min(usage.total // 20, 4 * JOURNAL_MOST))
-        lack = f"less than {kept >> 20} MiB are free in {directory}; make room" if usage.free < kept else ""
-        self._refuse(self._failure, lack)
-        if self._unwritten is not None and self._writing is None:  # it has failed
-            self._writing = self._writer.submit(self._write, *self._unwritten)
+        """Refuse or accept writes according to the free space, and retry what a full disk or the engine has failed."""
+        data = self._data
+        backlog_bytes = sum(len(notes or b"") for notes in data.journal.backlog)
+        if data.journal.backlog and shutil.disk_usage(data.options.directory).free > backlog_bytes:
+            data.journal.flush()
+        self._refuse(self._failure, self._reserve(2 * RESERVED_LEAST))
+        if self._unwritten is None or self._writing is not None:
+            return
+        if not self._failure:
+            self._start_writer()
+        elif not self._lack and all(work is None or work.done() for work in (self._dropping, self._compacting)):
+            try:
+                data.engine.reopen()
+            except Exception as problem:  # each engine has its own errors; the next start waits for space if need be
+                raise StoreError(f"{data.options.engine} cannot be reopened: {problem}") from problem
+            self._start_writer()
 
     # ---- memory
 
     def _make_room(self) -> None:
         loans = self._data.loans
         while (lent_bytes := loans.used_bytes()) > self._cache_bytes // 2 and len(self._records.lent) > 1:
-            loans.take_back(loans.oldest())
+            if not (rows := loans.oldest(only_unchanged=bool(self._lack))):  # a changed one would go to the journal
+                break
+            loans.take_back(rows)
         self._room_bytes = self._cache_bytes - min(lent_bytes, self._cache_bytes // 2)
 
     # ---- the disk
@@ -218,7 +265,8 @@ class Upkeep:
             if problem is not None or not done.result():
                 self._spaces = self._dropped_from
             self._removed += 0 if problem else done.result()
-        if self._dropping is None and self._unwritten is None and self._spaces != self._stored_spaces:
+        is_free = self._dropping is None and self._unwritten is None and not self._lack
+        if is_free and self._spaces != self._stored_spaces:
             self._dropped_from = self._stored_spaces
             self._dropping = self._writer.submit(self._drop_some, self._stored_spaces)
 
@@ -248,6 +296,6 @@ class Upkeep:
         removed = self._records.removed + self._removed
         keys = sum(tally[0] for tally in self._records.tallied())
         is_quiet = self._unwritten is None and self._dropping is None and not self._swept and not self.is_busy
-        if is_quiet and removed - self._compacted >= max(COMPACT_FROM, keys):
+        if is_quiet and not self._lack and removed - self._compacted >= max(COMPACT_FROM, keys):
             self._compacted = removed
             self._compacting = self._compactor.submit(self._data.engine.compact)

@@ -38,6 +38,8 @@ class DiskOptions:
     database: str = ""
     tls: dict[str, str | None] | None = field(default=None, repr=False)
     """For MySQL: the paths `ca`, `cert` and `key`, and the key's `password`. None: no TLS is required."""
+    value_bytes_max: int = 1 << 30
+    """Commands that add to a larger collection are refused."""
 
     @property
     def engine_directory(self) -> Path:

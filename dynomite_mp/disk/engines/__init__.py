@@ -23,4 +23,10 @@ class Engine(Protocol):
     def compact(self) -> None:
         """Gives back the room of removed rows; it may take long, and goes on beside all other calls."""
 
+    def check(self) -> None:
+        """Raise ConnectionError if this node may no longer use the engine. Called often; it does not block."""
+
+    def reopen(self) -> None:
+        """Clear the error state after a failed write. Data that a `write` has returned for stay. No other call runs."""
+
     def close(self) -> None: ...

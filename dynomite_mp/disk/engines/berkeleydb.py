@@ -19,6 +19,11 @@ PARTS: Final = db.DB_INIT_MPOOL | db.DB_INIT_LOG | db.DB_INIT_TXN | db.DB_PRIVAT
 
 class Opened:
     def __init__(self, options: DiskOptions) -> None:
+        self._options = options
+        self._open()
+
+    def _open(self) -> None:
+        options = self._options
         options.engine_directory.mkdir(mode=0o700, exist_ok=True)
         self._door, self._turn = threading.Lock(), threading.Lock()
         self._home = db.DBEnv()
@@ -75,6 +80,14 @@ class Opened:
 
     def compact(self) -> None:
         pass
+
+    def check(self) -> None:
+        pass
+
+    def reopen(self) -> None:
+        """After a failed write to its log, Berkeley DB may need a recovery, which runs when it is opened."""
+        self.close()
+        self._open()
 
     def close(self) -> None:
         self._db.close()

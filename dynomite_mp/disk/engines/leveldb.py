@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 import plyvel
 
+from dynomite_mp.disk import free_space
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
 from dynomite_mp.store.engines import DiskOptions
@@ -12,13 +13,19 @@ from dynomite_mp.store.engines import DiskOptions
 
 class Opened:
     def __init__(self, options: DiskOptions) -> None:
+        self._options = options
+        self._open()
+
+    def _open(self) -> None:
+        options = self._options
+        margin_bytes = free_space.margin_bytes(options.directory)  # compactions and a recovery must fit into it
         self._db = plyvel.DB(
             str(options.engine_directory),
             create_if_missing=True,
             paranoid_checks=True,
             bloom_filter_bits=10,
-            write_buffer_size=max(options.cache_bytes // 16, 1 << 20),
-            max_file_size=16 << 20,
+            write_buffer_size=max(min(options.cache_bytes, margin_bytes) // 16, 1 << 20),
+            max_file_size=max(margin_bytes // 32, 1 << 20),
         )
 
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
@@ -40,6 +47,14 @@ class Opened:
 
     def compact(self) -> None:
         self._db.compact_range(start=b"\0", stop=b"\xff\xff")
+
+    def check(self) -> None:
+        pass
+
+    def reopen(self) -> None:
+        """After one failed write or compaction, LevelDB refuses all writes until it is opened again."""
+        self.close()
+        self._open()
 
     def close(self) -> None:
         self._db.close()

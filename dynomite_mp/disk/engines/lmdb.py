@@ -17,6 +17,11 @@ PAGE_COST: Final = 4096  # a changed page stays in memory until its transaction 
 
 class Opened:
     def __init__(self, options: DiskOptions) -> None:
+        self._options = options
+        self._open()
+
+    def _open(self) -> None:
+        options = self._options
         map_bytes = min(2 * shutil.disk_usage(options.directory).total, MAP_MOST)  # addresses, not memory
         self._db: Any = lmdb.open(str(options.engine_directory), map_size=map_bytes, readahead=False, mode=0o700)
         self._db.reader_check()
@@ -43,6 +48,14 @@ class Opened:
 
     def compact(self) -> None:
         pass
+
+    def check(self) -> None:
+        pass
+
+    def reopen(self) -> None:
+        """The size of the map follows that of the disk, which may have been enlarged."""
+        self.close()
+        self._open()
 
     def close(self) -> None:
         self._db.close()

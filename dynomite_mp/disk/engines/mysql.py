@@ -1,17 +1,23 @@
 """MySQL or MariaDB, through PyMySQL: two InnoDB tables in a database that belongs to one node.
 
-    records (k, v)        v is NULL where the value is too large for one statement, and then
-    parts (k, n, v)       has it
+    records (k, v)        one row per record; v is NULL if the value is too large for one statement
+    parts (k, n, v)       the pieces of such values, by offset
 
-That a write is on the disk when it has been committed is the server's `innodb_flush_log_at_trx_commit = 1`.
+A committed write is on disk only if the server has `innodb_flush_log_at_trx_commit = 1`.
+
+A lease keeps other nodes out. It is a named lock (GET_LOCK) on a connection that the server closes after LEASE_S of
+silence, so it ends even if this machine loses power. A thread renews it. All writes use that connection, so a node that
+has lost the lease cannot write.
 """
 
+import contextlib
+import hashlib
 import logging
 import ssl
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, TypeVar
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
 
 import pymysql
 
@@ -24,45 +30,72 @@ log = logging.getLogger("dynomite_mp.disk")
 
 PART_BYTES: Final = 512 << 10
 ASKED_AT_ONCE: Final = 2000
-UNKNOWN_DATABASE, UNREACHABLE, LOST = 1049, 2003, (2006, 2013)
-AGAIN_S, LOCK_S, SILENT_S, IDLE_S = 0.5, 5, 60, 365 * 86400
+PACKET_LEAST: Final = 16 << 10
+STATEMENT_OVERHEAD: Final = 512  # all of a statement but its list of values
+LEASE_S: Final = 10
+RENEW_S, AGAIN_S, SILENT_S, IDLE_S = 1.0, 0.5, 60, 365 * 86400
 TABLES: Final = (
     "records (k VARBINARY(32) PRIMARY KEY, v MEDIUMBLOB)",
     "parts (k VARBINARY(32), n INT, v MEDIUMBLOB NOT NULL, PRIMARY KEY (k, n))",
 )
 
-T = TypeVar("T")
+# Error numbers of MySQL and MariaDB.
+ACCESS_DENIED, UNKNOWN_DATABASE = 1045, 1049
+GONE: Final = frozenset({1053, 1927, 2003, 2006, 2013, 4031})  # shutting down, killed, unreachable, lost, timed out
+BUSY: Final = frozenset({1040, 1047, 1203, 1205, 1226})  # too many connections, Galera not ready, lock wait timeout
+READ_ONLY: Final = frozenset({1015, 1036, 1290, 1792, 1836, 1874})
+FULL: Final = frozenset({1021, 1114})
 
 
-def _listed(rows: Iterable[bytes]) -> str:
-    return "(x'" + "',x'".join(map(bytes.hex, rows)) + "')"
+def _literal(data: bytes) -> str:
+    return f"x'{data.hex()}'"
+
+
+def _is_gone(problem: pymysql.MySQLError) -> bool:
+    return isinstance(problem, pymysql.InterfaceError) or problem.args[0] in GONE
+
+
+def _rows(connection: Any, statement: str, arguments: Sequence[object] | None = None) -> list[Any]:
+    with connection.cursor() as cursor:
+        cursor.execute(statement, arguments)
+        return list(cursor.fetchall())
 
 
 class Opened:
-    """Each thread has a connection; the lock that keeps other nodes out has one, too."""
+    """Has one connection for the lease and all writes, and one for each thread that reads."""
 
     def __init__(self, options: DiskOptions) -> None:
         self._options = options
-        self._own = threading.local()
-        self._holder = self._connect_first()
-        with self._holder.cursor() as cursor:
-            cursor.execute("SELECT GET_LOCK(%s, %s), @@innodb_flush_log_at_trx_commit", (self._lock_name, LOCK_S))
-            has_lock, flushes = cursor.fetchone()
-            if not has_lock:
-                hint = "give each node a datastore_database of its own"
-                raise StoreError(f"another node uses the database {options.database} at {options.server}", hint)
-            if flushes not in (1, 3):
-                log.warning("innodb_flush_log_at_trx_commit is %d: a loss of power costs this node all keys", flushes)
-            for table in TABLES:
-                cursor.execute(f"CREATE TABLE IF NOT EXISTS {table} ENGINE=InnoDB")
-            cursor.execute("SELECT DISTINCT k FROM parts")
-            self._large = {row for (row,) in cursor.fetchall()}
+        self._password = (options.password or "").encode()  # PyMySQL would encode text as Latin-1
+        self._readers: dict[int, Any] = {}  # by thread
+        self._lease_lock = threading.Lock()  # for the lease's connection
+        self._closed = threading.Event()
+        self._lost: ConnectionError | None = None
+        self._wait_until_writable()
+        self._renewed_s = time.monotonic()
+        threading.Thread(target=self._keep_renewing, daemon=True).start()
 
-    @property
-    def _lock_name(self) -> str:
-        return f"dynomite-mp:{self._options.database}"[:64]
+    # ---- connecting
 
-    def _connect(self, database: str | None) -> Any:
+    def _wait_until_writable(self) -> None:
+        """Wait for a server that is down, busy or read-only: it may be starting, or in the middle of a failover."""
+        options, said = self._options, ""
+        while True:
+            try:
+                with contextlib.ExitStack() as on_error:
+                    self._lease = on_error.enter_context(self._connect_first())
+                    self._prepare()
+                    on_error.pop_all()
+                return
+            except pymysql.MySQLError as problem:
+                if not (_is_gone(problem) or problem.args[0] in BUSY | READ_ONLY | FULL):
+                    hint = "see datastore_user, datastore_password and datastore_database"
+                    raise StoreError(f"MySQL at {options.server}: {problem.args[-1]}", hint) from problem
+                if said != (said := str(problem)):
+                    log.warning("MySQL at %s: %s; trying again", options.server, problem.args[-1])
+            time.sleep(AGAIN_S)
+
+    def _connect(self, database: str | None, idle_s: int) -> Any:
         options = self._options
         host, _, port = options.server.rpartition(":")
         where: dict[str, Any] = {"unix_socket": options.server}
@@ -72,9 +105,12 @@ class Opened:
             where["ssl"] = context = ssl.create_default_context(cafile=options.tls["ca"])
             if options.tls["cert"]:
                 context.load_cert_chain(options.tls["cert"], options.tls["key"], options.tls["password"] or "")
+        # The server's defaults for the last three could hide rows or refuse our statements.
+        settings = f"wait_timeout = {idle_s}, net_read_timeout = {LEASE_S}, sql_select_limit = {(1 << 64) - 1}"
         connection = pymysql.connect(
-            **where, user=options.user, password=options.password or "", database=database, autocommit=True,
-            read_timeout=SILENT_S, write_timeout=SILENT_S, init_command=f"SET wait_timeout = {IDLE_S}",
+            **where, user=options.user, password=self._password, database=database, autocommit=True,
+            read_timeout=SILENT_S, write_timeout=SILENT_S,
+            init_command=f"SET {settings}, sql_safe_updates = 0, sql_big_selects = 1",
         )  # fmt: skip
         if options.tls is not None and not connection.server_capabilities & pymysql.constants.CLIENT.SSL:
             connection.close()  # older versions of PyMySQL go on in plain text
@@ -82,94 +118,184 @@ class Opened:
         return connection
 
     def _connect_first(self) -> Any:
-        """A server that is away is waited for, as both may be starting with their machine."""
-        options, said = self._options, ""
-        while True:
-            try:
-                return self._connect_making()
-            except pymysql.MySQLError as problem:
-                if problem.args[0] not in (UNREACHABLE, *LOST):
-                    hint = "see datastore_user, datastore_password and datastore_database"
-                    raise StoreError(f"MySQL at {options.server}: {problem.args[-1]}", hint) from problem
-                if said != (said := str(problem)):
-                    log.warning("MySQL at %s: %s; trying again", options.server, problem.args[-1])
-            time.sleep(AGAIN_S)
-
-    def _connect_making(self) -> Any:
+        """Connect for the lease. Create the database if it is missing."""
+        database = self._options.database
         try:
-            return self._connect(self._options.database)
+            return self._connect(database, LEASE_S)
         except pymysql.MySQLError as problem:
+            if problem.args[0] == ACCESS_DENIED and self._use_latin_1_password():
+                return self._connect_first()
             if problem.args[0] != UNKNOWN_DATABASE:
                 raise
-        with self._connect(None) as connection, connection.cursor() as cursor:
-            cursor.execute(f"CREATE DATABASE IF NOT EXISTS `{self._options.database.replace('`', '``')}`")
-        return self._connect(self._options.database)
+        with self._connect(None, LEASE_S) as connection:
+            _rows(connection, f"CREATE DATABASE IF NOT EXISTS `{database.replace('`', '``')}`")
+        return self._connect(database, LEASE_S)
 
-    def _with_cursor(self, work: Callable[[Any], T]) -> T:
-        """A server that was away may have lost something, and has forgotten the lock: the store has to start anew."""
+    def _use_latin_1_password(self) -> bool:
+        """Switch to the encoding of a password that was set by a Latin-1 client. Tell whether that changes it."""
+        before = self._password
+        with contextlib.suppress(UnicodeEncodeError):
+            self._password = (self._options.password or "").encode("latin-1")
+        return self._password != before
+
+    def _prepare(self) -> None:
+        """Check the server's settings, take the lease, and create the tables."""
+        options = self._options
+        ((flushes, packet_bytes),) = _rows(self._lease, "SELECT @@innodb_flush_log_at_trx_commit, @@max_allowed_packet")
+        if packet_bytes < PACKET_LEAST:
+            hint = f"set it to at least {PACKET_LEAST}"
+            raise StoreError(f"MySQL at {options.server} has max_allowed_packet = {packet_bytes}", hint)
+        self._list_bytes = min(packet_bytes, 4 << 20) - STATEMENT_OVERHEAD
+        self._part_bytes = min(PART_BYTES, (self._list_bytes - STATEMENT_OVERHEAD) // 2)  # a byte takes two digits
+        self._take_lease()
+        for table in TABLES:
+            _rows(self._lease, f"CREATE TABLE IF NOT EXISTS {table} ENGINE=InnoDB")
+        _rows(self._lease, "DELETE FROM records WHERE k = ''")  # there is no such row; a read-only server refuses
+        self._large = {row for (row,) in _rows(self._lease, "SELECT DISTINCT k FROM parts")}
+        if flushes not in (1, 3):
+            log.warning("innodb_flush_log_at_trx_commit is %d: a loss of power costs this node all keys", flushes)
+
+    # ---- the lease
+
+    def _take_lease(self) -> None:
+        """Wait long enough for the lease of a dead holder to end."""
+        options, name = self._options, f"dynomite-mp:{self._options.database}"
+        if len(name) > 64:  # MySQL's limit
+            name = f"dynomite-mp:{hashlib.sha256(name.encode()).hexdigest()}"[:64]
+        if _rows(self._lease, "SELECT GET_LOCK(%s, 0)", (name,))[0][0]:
+            return
+        log.warning("the database %s is locked; waiting for the lease of its last user to end", options.database)
+        if not _rows(self._lease, "SELECT GET_LOCK(%s, %s)", (name, 2 * LEASE_S))[0][0]:
+            holder = _rows(self._lease, "SELECT IS_USED_LOCK(%s)", (name,))[0][0]
+            raise StoreError(
+                f"another node uses the database {options.database} at {options.server} (MySQL connection {holder})",
+                "give each node a datastore_database of its own",
+            )
+
+    @contextlib.contextmanager
+    def _leased(self) -> Iterator[Any]:
+        """Give the lease's connection to one thread. Any statement that succeeds on it has renewed the lease."""
+        with self._lease_lock:
+            self.check()
+            try:
+                yield self._lease
+            except pymysql.MySQLError as problem:
+                if _is_gone(problem):
+                    where = f"the database {self._options.database} at {self._options.server}"
+                    self._lost = ConnectionError(f"the lease on {where} is lost: {problem}")
+                    raise self._lost from problem
+                raise
+
+    def _execute(self, statement: str) -> None:
+        sent_s = time.monotonic()
+        _rows(self._lease, statement)
+        self._renewed_s = sent_s
+
+    def _renew(self) -> None:
+        with self._leased():
+            self._execute("DO 0")
+
+    def _keep_renewing(self) -> None:
+        while not self._closed.wait(RENEW_S):
+            try:
+                self._renew()
+            except ConnectionError:
+                return  # `check` raises it in the server's thread
+            except pymysql.MySQLError as problem:
+                log.warning("MySQL at %s: %s", self._options.server, problem.args[-1])
+
+    def check(self) -> None:
+        if self._lost is not None:
+            raise self._lost
+
+    # ---- reading
+
+    def _read(self, statement: str) -> list[tuple[bytes, Any]]:
+        """A server that was down may have lost data, so the store must restart when the connection is lost."""
+        if time.monotonic() > self._renewed_s + LEASE_S:  # this process was paused: another node may have the lease
+            self._renew()
+        self.check()
         try:
-            if not hasattr(self._own, "connection"):
-                self._own.connection = self._connect(self._options.database)
-            with self._own.connection.cursor() as cursor:
-                return work(cursor)
+            if (thread := threading.get_ident()) not in self._readers:
+                self._readers[thread] = self._connect(self._options.database, IDLE_S)
+            return _rows(self._readers[thread], statement)
         except pymysql.MySQLError as problem:
-            if isinstance(problem, pymysql.InterfaceError) or problem.args[0] in (UNREACHABLE, *LOST):
+            if _is_gone(problem) or problem.args[0] in BUSY:
                 raise ConnectionError(f"MySQL at {self._options.server} is gone: {problem}") from problem
             raise
 
-    def _rows(self, statement: str) -> list[tuple[bytes, Any]]:
-        return self._with_cursor(lambda cursor: (cursor.execute(statement), list(cursor.fetchall()))[1])
+    def _whole(self, found: list[tuple[bytes, Any]]) -> list[tuple[bytes, bytes]]:
+        return [pair if pair[1] is not None else (pair[0], self._from_parts(pair[0])) for pair in found]
 
-    def _selected(self, condition: str) -> list[tuple[bytes, bytes]]:
-        found = self._rows(f"SELECT k, v FROM records WHERE {condition}")
-        return [pair if pair[1] is not None else (pair[0], self._whole(pair[0])) for pair in found]
+    def _from_parts(self, row: bytes) -> bytes:
+        return b"".join(part for _, part in self._read(f"SELECT k, v FROM parts WHERE k = {_literal(row)} ORDER BY n"))
 
-    def _whole(self, row: bytes) -> bytes:
-        return b"".join(part for _, part in self._rows(f"SELECT k, v FROM parts WHERE k = x'{row.hex()}' ORDER BY n"))
+    def _lists(self, items: Iterable[str]) -> Iterator[str]:
+        """Join items with commas into lists that each fit into one statement."""
+        taken: list[str] = []
+        size = 0
+        for item in items:
+            if size + len(item) >= self._list_bytes or len(taken) == ASKED_AT_ONCE:
+                yield ",".join(taken)
+                taken, size = [], 0
+            taken.append(item)
+            size += len(item) + 1
+        if taken:
+            yield ",".join(taken)
 
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
         found: dict[bytes, bytes] = {}
-        for first in range(0, len(rows), ASKED_AT_ONCE):
-            found.update(self._selected(f"k IN {_listed(rows[first : first + ASKED_AT_ONCE])}"))
+        for listed in self._lists(map(_literal, rows)):
+            found.update(self._whole(self._read(f"SELECT k, v FROM records WHERE k IN ({listed})")))
         return list(map(found.get, rows))
 
     def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
-        return self._selected(f"k >= x'{position.hex()}' ORDER BY k LIMIT {count}")
+        found = self._read(f"SELECT k, v FROM records WHERE k >= {_literal(position)} ORDER BY k LIMIT {count}")
+        return self._whole(found)
+
+    # ---- writing
 
     def write(self, changes: Changes) -> None:
-        def work(cursor: Any) -> None:
-            for part in batches(changes):
-                cursor.execute("BEGIN")
+        for part in batches(changes):
+            with self._leased():
+                self._execute("BEGIN")
                 try:
                     for statement in self._statements(part):
-                        cursor.execute(statement)
-                except pymysql.MySQLError:
-                    cursor.execute("ROLLBACK")
+                        self._execute(statement)
+                except pymysql.MySQLError as problem:
+                    if not _is_gone(problem):
+                        self._execute("ROLLBACK")
                     raise
-                cursor.execute("COMMIT")
-                self._large.difference_update(row for row, value in part if len(value or b"") <= PART_BYTES)
+                self._execute("COMMIT")
+            self._large.difference_update(row for row, value in part if len(value or b"") <= self._part_bytes)
 
-        self._with_cursor(work)
-
-    def _statements(self, changes: Changes) -> Iterable[str]:
-        if parted := self._large.intersection(row for row, _ in changes) if self._large else ():
-            yield f"DELETE FROM parts WHERE k IN {_listed(parted)}"
-        if gone := [row for row, value in changes if value is None]:
-            yield f"DELETE FROM records WHERE k IN {_listed(gone)}"
-        values = []
+    def _statements(self, changes: Changes) -> Iterator[str]:
+        if self._large:
+            for listed in self._lists(_literal(row) for row, _ in changes if row in self._large):
+                yield f"DELETE FROM parts WHERE k IN ({listed})"
+        for listed in self._lists(_literal(row) for row, value in changes if value is None):
+            yield f"DELETE FROM records WHERE k IN ({listed})"
+        values, step = [], self._part_bytes
         for row, value in changes:
-            if value is not None and len(value) <= PART_BYTES:
+            if value is not None and len(value) <= step:
                 values.append(f"(x'{row.hex()}',x'{value.hex()}')")
             elif value is not None:
                 self._large.add(row)
-                values.append(f"(x'{row.hex()}',NULL)")
-                for at in range(0, len(value), PART_BYTES):
-                    yield f"INSERT INTO parts VALUES (x'{row.hex()}',{at},x'{value[at : at + PART_BYTES].hex()}')"
-        if values:
-            yield f"INSERT INTO records VALUES {','.join(values)} ON DUPLICATE KEY UPDATE v = VALUES(v)"
+                values.append(f"({_literal(row)},NULL)")
+                for at in range(0, len(value), step):
+                    yield f"INSERT INTO parts VALUES ({_literal(row)},{at},{_literal(value[at : at + step])})"
+        for listed in self._lists(values):
+            yield f"INSERT INTO records VALUES {listed} ON DUPLICATE KEY UPDATE v = VALUES(v)"
 
     def compact(self) -> None:
         pass
 
+    def reopen(self) -> None:
+        pass
+
     def close(self) -> None:
-        self._holder.close()
+        self._closed.set()
+        with self._lease_lock:
+            for connection in (self._lease, *self._readers.values()):
+                if connection.open:
+                    connection.close()

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import rocksdict
 
+from dynomite_mp.disk import free_space
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
 from dynomite_mp.store.engines import DiskOptions
@@ -19,12 +20,22 @@ STALL_S: Final = 0.02
 
 class Opened:
     def __init__(self, options: DiskOptions) -> None:
+        self._options = options
+        self._open()
+
+    def _open(self) -> None:
+        options = self._options
         tables = rocksdict.BlockBasedOptions()
         tables.set_bloom_filter(10, False)
         how = rocksdict.Options(raw_mode=True)
         how.create_if_missing(True)
         how.set_block_based_table_factory(tables)
-        how.set_write_buffer_size(max(options.cache_bytes // 16, 1 << 20))
+        # A compaction keeps its inputs until it ends, so they must fit into the margin. From 10 GiB of disk on, the
+        # sizes of level 1 and of a file are RocksDB's defaults.
+        margin_bytes = free_space.margin_bytes(options.directory)
+        how.set_write_buffer_size(max(min(options.cache_bytes, margin_bytes) // 16, 1 << 20))
+        how.set_max_bytes_for_level_base(margin_bytes // 2)
+        how.set_target_file_size_base(margin_bytes // 8)
         how.set_compaction_readahead_size(256 << 10)  # for each of its files
         how.set_compression_type(rocksdict.DBCompressionType.lz4())
         how.set_keep_log_file_num(2)
@@ -71,5 +82,18 @@ class Opened:
     def compact(self) -> None:
         self._db.compact_range(None, None)
 
+    def check(self) -> None:
+        pass
+
+    def reopen(self) -> None:
+        """After a failed flush or compaction, RocksDB may stay read-only until it is opened again."""
+        self.close()
+        self._open()
+
     def close(self) -> None:
-        self._db.close()
+        try:
+            self._db.close()
+        except Exception as problem:
+            # rocksdict closes the database, and then reports that it could not flush a write that has already failed.
+            if not free_space.is_disk_full(problem):
+                raise

@@ -13,7 +13,7 @@ Servers also disagree about a listpack element of exactly 2^14 - 1, 2^21 - 1 or 
 consists of listpacks in every form, so a stream with such an element has no form that all take.
 
 What it is not: it does not know which datastore takes what (workers.io.path.value_fit learns it). What has no older
-form, such as fields of a hash that expire, stays as it is, to be refused.
+form stays as it is, to be refused; only hashes with expiring fields are converted (field_expiry.py).
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t
@@ -386,6 +386,18 @@ cdef int unfit_version(const char* p, size_t n, const char* reply, size_t reply_
     return version if sum == checksum(p + value.off, value.len - 8) else 0
 
 
+cdef bint convert_field_expiries(bytes dump, int refused, Buf* out) except -1:
+    """A datastore that has refused a version of Redis is taken to be a Valkey, and the other way round."""
+    from dynomite_mp.proto.redis import field_expiry  # it imports this module
+    other = field_expiry.converted(dump, for_valkey=refused < field_expiry.VALKEY_VERSION)
+    if other is None:
+        return False
+    buf_clear(out)
+    if buf_append(out, <const char*><bytes>other, len(other)) < 0:
+        raise MemoryError
+    return True
+
+
 cdef int fit_value(const char* p, size_t n, int refused, Buf* out) except -1:
     cdef RequestScan s
     cdef Span value, arg
@@ -396,7 +408,8 @@ cdef int fit_value(const char* p, size_t n, int refused, Buf* out) except -1:
         return 0
     memset(&plain, 0, sizeof(plain))
     try:
-        if not make_plain(<const uint8_t*>p + value.off, value.len, &plain):
+        if not (make_plain(<const uint8_t*>p + value.off, value.len, &plain)
+                or convert_field_expiries(p[value.off:value.off + value.len], refused, &plain)):
             return 0
         buf_clear(out)
         put_array(out, s.argc)

@@ -48,7 +48,8 @@ _BEGINNINGS = (
     (b"-READONLY", NOT_YET | Fate.CLOSED), (b"-OOM", NOT_YET), (b"-MISCONF", NOT_YET), (b"-NOREPLICAS", NOT_YET),
     (b"-BUSY ", NOT_YET), (b"-CLUSTERDOWN", NOT_YET), (b"-NOAUTH", NOT_YET), (b"-TRYAGAIN", NOT_YET),
     # the same of a transaction
-    *((BECAUSE + why, NOT_YET) for why in (b"OOM", b"NOREPLICAS", b"BUSY ")), (BECAUSE + b"MASTERDOWN", _AWAY),
+    *((BECAUSE + why, NOT_YET) for why in (b"OOM", b"NOREPLICAS", b"BUSY ", b"MISCONF")),
+    (BECAUSE + b"MASTERDOWN", _AWAY),
     # in the order of writes there it is refused for good
     (b"-WRONGTYPE", Fate.MISFIT), (b"-INVALIDOBJ", Fate.MISFIT),
     (b"-ERR value is not", Fate.MISFIT), (b"-ERR hash value is not", Fate.MISFIT),

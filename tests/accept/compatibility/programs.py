@@ -28,6 +28,7 @@ from typing import NamedTuple
 from tests.kit.cluster import Cluster, figures, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.load.bare_store import die_with_parent
+from tests.kit.load.disk_store import Engines
 from tests.kit.nodes import CLIENT_PORT, Node
 from tests.kit.one_node import Findings
 
@@ -193,13 +194,19 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--layout", choices=LAYOUTS, nargs="+", default=list(LAYOUTS))
     parser.add_argument("--only", choices=PROGRAMS, nargs="+", default=list(PROGRAMS))
     parser.add_argument("--kills", action="store_true", help="not with the layout 1")
+    parser.add_argument("--engines", default="", metavar="NAME,NAME", help="datastore_engine of each rack")
     options = parser.parse_args(argv)
     install()
     findings, jobs = Findings(), 200 if options.short else options.jobs
     for layout, is_php in itertools.product(options.layout, (False, True)):
         if not (names := [name for name in options.only if (name in ON_PHPREDIS) == is_php]):
             continue
-        with running_cluster(LAYOUTS[layout], distinct_errors=str(is_php).lower()) as cluster:
+        engines = Engines()
+        how = {"prepare": engines.giving(options.engines.split(","))} if options.engines else {}
+        with (
+            contextlib.closing(engines),
+            running_cluster(LAYOUTS[layout], distinct_errors=str(is_php).lower(), **how) as cluster,
+        ):
             for name in names:
                 with cluster.nodes[0].connect(120) as client, tempfile.TemporaryDirectory() as folder:
                     assert client.call("FLUSHALL") == b"OK"

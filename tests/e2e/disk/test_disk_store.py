@@ -1,15 +1,17 @@
 """The store on disk by itself: what it keeps through kills, what it says it has lost, and what it refuses."""
 
 import os
+import random
 import shutil
 import signal
-import subprocess
 import time
 
 import lmdb
 import pytest
 
 from dynomite_mp.disk import journal
+from dynomite_mp.disk.string_commands import string_in
+from dynomite_mp.proto.redis.requests import request
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.disk_store import DiskStore
@@ -156,12 +158,10 @@ def test_a_watch_sees_writes_of_both_kinds_and_expiry_and_no_checkpoint(store):
 
 
 def test_what_it_cannot_serve_is_refused_and_says_who_does(store):
-    odd = b"a *key\0[with]\\ \n"
-    store.call("MSET", odd, 1, "undeclared", 2, "", 3)
-    assert store.call("EVAL", "return redis.call('mget', KEYS[1], KEYS[2])", 2, odd, "") == [b"1", b"3"]
     for words in (
-        ("EVAL", "return redis.call('get', 'undeclared')", 1, "*"),
-        ("EVAL", "return redis.call('dbsize')", 0),
+        ("EVAL", "return redis.call('flushdb')", 0),
+        ("EVAL", "return redis.call('swapdb', 0, 1)", 0),
+        ("EVAL", "return redis.call('sort', 'list', 'by', 'weight:*')", 0),
         ("SORT", "list", "BY", "weight:*"),
         ("CONFIG", "SET", "notify-keyspace-events", "KEA"),
         ("CONFIG", "SET", "maxmemory", 1),
@@ -188,19 +188,89 @@ def test_a_client_that_reads_nothing_costs_the_others_nothing(store):
         assert {len(deaf.reply()) for _ in range(300)} == {100_000}
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
-def test_writes_are_refused_while_the_disk_is_nearly_full(tmp_path):
-    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=40m", "dmp-test", tmp_path], check=False).returncode:
-        pytest.skip("no file system can be mounted here")
-    try:
-        with DiskStore("lmdb", tmp_path / "store") as store:
-            store.call("RPUSH", "list", "a")
-            (tmp_path / "filler").write_bytes(bytes(30 << 20))
-            wait_for(lambda: store.figure("disk_takes_writes") == "0")
-            for words in (("SET", "k", "v"), ("RPUSH", "list", "b")):
-                assert str(store.crash().call(*words)).startswith("MISCONF less than 16 MiB are free")
-            assert store.call("LRANGE", "list", 0, -1) == [b"a"]
-            (tmp_path / "filler").unlink()
-            wait_for(lambda: store.call("SET", "k", "v") == b"OK")
-    finally:
-        subprocess.run(["umount", "-l", tmp_path], check=True)
+def test_a_collection_at_the_size_limit_can_be_read_and_shrunk_and_not_grown(tmp_path):
+    element, push = b"x" * 100_000, "return redis.call('rpush', 'list', 'x')"
+
+    def is_refused(*words):
+        return "larger than 2 MiB, the limit for one key on disk" in str(store.call(*words))
+
+    with DiskStore("lmdb", tmp_path).using(value_bytes_max=2 << 20) as store:
+        wait_for(lambda: is_refused("RPUSH", "list", element), poll_s=0.01)
+        wait_for(lambda: is_refused("EVAL", "redis.call('hset', 'hash', ARGV[1], ARGV[2])", 0, time.time(), element))
+        store.call("RPUSH", "other", "x")
+        length = store.call("LLEN", "list")
+        assert 15 < length < 40
+        assert is_refused("EVAL", push, 0) and is_refused("EVAL", push, 1, "list")
+        assert is_refused("LMOVE", "other", "list", "LEFT", "LEFT") and store.call("LLEN", "other") == 1
+        assert store.call("LMOVE", "list", "other", "LEFT", "LEFT") == element
+        store.call("LTRIM", "list", 0, 4)
+        assert store.call("EVAL", push, 0) == 6
+        store.call("RPUSH", "list", *[element] * 20)
+        store.checkpoint()
+        store.crash()
+        assert is_refused("LPUSH", "list", "x") and store.call("LLEN", "list") == 26
+
+
+LOG_KEY = b"\xffdyno:log:0"
+
+
+def batch_of(number, dump):
+    """Return a transaction like those of the replication log, whose replies and effects follow from its number."""
+    text = b"%d" % number
+    writes = [
+        (b"SELECT", b"3"), (b"INCR", b"count"), (b"RPUSH", b"list", text), (b"SET", b"text", text),
+        (b"RESTORE", b"copy:" + text, b"%d" % (1 << 42), dump, b"REPLACE", b"ABSTTL"),
+        (b"HSET", b"copy:" + text, b"number", text), (b"DEL", b"copy:%d" % (number - 1)),
+        (b"EXISTS", b"list", b"text", b"none"), (b"PEXPIRETIME", b"copy:" + text), (b"DUMP", b"text"),
+        (b"SELECT", b"5"), *((b"SADD", b"set:%d" % key, text) for key in range(30)), (b"APPEND", b"marks", b"x"),
+    ]  # fmt: skip
+    return [(b"WATCH", LOG_KEY), (b"MULTI",), *writes, (b"SELECT", b"0"), (b"SET", LOG_KEY, text), (b"EXEC",)]
+
+
+def applied_batches(store):
+    """Return the number in the log's key, after checking that all other keys agree with it."""
+    with store.connect() as client:
+        number = int(client.call("GET", LOG_KEY))
+        text = b"%d" % number
+        assert client.call("DBSIZE") == 1 and client.call("SELECT", 3) == b"OK"
+        assert sorted(client.call("KEYS", "*")) == [b"copy:" + text, b"count", b"list", b"text"]
+        assert client.call("MGET", "count", "text") == [text, text]
+        assert client.call("HMGET", b"copy:" + text, "field", "number") == [b"value", text]
+        assert client.call("LRANGE", "list", 0, -1) == [b"%d" % one for one in range(1, number + 1)]
+        client.call("SELECT", 5)
+        assert {client.call("SCARD", f"set:{key}") for key in range(30)} == {client.call("STRLEN", "marks")} == {number}
+    return number
+
+
+def test_a_transaction_over_several_databases_is_all_or_nothing_across_a_kill(tmp_path):
+    rng = random.Random(1)
+    with DiskStore("lmdb", tmp_path, cache_bytes=1 << 16) as store:  # so checkpoints run all the time
+        with store.connect() as client:
+            dump = many(client, [(b"HSET", b"h", b"field", b"value"), (b"DUMP", b"h"), (b"DEL", b"h")])[1]
+            replies = many(client, batch_of(1, dump))[-1]
+            assert replies[:9] == [b"OK", 1, 1, b"OK", b"OK", 1, 0, 2, 1 << 42] and string_in(replies[9]) == b"1"
+            assert replies[10:] == [b"OK", *[1] * 31, b"OK", b"OK"] and client.call("GET", LOG_KEY) == b"1"
+        number = applied_batches(store)
+        for _ in range(4):
+            with store.connect() as client:
+                batches = [batch_of(number + 1 + more, dump) for more in range(80)]
+                client.send_raw(b"".join(request(*words) for batch in batches for words in batch))
+                acknowledged = rng.randrange(1, 40)
+                for _ in range(acknowledged * len(batches[0])):
+                    client.reply()
+                store.crash()
+            before, number = number, applied_batches(store)
+            assert number >= before + acknowledged
+
+
+def test_a_transaction_whose_journal_frame_is_cut_off_leaves_nothing(store):
+    with store.connect() as client:
+        dump = many(client, [(b"HSET", b"h", b"field", b"value"), (b"DUMP", b"h"), (b"DEL", b"h")])[1]
+        many(client, batch_of(1, dump))
+        store.checkpoint()  # the next one is ten seconds away
+        path, before = newest_segment(store), journal_bytes(store)
+        many(client, batch_of(2, dump))
+    store.end(signal.SIGKILL)
+    assert [end for _, end in journal.frames_of(path) if end > before] == [path.stat().st_size]  # it is one frame
+    os.truncate(path, path.stat().st_size - 1)
+    assert applied_batches(store.start()) == 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import dataclasses
 import getpass
 import importlib.util
 import os
@@ -109,12 +110,22 @@ class DiskStore:
         self.boot = "first"
         self.child: Child | None = None
 
-    def start(self) -> Self:
+    def using(self, **options: object) -> Self:
+        """Change fields of its DiskOptions for the next start."""
+        self.options = dataclasses.replace(self.options, **options)
+        return self
+
+    def launch(self) -> Child:
+        """Start the process, and do not wait for it."""
         near = Path(self._near.name)
         (near / "options").write_text(self.options.text())
         (near / "boot").write_text(self.boot)
         command = [sys.executable, "-c", WITH_BOOT, str(near / "options"), str(near / "boot")]
-        self.child = child = Child(command, near / "log", env={**os.environ, "PYTHONPATH": str(REPO)})
+        self.child = Child(command, near / "log", env={**os.environ, "PYTHONPATH": str(REPO)})
+        return self.child
+
+    def start(self) -> Self:
+        child = self.launch()
         wait_for(lambda: not child.alive() or self.call("PING"), 120, "the store")
         assert child.alive(), self.log()
         return self

@@ -18,6 +18,7 @@ from dynomite_mp.proto.redis.refusals import fate
         (b"-NOAUTH Authentication required.", NOT_YET),
         (b"-BUSY Redis is busy running a script.", NOT_YET),
         (b"-EXECABORT Transaction discarded because of: OOM command not allowed", NOT_YET),
+        (b"-EXECABORT Transaction discarded because of: MISCONF less than 16 MiB are free", NOT_YET),
         (b"-EXECABORT Transaction discarded because of: ERR unknown command", Fate.ANSWERED),
         (b"-BUSYKEY Target key name already exists.", Fate.ANSWERED),
         (b"-WRONGTYPE Operation against a key holding the wrong kind of value", Fate.MISFIT),

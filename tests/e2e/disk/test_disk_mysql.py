@@ -1,0 +1,141 @@
+"""The MySQL engine over TCP: its lease, and servers that are not set up as usual. Skipped without MariaDB."""
+
+import contextlib
+import os
+import threading
+
+import pymysql
+import pytest
+
+from dynomite_mp.disk.engines import mysql
+from dynomite_mp.errors import StoreError
+from dynomite_mp.store.engines import DiskOptions
+from tests.kit.load.disk_store import DiskStore, MariaDB, lacks
+from tests.kit.nodes import CLIENT_PORT, AddressBlock, wait_for
+
+pytestmark = pytest.mark.skipif(bool(lacks("mysql")), reason=lacks("mysql"))
+
+
+class Server:
+    def __init__(self, address, socket_path):
+        self.address, self._socket_path = address, socket_path
+
+    def sql(self, statement):
+        with pymysql.connect(unix_socket=self._socket_path, user="root") as connection, connection.cursor() as cursor:
+            cursor.execute(statement)
+            return cursor.fetchall()
+
+    @contextlib.contextmanager
+    def set_to(self, name, value):
+        ((before,),) = self.sql(f"SELECT @@global.{name}")
+        self.sql(f"SET GLOBAL {name} = {value}")
+        try:
+            yield
+        finally:
+            self.sql(f"SET GLOBAL {name} = {before}")
+
+    def open(self, database, password=None, user="node"):
+        return mysql.Opened(DiskOptions("mysql", None, "", "", "", 0, 0, self.address, user, password, database))
+
+    def store(self, directory, database):
+        return DiskStore("mysql", directory, server=self.address).using(user="node", database=database)
+
+    def kill_lease(self, database):
+        ((holder,),) = self.sql(f"SELECT IS_USED_LOCK('dynomite-mp:{database}')")
+        self.sql(f"KILL {holder}")
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with AddressBlock.acquire() as block:
+        host = block.take()
+        tcp = ("--skip-networking=0", "--skip-name-resolve", f"--bind-address={host}", f"--port={CLIENT_PORT}")
+        mariadb = MariaDB(tmp_path_factory.mktemp("sql"), *tcp)
+        try:
+            running = Server(f"{host}:{CLIENT_PORT}", mariadb.socket_path)
+            running.sql("CREATE USER node")
+            running.sql("GRANT ALL ON `%`.* TO node")
+            yield running
+        finally:
+            mariadb.stop()
+
+
+def test_a_lease_keeps_others_out_while_it_is_renewed_and_ends_when_its_holder_falls_silent(server, monkeypatch):
+    monkeypatch.setattr(mysql, "LEASE_S", 2)
+    monkeypatch.setattr(mysql, "RENEW_S", 0.1)
+    first = server.open("lease")
+    with pytest.raises(StoreError, match="another node uses the database lease"):
+        server.open("lease")
+    first.write([(b"row", b"first")])
+    first._closed.set()  # as after a loss of power: the connection stays open, and nothing is sent on it
+    with contextlib.closing(server.open("lease")) as second:
+        for use in (lambda: first.get([b"row"]), lambda: first.write([(b"row", b"late")]), first.check):
+            with pytest.raises(ConnectionError, match="lease"):
+                use()
+        assert second.get([b"row"]) == [b"first"]
+
+
+def test_a_store_that_loses_its_lease_exits_and_notices_that_another_used_the_database(server, tmp_path):
+    with server.store(tmp_path / "first", "shared") as first:
+        first.call("SET", "key", "first")
+        first.checkpoint()
+        identity = first.figure("run_id")
+        server.kill_lease("shared")
+        wait_for(lambda: not first.child.alive())
+        assert "the lease on the database shared" in first.log()
+        assert first.start().figure("run_id") == identity
+        first.end()
+        with server.store(tmp_path / "second", "shared") as second:
+            second.call("SET", "key", "second")
+            second.checkpoint()
+        assert first.start().figure("run_id") != identity and first.call("GET", "key") == b"second"
+
+
+@pytest.mark.parametrize("packet_bytes", [16 << 10, 1 << 20])
+def test_statements_fit_into_a_small_max_allowed_packet(server, packet_bytes):
+    rows = {os.urandom(20): os.urandom(size) for size in (600_000, 400_000, 7000, 7800, *[300] * 2500)}
+    with server.set_to("max_allowed_packet", packet_bytes), server.set_to("sql_select_limit", 10):
+        engine = server.open(f"packet{packet_bytes}")
+        engine.write(sorted(rows.items()))
+        assert list(engine.get(list(rows))) == list(rows.values())
+        engine.write([(row, None) for row in sorted(rows)])
+        assert engine.after(b"\0", 5) == [] and server.sql(f"SELECT * FROM packet{packet_bytes}.parts") == ()
+        engine.close()
+
+
+def test_a_max_allowed_packet_that_is_too_small_is_named(server):
+    with server.set_to("max_allowed_packet", 4096), pytest.raises(StoreError, match="max_allowed_packet = 4096"):
+        server.open("tiny")
+
+
+@pytest.mark.parametrize(
+    ("user", "password", "encoding"), [("a", "pä55", "utf-8"), ("jörg", "пароль€", "utf-8"), ("c", "pä55", "latin-1")]
+)
+def test_names_and_passwords_may_have_any_characters(server, user, password, encoding):
+    ((hashed,),) = server.sql(f"SELECT PASSWORD(x'{password.encode(encoding).hex()}')")
+    server.sql(f"GRANT ALL ON `%`.* TO '{user}' IDENTIFIED BY PASSWORD '{hashed}'")
+    server.open("größe " + "x" * 56, password, user).close()
+    with pytest.raises(StoreError, match=r"Access denied.*datastore_password"):
+        server.open("größe", password + "ä", user)
+
+
+def test_a_read_only_server_is_waited_for_at_the_start(server, caplog):
+    opened = []
+    with server.set_to("read_only", 1):
+        (starting := threading.Thread(target=lambda: opened.append(server.open("waits")), daemon=True)).start()
+        wait_for(lambda: "read-only" in caplog.text)
+        assert not opened
+    starting.join()
+    opened[0].close()
+
+
+def test_writes_are_refused_while_the_server_is_read_only_and_none_is_lost(server, tmp_path):
+    with server.store(tmp_path, "readonly") as store:
+        store.checkpoint()
+        with server.set_to("read_only", 1):
+            assert store.call("SET", "key", "kept") == b"OK"
+            store.call("BGSAVE")
+            wait_for(lambda: "read-only" in str(store.call("DEL", "other")))
+            assert store.call("GET", "key") == b"kept"
+        wait_for(lambda: store.call("DEL", "other") == 0)
+        assert store.crash().call("GET", "key") == b"kept"
