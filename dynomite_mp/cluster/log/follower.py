@@ -45,7 +45,7 @@ class Follower:
         self.is_matched = False  # its log is a prefix of the leader's
         self.trouble = ""
         self._outline: Outline | None = None
-        self._is_asking = True
+        self._question = around.host.nonce()  # 0 once it has been answered
         self._asked_ms = self._fetched_ms = self._resumed_ms = self._trimmed_ms = -1e9
         self._hand_over: HandOver | None = None
         self._has_handed_over = self._is_wiped = False
@@ -67,9 +67,9 @@ class Follower:
 
     def tick(self) -> None:
         now_ms = self._around.now_ms
-        if self._is_asking and now_ms > self._asked_ms + self._around.heartbeat_ms:
+        if self._question and now_ms > self._asked_ms + self._around.heartbeat_ms:
             self._asked_ms = now_ms
-            self._send(Follow(self.epoch))
+            self._send(Follow(self.epoch, self._question))
         if self._fetch and not self._values and now_ms > self._fetched_ms + 2 * self._around.limits.silence_ms:
             self._fetch = None
         if self._hand_over is not None:
@@ -81,8 +81,12 @@ class Follower:
     # ---- messages
 
     def on_outline(self, outline: Outline) -> None:
-        if self._is_asking or (self.is_matched and self._received + 1 < outline.first):
-            self._outline, self._is_asking, self.is_matched = outline, False, False
+        if self._question and outline.number == self._question:
+            self._outline, self._question = outline, 0
+        elif self._question and not outline.number:  # the leader was not ready for the question before
+            self._send(Follow(self.epoch, self._question))
+        elif self.is_matched and self._received + 1 < outline.first:
+            self._ask_again()
         elif self.is_matched:
             self._resume()
 
@@ -135,7 +139,7 @@ class Follower:
         return self._apply() if self._unapplied else None
 
     def _ask_again(self) -> None:
-        self.is_matched, self._outline, self._is_asking, self._asked_ms = False, None, True, -1e9
+        self.is_matched, self._outline, self._question, self._asked_ms = False, None, self._around.host.nonce(), -1e9
         self.tick()
 
     def _match(self, outline: Outline) -> Job[None] | None:
@@ -150,6 +154,8 @@ class Follower:
                 self._hand_over = HandOver(self._around, self._shard, copy, self.leader, self.epoch, fork)
             if not self._hand_over.is_done:
                 return self._hand_over.next_job()
+            if copy.ballot.unmerged_from:  # its sequence numbers are about to be used again
+                copy.promise(unmerged_origin=self._around.host.nonce())
             self._hand_over, self._has_handed_over = None, True
         if self._is_wiped:
             return self._begin_sync(outline)

@@ -118,6 +118,8 @@ class Merge:
         self.scan = Scan(since, since)
         self._keys: dict[bytes, KeyHistory] = {}
         self._requests: set[tuple[int, int]] = set()
+        self._highest: dict[int, int] = {}  # the request number of each origin
+        self._restated: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
         self.is_complete = since + 1 >= copy.log.first
 
     def read_log(self) -> Job[None]:
@@ -125,13 +127,23 @@ class Merge:
         for at, page in enumerate(self._copy.log.pages(self.scan.seq)):
             if at:
                 yield from self._copy.datastore.pause()
-            for origin, number, timestamp, _, writes, source in (one for entry in page for one in entry.operations):
-                self._requests.add((origin, number))
-                for write in writes:
-                    for key in write[2]:
-                        history = self._keys.get(key) or self._keys.setdefault(key, KeyHistory())
-                        history.unread.append((timestamp, write, source == self._source))
+            for entry in page:
+                self._read(entry)
             self.scan.seq = page[-1].seq
+
+    def _read(self, entry: Entry) -> None:
+        for origin, number, timestamp, _, writes, source in entry.operations:
+            self._requests.add((origin, number))
+            if writes and writes[0][0] == RESTATE:
+                keys = {write[2][0] for write in writes}
+                for own, last in entry.origins.items():
+                    self._restated.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
+            for write in writes:
+                for key in write[2]:
+                    history = self._keys.get(key) or self._keys.setdefault(key, KeyHistory())
+                    history.unread.append((timestamp, write, source == self._source))
+        for origin, number in entry.origins.items():
+            self._highest[origin] = max(number, self._highest.get(origin, 0))
 
     def _conflicts_of(self, key: bytes) -> Conflicts:
         history = self._keys.get(key)
@@ -149,8 +161,14 @@ class Merge:
         return not self._conflicts_of(key).merge_value(0)
 
     def has(self, operation: Operation) -> bool:
-        """Whether the request was executed on both sides, because its coordinator sent it again."""
-        return (operation[0], operation[1]) in self._requests
+        """Whether the request was executed on both sides, because its coordinator sent it again.
+
+        A leader's datastore can have executed a request that its log lacks. The effect is then in restated values."""
+        origin, number = operation[:2]
+        return (origin, number) in self._requests or any(
+            origin == own and number in numbers and all(keys.issuperset(write[2]) for write in operation[4])
+            for own, numbers, keys in self._restated
+        )
 
     def writes_for(
         self, operation: Operation, present: dict[bytes, int], now_ms: int

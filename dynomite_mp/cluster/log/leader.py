@@ -28,6 +28,7 @@ log = logging.getLogger("dynomite_mp.io")
 LATE_MS: Final = 8
 WINDOW_BYTES: Final = 8 << 20  # sent to a follower and not yet applied
 RESTATED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
+RETRIED_ENTRIES: Final = 10_000
 FORGET_MS: Final = 1000
 
 
@@ -132,6 +133,10 @@ class Leader:
             if copy.ballot.unmerged_from:
                 self._early = copy.log.last
             copy.promise(remembers=True, is_founder=False)
+        elif not copy.has_position:  # the record is gone, and the log still knows which requests were executed
+            for page in copy.log.pages(copy.log.last - RETRIED_ENTRIES):
+                copy.origins = copy.origins_with(entry.origins for entry in page)
+                yield from copy.datastore.pause()
         self._first = copy.log.last + (self.term < 0)
         self._answered = copy.log.last
         for member in self._followers if self.term > 0 else ():
@@ -209,15 +214,14 @@ class Leader:
             self._received[origin] = max(message.requests[-1][0], self._received.get(origin, 0))
             self._batches.waiting += [(sender, origin, request) for request in message.requests]
 
-    def on_follow(self, member: str) -> None:
+    def on_follow(self, member: str, number: int = 0) -> None:
         if self._first:
             known = self._followers[member]
             self._followers[member] = Progress(current_ms=known.current_ms, applied=known.applied)
             self._drop([member])
             copy = self._copy
-            self._around.send(
-                member, self._shard.name, Outline(self.term, copy.log.terms, copy.log.first, copy.log.last)
-            )
+            outline = Outline(self.term, copy.log.terms, copy.log.first, copy.log.last, number)
+            self._around.send(member, self._shard.name, outline)
 
     def on_fetch(self, member: str, fetch: Fetch) -> None:
         self._fetches[member] = fetch

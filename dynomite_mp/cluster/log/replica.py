@@ -247,7 +247,7 @@ class Replica:
             if kind is messages.Ack:
                 role.on_ack(sender, message)
             elif kind is messages.Follow:
-                role.on_follow(sender)
+                role.on_follow(sender, message.number)
             elif kind is messages.Fetch:
                 role.on_fetch(sender, message)
         elif isinstance(role, Follower) and role.leader == sender:

@@ -1,7 +1,7 @@
 """The shards of a datacenter: the tokens that have the same owner in every rack form one shard.
 
 A shard is named after its token ranges, so its name, and with it its stored position, stays when a rack is added or a
-node is replaced. A member is a node, named by its rack and its lowest token.
+node is replaced. A member is a node, named by its rack, its lowest token and its datacenter.
 """
 
 import zlib
@@ -27,7 +27,7 @@ class Shard(NamedTuple):
 
 
 def member_of(node: Node) -> str:
-    return f"{node.rack}/{min(node.tokens)}"
+    return f"{node.rack}/{min(node.tokens)}@{node.dc}"
 
 
 def shards_of(datacenter: Datacenter) -> list[Shard]:

@@ -98,6 +98,7 @@ class Follow(NamedTuple):
     """Asks the leader for an Outline."""
 
     epoch: int
+    number: int
 
 
 class Outline(NamedTuple):
@@ -108,6 +109,8 @@ class Outline(NamedTuple):
     """Each term with its first sequence number."""
     first: int
     last: int
+    number: int
+    """Of the Follow that it answers, or 0. An older outline would make the follower drop acknowledged entries."""
 
 
 class Append(NamedTuple):
