@@ -171,6 +171,13 @@ def options_of_url(url: str, parse: Callable[[str], Mapping[str, Any]] = parse_u
     return {name: _read(name, one) if name in READERS and isinstance(one, str) else one for name, one in found.items()}
 
 
+def note_memcache_tls(options: dict[str, Any], has_context: bool, keyword: str) -> None:
+    """Make a memcached client use the nodes' TLS ports if it has a TLS context. `keyword` is how to pass one."""
+    if options.pop("connection_class", None) is not None and not has_context:  # from a URL with dynos:// or rediss://
+        raise ValueError(f"the URL asks for TLS, so the client needs an ssl.SSLContext; pass {keyword}")
+    options.setdefault("secure_ports", has_context or None)
+
+
 def take_config(options: dict[str, Any]) -> DynoConfig:
     """Its keywords are taken out; the rest is for the connections. Keywords count more than `config`."""
     config = options.pop("config", None) or DynoConfig.from_env()

@@ -8,7 +8,7 @@ from typing import Any, Self
 import redis
 
 from dynomite_mp.client.cluster import Cluster
-from dynomite_mp.client.config import options_of_url, take_config
+from dynomite_mp.client.config import note_memcache_tls, options_of_url, take_config
 from dynomite_mp.client.errors import DynoUnsupportedError
 from dynomite_mp.client.gateway import Gateway
 from dynomite_mp.client.health import State
@@ -100,6 +100,7 @@ class DynoMemcache:
         except ImportError:
             raise DynoUnsupportedError("DynoMemcache needs pymemcache: pip install pymemcache aiomcache") from None
         options |= {"host": host, "port": port}
+        note_memcache_tls(options, options.get("tls_context") is not None, "tls_context=...")
         config = take_config(options)
         if options.get("ignore_exc") or config.consistency:
             raise DynoUnsupportedError("ignore_exc would hide what fails over, and memcached's levels are the nodes'")

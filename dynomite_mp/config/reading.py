@@ -53,6 +53,7 @@ SOCKET_NAME_BYTES = 24  # the longest name of a socket in runtime_dir
 FILE_LIMIT_BYTES = 16 * 1024**2
 DEPTH_LIMIT = 8  # three are of use
 KEYS = frozenset({*SETTINGS, *overrides.SECRET_FILES})
+JOINED_SECRET = re.compile(rf"\s({'|'.join(overrides.SECRET_FILES.values())})[\s:=]")
 SHAPE = "the file must hold one pool name with its settings below it, indented"
 
 # Keys of Dynomite's relatives and of wishful thinking, with what to write instead.
@@ -285,19 +286,29 @@ def read_node(key: str, node: "yaml.Node", reading: Reading) -> Given:
 
     place = mark_of(node)
     if isinstance(node, yaml.ScalarNode):
-        return Given(node.value, None, place.line, place.column)
+        return Given(without_next_line(key, node, reading), None, place.line, place.column)
     items = []
     if isinstance(node, yaml.SequenceNode):
         for item in node.value:
             at = mark_of(item)
             if isinstance(item, yaml.ScalarNode):
-                items.append(Given(item.value, None, at.line, at.column))
+                items.append(Given(without_next_line(key, item, reading), None, at.line, at.column))
             else:
                 reading.directive(at, key, "has an invalid value", "an entry of a list is one plain value")
     else:
         hint = "a value is plain text or a list, never a mapping; put quotes around what begins with a brace"
         reading.directive(place, key, "has an invalid value", hint)
     return Given("", tuple(items), place.line, place.column)
+
+
+def without_next_line(key: str, node: "yaml.ScalarNode", reading: Reading) -> str:
+    """Return a scalar's text. Refuse a secret whose line has no colon and which YAML has joined to this value."""
+    text: str = node.value
+    is_folded = not node.style and node.start_mark and node.end_mark and node.end_mark.line > node.start_mark.line
+    if is_folded and (found := JOINED_SECRET.search(text)):
+        reading.directive(mark_of(node), key, "continues in the next line", f"a colon is missing after `{found[1]}`")
+        return text[: found.start()]
+    return text
 
 
 def mark_of(part: "yaml.Node | yaml.Event") -> Given:

@@ -29,11 +29,15 @@ def conflicts(config: Config) -> dict[str, str]:
 
 
 def open_port_warnings(config: Config) -> list[str]:
-    is_authenticated = config.peer_tls is PeerTls.REQUIRE or config.secure_server_option is SecureServerOption.ALL
-    if is_authenticated or _is_local(config.dyn_listen):
+    """Return a warning if other hosts reach the peer port and it does not require TLS."""
+    if config.peer_tls is PeerTls.REQUIRE or _is_local(config.dyn_listen):
         return []
-    is_keyed = "" not in config.cluster_names and "" not in config.cluster_keys
-    risk = "is not encrypted" if is_keyed else "asks for no credentials, so anyone who reaches it can read and write"
+    if config.secure_server_option is SecureServerOption.ALL:
+        risk = "uses Netflix Dynomite's encryption, which does not authenticate the sender"
+    elif "" not in config.cluster_names and "" not in config.cluster_keys:
+        risk = "is not encrypted"
+    else:
+        risk = "asks for no credentials, so anyone who reaches it can read and write"
     return [f"dyn_listen: {config.dyn_listen} is open to other hosts and {risk}; set peer_tls: require"]
 
 

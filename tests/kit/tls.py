@@ -46,22 +46,26 @@ def reload(node, **conf):
     wait_for(lambda: node.log().count('msg="reload: ') > count, 20, f"the reload of {node}")
 
 
-def switch_over(nodes, old_key, new_key, *, pause=lambda: None):
-    """Take a cluster without a key from plain text to `require`, then rotate its key, as docs/security.md says.
+def switch_over(nodes, old_key, new_key, *, pause=lambda: None, and_back=False):
+    """Take a cluster without a name or key from plain text to `require`, then rotate its key, as docs/security.md says.
 
     Yield a name for each step, once every link has been replaced.
     """
     steps = {
-        "accept": ("accept", ["none", old_key]),
-        "prefer": ("prefer", [old_key, "none"]),
-        "require": ("require", old_key),
-        "old and new key": ("require", [old_key, new_key]),
-        "new and old key": ("require", [new_key, old_key]),
-        "new key": ("require", new_key),
+        "accept": ("accept", ["none", old_key], ["none", "main"]),
+        "prefer": ("prefer", [old_key, "none"], ["main", "none"]),
+        "require": ("require", old_key, "main"),
+        "old and new key": ("require", [old_key, new_key], "main"),
+        "new and old key": ("require", [new_key, old_key], "main"),
+        "new key": ("require", new_key, "main"),
     }
-    for name, (mode, keys) in steps.items():
+    if and_back:
+        steps["back to prefer"] = "prefer", [new_key, "none"], ["main", "none"]
+        steps["back to accept"] = "accept", ["none", new_key], ["none", "main"]
+        steps["back to off"] = "off", None, None
+    for name, (mode, keys, names) in steps.items():
         for node in nodes:
-            reload(node, peer_tls=mode, cluster_key=keys)
+            reload(node, peer_tls=mode, cluster_key=keys, cluster_name=names)
             pause()
         for node in nodes:
             wait_for(lambda node=node, mode=mode: is_settled(node, mode), 60, f"{name} at {node}")

@@ -11,7 +11,7 @@ import redis
 
 from dynomite_mp.client.asyncio.runtime import Tasks, check_interceptors
 from dynomite_mp.client.cluster import Cluster
-from dynomite_mp.client.config import options_of_url, take_config
+from dynomite_mp.client.config import note_memcache_tls, options_of_url, take_config
 from dynomite_mp.client.errors import DynoUnsupportedError, fate_of
 from dynomite_mp.client.gateway import Gateway
 from dynomite_mp.client.health import State
@@ -153,6 +153,7 @@ class DynoMemcache:
         except ImportError:
             raise DynoUnsupportedError("DynoMemcache needs aiomcache: pip install pymemcache aiomcache") from None
         options |= {"host": host, "port": port}
+        note_memcache_tls(options, bool((options.get("conn_args") or {}).get("ssl")), 'conn_args={"ssl": ...}')
         config = take_config(options)
         check_interceptors(config)
         if config.consistency:

@@ -68,25 +68,38 @@ class PeerGate:
         except Refusal as refusal:
             self._refuse(refusal)  # it is told the reason when it asks anything
 
-    def hear(self, payload: bytes, is_sealed: bool, is_same_dc: bool) -> bytes | None:
-        """Return the reply to a frame, or None if the frame is to be served. `is_sealed`: by secure_server_option."""
-        if self._refusal is not None:
-            return self._refusal.reply
-        if payload == introduction.PING and self._challenge is None:
+    def hear(self, payload: bytes, was_encrypted: bool, is_same_dc: bool) -> bytes | None:
+        """Return the reply to a frame, or None if the frame is to be served.
+
+        `was_encrypted`: the frame has been decrypted with the key of secure_server_option.
+        """
+        if self._refusal is None and payload == introduction.PING and self._challenge is None:
             return self._greet()
+        claim, reply = self._judge(payload, was_encrypted, is_same_dc)
+        if self._refusal is None:
+            self._claim, self._generation, self.conn.gate = claim, SECURITY.generation, None
+        return reply
+
+    def hear_start(self, says_encrypted: bool, is_same_dc: bool) -> bytes | None:
+        """Return the refusal of a large frame that is incomplete, or None. Only a whole frame can admit a node."""
+        return self._judge(b"", says_encrypted, is_same_dc)[1]
+
+    def _judge(self, payload: bytes, is_encrypted: bool, is_same_dc: bool) -> tuple[Claim, bytes | None]:
+        """Return what the other node has presented, and the reply to DYNO HELLO or the refusal."""
+        claim, reply = Claim(), None
+        if self._refusal is not None:
+            return claim, self._refusal.reply
         try:
             SECURITY.check_transport(self._certificate)
-            claim, reply = Claim(), None
             if introduction.is_hello(payload):
                 claim, reply = SECURITY.identity.welcome(payload, self._challenge or self._no_challenge())
             SECURITY.identity.check(claim)
-            if not is_sealed and self._certificate is None and self._needs_cipher(claim, is_same_dc):
+            if not is_encrypted and self._certificate is None and self._needs_cipher(claim, is_same_dc):
                 raise Refusal(NEEDS_CIPHER, "plain_text")
         except Refusal as refusal:
             self._refuse(refusal)
-            return refusal.reply
-        self._claim, self._generation, self.conn.gate = claim, SECURITY.generation, None
-        return reply
+            reply = refusal.reply
+        return claim, reply
 
     def _greet(self) -> bytes | None:
         if SECURITY.is_blank and self._option is SecureServerOption.NONE:

@@ -6,7 +6,7 @@ import ssl
 import pytest
 
 from dynomite_mp.proto.dnode.frames import encode_frame
-from dynomite_mp.proto.dnode.header import DNODE_REQ
+from dynomite_mp.proto.dnode.header import DNODE_ENCRYPTED, DNODE_REQ
 from dynomite_mp.proto.redis.requests import request
 from tests.kit.certificates import PEER_NAME, Authority
 from tests.kit.cluster import Cluster, figures
@@ -86,6 +86,9 @@ def test_plain_text_is_refused_where_dynomites_encryption_is_configured(nodes, t
     (tmp_path / "key.pem").write_bytes(pem)
     node = nodes.start(secure_server_option="all", pem_key_file=tmp_path / "key.pem")
     assert b"-REFUSED plain text, but one node has secure_server_option" in ask_as_peer(Resp(node.host, PEER_PORT))
+    with Resp(node.host, PEER_PORT) as client:  # a large frame that is only marked as encrypted admits nobody
+        client.send_raw(encode_frame(1, DNODE_REQ, bytes(200_000), flags=DNODE_ENCRYPTED))
+        assert b"-REFUSED plain text" in ask_as_peer(client)
 
 
 @pytest.mark.timeout(240)

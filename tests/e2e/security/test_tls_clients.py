@@ -1,5 +1,6 @@
 """One node with TLS at its client port, its admin port and its datastore."""
 
+import asyncio
 import contextlib
 import hashlib
 import http.client
@@ -13,13 +14,18 @@ import hiredis
 import pymemcache
 import pytest
 import redis
+import yaml
 
-from dynomite_mp.client import DynoRedis
+from dynomite_mp.client import DynoMemcache, DynoRedis
+from dynomite_mp.client import asyncio as for_asyncio
+from dynomite_mp.cluster.gossip.seeds import SeedError
+from dynomite_mp.config.credentials import TlsFiles
+from dynomite_mp.workers.gossip.seed_sources import FloridaSource
 from tests.kit.certificates import Authority
-from tests.kit.cluster import many
+from tests.kit.cluster import Cluster, figures, many
 from tests.kit.load.memcache_client import BareMemcached
-from tests.kit.nodes import CLIENT_PORT, STATS_PORT, Nodes, Resp, wait_for
-from tests.kit.tls import TLS_PORT, TlsStore, client_of, issue, reload
+from tests.kit.nodes import CLIENT_PORT, REPO, STATS_PORT, Nodes, Resp, wait_for
+from tests.kit.tls import TLS_PORT, TlsStore, client_of, issue, reload, secure
 
 pytestmark = pytest.mark.skipif(not shutil.which("redis-server"), reason="needs a redis-server that is built with TLS")
 
@@ -146,10 +152,37 @@ def test_clients_that_are_refused_are_logged_with_the_reason(node, ca, tmp_path)
 def test_callers_are_told_the_port_that_they_can_use(node, ca):
     with client_of(node, ca) as client:
         assert client.call("CLUSTER", "SLOTS")[0][2][1] == TLS_PORT
+        assert b":%d@" % TLS_PORT in client.call("CLUSTER", "NODES")
     assert node.call("CLUSTER", "SLOTS")[0][2][1] == CLIENT_PORT
     assert f'"secure_port":{TLS_PORT}' in https(node, ca, "/cluster_describe")[1].replace(" ", "")
     done = node.command("repair", "--stop", "--conf", str(node.conf_path))
     assert done.returncode == 0, done.stderr
+
+
+def test_seeds_can_be_asked_by_https(node, ca, tmp_path):
+    def fetch(authority):
+        environ = {"DYNOMITE_FLORIDA_IP": node.host, "DYNOMITE_FLORIDA_PORT": str(STATS_PORT)}
+        return asyncio.run(FloridaSource(environ, lambda: TlsFiles(ca=authority.file.read_bytes())).fetch())
+
+    assert node.host in repr(fetch(ca))
+    with pytest.raises(SeedError, match="certificate verify failed"):
+        fetch(Authority(tmp_path))
+
+
+def test_the_secured_node_of_the_manual_runs(nodes, tmp_path):
+    node, ca = nodes.make(listen=None), Authority(tmp_path)
+    ca.issue("node", node.host)
+    (tmp_path / "cluster.key").write_text(node.command("secret").stdout)
+    (tmp_path / "password").write_text("hunter2\n")
+    text = (REPO / "docs/security.md").read_text().partition("```yaml\n")[2].partition("```")[0]
+    node.conf |= yaml.safe_load(text.replace("/etc/dynomite-mp", str(tmp_path)).replace("10.0.1.1", node.host))
+    node.start(wait=False)
+    node.logged("serving clients", 20)
+    with client_of(node, ca) as client:
+        assert str(client.call("PING")).startswith("NOAUTH") and client.call("AUTH", "hunter2") == b"OK"
+    wait_for(lambda: node.status()["certificates"], what="the certificate in the status")
+    shown = node.command("status", "--conf", str(node.conf_path)).stdout
+    assert "peer_tls require, 0 plain links" in shown and "tls_cert_file expires" in shown
 
 
 def test_certificates_reload_and_connections_stay(node, ca):
@@ -204,3 +237,25 @@ def test_memcached_with_tls_on_both_sides(nodes, ca):
         assert client.flush_all() and client.get("k") is None
         client.close()
     assert "audit: flush_all" in node.log()
+
+
+@pytest.mark.skipif(not shutil.which("memcached"), reason="needs memcached")
+def test_the_python_clients_for_memcached_find_the_tls_ports(nodes, ca):
+    cluster = Cluster(nodes.cluster({"dc": {"r1": 2}}, data_store="memcache", stats_tls=True))
+    for node in cluster.nodes:
+        secure(node, ca)
+    cluster.start()
+    url, context = f"dynos://{cluster.nodes[0].host}:{TLS_PORT}", ca.client_context()
+    admin = {"admin_port": STATS_PORT, "admin_ssl_context": context}
+    items = {cluster.key_of(node): node.host.encode() for node in cluster.nodes}
+
+    async def read():
+        async with for_asyncio.DynoMemcache.from_url(url, conn_args={"ssl": context}, **admin) as client:
+            return await client.multi_get(*items)
+
+    with DynoMemcache.from_url(url, tls_context=context, **admin) as client:
+        assert client.set_many(items) == []
+    assert asyncio.run(read()) == tuple(items.values())
+    assert not sum(figures(node)["forwarded_requests"] for node in cluster.nodes)
+    with pytest.raises(ValueError, match="pass tls_context"):
+        DynoMemcache.from_url(url)

@@ -75,7 +75,8 @@ def test_a_placeholder_gets_a_warning_that_names_the_right_form(tmp_path, text):
 @pytest.mark.parametrize(
     "line",
     ["{} hunter2", "{}:hunter2", "{}=hunter2", "{} hunter2: x", '{}: "hunter2', "{}: *hunter2", "{}: a: hunter2",
-     "{}: {{hunter2}}", "{}x hunter2", "servers: redis://:hunter2@10.0.0.1:6379:1", "{}_file: hunter2"],
+     "{}: {{hunter2}}", "{}x hunter2", "servers: redis://:hunter2@10.0.0.1:6379:1", "{}_file: hunter2",
+     "data_dir: d\n    {} hunter2", "servers:\n  - 10.0.0.1:6379:1\n    {}=hunter2"],
 )  # fmt: skip
 def test_no_message_shows_a_secret(tmp_path, key, line, rest):
     with pytest.raises(ConfigErrors) as caught:
@@ -89,6 +90,7 @@ def test_no_message_shows_a_secret(tmp_path, key, line, rest):
         ({"dyn_listen": "127.0.0.9:8101"}, False),
         ({"dyn_listen": "0.0.0.0:8101"}, True),
         ({"dyn_listen": "db.example:8101", "cluster_key": "k", "peer_tls": "prefer"}, True),
+        ({"dyn_listen": "0.0.0.0:8101", "secure_server_option": "all"}, True),
         ({"dyn_listen": "0.0.0.0:8101", "peer_tls": "require"}, False),
     ],
 )

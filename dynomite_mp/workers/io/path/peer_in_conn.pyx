@@ -90,7 +90,7 @@ cdef class PeerInConn(SourceConn):
                 framed = self.batched(&p, &n) if self.batch_left else self.payload(&p, &n)
             if framed == MORE:
                 if self.gate is not None and buf_len(&self.inbuf) > GREETING_BYTES:
-                    self.screen(b"", 0)             # a stranger is refused before its request fills the memory
+                    self.screen(NULL, 0)            # a stranger is refused before its request fills the memory
                 break
             if framed == BROKEN:
                 log.error("peer %s sent a request that is none; the connection is closed", self.address)
@@ -119,12 +119,17 @@ cdef class PeerInConn(SourceConn):
         self.close_now(0)
 
     cdef int screen(self, const char* p, size_t n) except -1:
-        """Show the frame at hand to the gate. Return 1 if the gate has answered it, and 0 if it is to be served."""
+        """Show the frame at hand to the gate. Return 1 if the gate has answered it, and 0 if it is to be served.
+
+        `p` is NULL if the frame is incomplete.
+        """
         cdef Request* request
         cdef bytes reply
         gate = self.gate
-        reply = gate.hear(p[:min(n, <size_t>GREETING_BYTES)], self.head.flags & DNODE_ENCRYPTED != 0,
-                          self.head.same_dc != 0)
+        if p == NULL:
+            reply = gate.hear_start(self.head.flags & DNODE_ENCRYPTED != 0, self.head.same_dc != 0)
+        else:
+            reply = gate.hear(p[:min(n, <size_t>GREETING_BYTES)], self.plain is not None, self.head.same_dc != 0)
         if reply is None:
             return 0
         request = request_new()
