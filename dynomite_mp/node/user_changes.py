@@ -39,7 +39,7 @@ class Changes:
 
     @property
     def digest(self) -> bytes:
-        """Empty if nothing has been changed."""
+        """Empty if there are no changes."""
         return hashlib.sha256(self.packed()).digest() if self.loaded_ns or self.lines else b""
 
     def merge(self, other: "Changes") -> None:
