@@ -30,10 +30,13 @@ def open_data_set(options: DiskOptions) -> DataSet:
 
     Exiting would stop a node that is just starting, and a half-opened engine cannot be opened a second time.
     """
+    was_full = free_space.spare_bytes(options.directory) < 0
     try:
         return DataSet(options, BOOT_ID.read_text())
     except Exception as problem:  # each engine has its own errors
-        if not free_space.is_disk_full(problem):
+        # Berkeley DB reports a recovery that has run out of space as "fatal error, run database recovery".
+        may_need_space = was_full and not isinstance(problem, DynomiteError)
+        if not (may_need_space or free_space.is_disk_full(problem)):
             raise
         for workbench in psutil.Process().children():
             workbench.kill()

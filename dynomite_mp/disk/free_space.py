@@ -35,7 +35,7 @@ def shortage(directory: Path, needed_bytes: int = 0) -> str:
 
 
 def is_disk_full(problem: BaseException) -> bool:
-    """Tell whether an error means a full disk. Engines have their own classes, but all quote the system's text."""
+    """Tell whether an error means a full disk. Engines have their own classes, but most quote the system's text."""
     return any(os.strerror(number) in str(problem) for number in FULL)
 
 

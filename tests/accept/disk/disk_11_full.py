@@ -1,4 +1,4 @@
-"""A file system of 100 MiB fills up under a mixed load in three ways. No acknowledged write may be missing afterwards.
+"""A file system of 100 MiB fills up under a mixed load in four ways. No acknowledged write may be missing afterwards.
 
 The store must refuse writes with MISCONF, go on serving reads, and accept writes again without a restart. MariaDB has
 its files on the same file system. Mounting it needs root.
@@ -30,6 +30,8 @@ def run(engine: str, folder: Path, cache_bytes: int, rounds: int) -> tuple[bool,
             server = mariadb.socket_path
         store = stack.enter_context(DiskStore(engine, folder / "store", cache_bytes=cache_bytes, server=server))
         ledger, identity, wrong = disk_full.Ledger(store, 4000), store.figure("run_id"), []
+        if cache_bytes >= 256 << 20:
+            wrong += disk_full.failed_checkpoint(store, disk, ledger)
         for _ in range(rounds):
             wrong += disk_full.filled_by_another_program(store, disk, ledger)
         for end_signal in (signal.SIGTERM, signal.SIGKILL):
@@ -40,7 +42,8 @@ def run(engine: str, folder: Path, cache_bytes: int, rounds: int) -> tuple[bool,
         wrong += ledger.wrong_keys()
         is_same = store.figure("run_id") == identity
         line = f"{ledger.acknowledged} acknowledged, {ledger.refused} refused, {len(wrong)} keys wrong, {used_mib} MiB"
-        line += f", {store.log().count('does not take writes')} engine failures, run_id {'kept' * is_same or 'CHANGED'}"
+        line += f", {store.log().count(disk_full.ENGINE_FAILURE)} engine failures"
+        line += f", run_id {'kept' if is_same else 'CHANGED'}"
         return is_same and not wrong and "Traceback" not in store.log(), line
 
 

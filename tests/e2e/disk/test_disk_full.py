@@ -22,13 +22,13 @@ def disk(tmp_path):
         yield mounted
 
 
-@pytest.mark.parametrize("engine", ["lmdb", "rocksdb"])
+@pytest.mark.parametrize("engine", ["leveldb", "rocksdb", "berkeleydb"])
 def test_no_acknowledged_write_is_lost_and_the_engine_recovers(disk, engine):
     if lacks(engine):
         pytest.skip(lacks(engine))
-    with DiskStore(engine, disk.directory / "store") as store:
+    with DiskStore(engine, disk.directory / "store", cache_bytes=256 << 20) as store:
         ledger, identity = disk_full.Ledger(store, 4000), store.figure("run_id")
-        assert disk_full.filled_by_another_program(store, disk, ledger) == []
+        assert disk_full.failed_checkpoint(store, disk, ledger) == []
         assert disk_full.restarted_while_full(store, disk, ledger, signal.SIGKILL) == []
         assert store.figure("run_id") == identity and "Traceback" not in store.log()
 

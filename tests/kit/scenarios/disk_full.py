@@ -12,10 +12,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.kit.cluster import many
+from tests.kit.freezing import freeze
 from tests.kit.load.disk_store import DiskStore
 from tests.kit.nodes import wait_for
 
 PUSH = b"return redis.call('rpush', ARGV[1], ARGV[2])"
+ENGINE_FAILURE = "the engine does not take writes"
 
 
 def can_mount(directory: Path) -> bool:
@@ -139,6 +141,30 @@ def filled_by_another_program(store: DiskStore, disk: SmallDisk, ledger: Ledger)
     disk.clear()
     ledger.until_recovered()
     return wrong + ledger.wrong_keys()
+
+
+def failed_checkpoint(store: DiskStore, disk: SmallDisk, ledger: Ledger) -> list[bytes]:
+    """The engine itself runs out of space: the store begins a checkpoint before it has seen that the disk is full.
+
+    The store needs a cache of 256 MiB, so that a checkpoint is larger than the space that the journal releases for it.
+    """
+    failures = store.log().count(ENGINE_FAILURE)
+    for _ in range(5):  # the store may look at the disk first, or may just have begun a checkpoint
+        with store.connect() as client:
+            assert ledger.write(2500) and client.call("PING")
+            freeze(store.child.pid)
+            disk.fill()
+            client.send("BGSAVE")
+            os.kill(store.child.pid, signal.SIGCONT)
+            client.reply()
+        with contextlib.suppress(AssertionError):
+            wait_for(lambda: disk.fill() or store.log().count(ENGINE_FAILURE) > failures, 5)
+        wrong = ledger.wrong_keys()
+        disk.clear()
+        ledger.until_recovered()
+        if wrong or store.log().count(ENGINE_FAILURE) > failures:
+            return wrong + ledger.wrong_keys()
+    raise AssertionError("the engine never failed")
 
 
 def restarted_while_full(store: DiskStore, disk: SmallDisk, ledger: Ledger, end_signal: int) -> list[bytes]:
