@@ -3,6 +3,7 @@
 Invariants: the workbench never blocks. Only a script may use a key that was not named here (script_calls.py).
 """
 
+import functools
 import itertools
 import logging
 from collections.abc import Callable, Sequence
@@ -29,6 +30,7 @@ NO_FIELD_EXPIRY: Final = (
     "a hash with expiring fields needs Valkey 9 or Redis 7.4 beside the disk engine;"
     ' run: pip install "dynomite-mp[store]"'
 )
+UNREADABLE: Final = (b"-ERR DUMP payload version", b"-ERR Bad data format")
 # Commands of workbench_module.c.
 BEGIN: Final = b"DYNOMITE.BEGIN"
 END, LOG_DATABASE = request("DYNOMITE.END"), request("DYNOMITE.LOGDB")
@@ -67,6 +69,7 @@ class Jobs:
                 log.error("%r is not stored: %s", words[1][:60], NO_FIELD_EXPIRY)
                 return Order(Job((PING,), 0, (), False), lambda _: encode_reply(Error(f"ERR {NO_FIELD_EXPIRY}"), 2))
             frame = request(*words[:3], self._versions.fitted(words[3]), *words[4:])
+            return Order(Job((frame,), 0, names, is_write), functools.partial(_log_if_unreadable, words[1]))
         if others := keys_elsewhere(row.name, words):
             return Order(Job((LOG_DATABASE, frame), 1, names + others, is_write))
         return Order(Job((frame,), 0, names, is_write, grown=grown), _plain if row.name == "dump" else None)
@@ -100,6 +103,13 @@ def keys_elsewhere(name: str, words: Sequence[bytes]) -> list[Name]:
     return [
         (number, key) for number in map(integer_of, numbers) if number is not None and 0 <= number < layout.DATABASES
     ]
+
+
+def _log_if_unreadable(key: bytes, reply: bytes) -> bytes:
+    """Log a RESTORE whose payload the workbench cannot read. During a full sync no client sees that error."""
+    if reply.startswith(UNREADABLE):
+        log.error("%r is not stored: its value is damaged, or of a type that the workbench does not have", key[:60])
+    return reply
 
 
 def _plain(reply: bytes) -> bytes:

@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from dynomite_mp.proto.redis.snapshot import crc64
 from dynomite_mp.store import managed
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore
@@ -137,6 +138,12 @@ def test_a_hash_of_another_server_keeps_the_expiries_of_its_fields_or_is_refused
         unload(store)
         assert store.call("HPEXPIRETIME", "hash", "FIELDS", 3, "a", "b", "c") == EXPIRIES
         assert store.call("HMGET", "hash", "a", "b") == [b"1", b"two"]
+
+
+def test_a_value_of_a_module_is_refused_and_logged(store):
+    body = b"\x07\x81" + bytes(range(1, 9)) + b"\0" + b"\x09\0"  # type, module id, end of the value; version
+    reply = store.call("RESTORE", "document", 0, body + crc64(body).to_bytes(8, "little"))
+    assert str(reply).startswith("ERR") and "b'document' is not stored" in store.log()
 
 
 @pytest.mark.parametrize("is_transaction", [False, True], ids=["pipeline", "transaction"])
