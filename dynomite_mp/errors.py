@@ -44,6 +44,10 @@ class StoreError(DynomiteError):
     """The datastore is missing, refuses, or is not the one that the data directory belongs to."""
 
 
+class BackupError(DynomiteError):
+    """A backup, restore, import or export cannot go on."""
+
+
 class RingError(DynomiteError):
     """A ring in shared memory is corrupt or is used against its rules."""
 

@@ -33,7 +33,7 @@ POLL_S = 0.05
 class Commands(click.Group):
     """The commands below, and those of other modules, which are imported when one of their commands is named."""
 
-    elsewhere = ("cluster", "repair", "tokens")
+    elsewhere = ("backup", "cluster", "export", "import", "repair", "restore", "tokens")
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *self.elsewhere])
@@ -45,6 +45,14 @@ class Commands(click.Group):
             from dynomite_mp.cli import repair as repair_command
 
             return repair_command.repair
+        if cmd_name == "backup":
+            from dynomite_mp.cli import backup as backup_command
+
+            return backup_command.backup
+        if cmd_name in ("export", "import", "restore"):
+            from dynomite_mp.cli import transfer
+
+            return transfer.COMMANDS[cmd_name]
         from dynomite_mp.cli import cluster as cluster_command
 
         return cluster_command.COMMANDS[cmd_name]

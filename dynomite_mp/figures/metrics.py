@@ -236,6 +236,8 @@ class MetricsInput:
     system: Mapping[int, SystemFigures]
     class_of_command: Mapping[int, str]
     now_ns: int
+    last_backup_s: int = 0
+    now_s: float = 0.0
 
 
 class SlabCollector(Collector):
@@ -258,6 +260,7 @@ class SlabCollector(Collector):
         yield from _hints(given.node)
         yield from _replicas(given.node)
         yield from _security(given.node)
+        yield from _backups(given)
         yield from _processes(given)
         yield from _rings(given.node.rings)
 
@@ -427,6 +430,14 @@ def _security(node: NodeFigures) -> Iterator[Metric]:
     for setting, at_s in {row.setting: row.expires_at_s for row in node.cluster.certificates}.items():
         expiry.add_metric((setting,), at_s)
     yield from (refused, expiry)
+
+
+def _backups(given: MetricsInput) -> Iterator[Metric]:
+    taken = _gauge("last_backup_timestamp_seconds", "Unix time of the cluster's newest backup; 0 if there is none")
+    age = _gauge("last_backup_age_seconds", "age of the cluster's newest backup; infinite if there is none")
+    taken.add_metric((), given.last_backup_s)
+    age.add_metric((), max(given.now_s - given.last_backup_s, 0) if given.last_backup_s else float("inf"))
+    yield from (taken, age)
 
 
 def _processes(given: MetricsInput) -> Iterator[Metric]:

@@ -107,6 +107,14 @@ def may_administer(users: Users, name: bytes, password: bytes, *, changes: bool)
     return any(one and "info" in one.commands for one in (*known, guest_of(users)))
 
 
+def may_back_up(users: Users, name: bytes, password: bytes, *, is_local: bool) -> bool:
+    """A backup reads what PSYNC would. A user without a password may take one only on this machine."""
+    user = users.get(name or DEFAULT)
+    if user is None or not user.has_password(password) or not (user.needs_password or is_local):
+        return False
+    return "psync" in user.commands and b"*" in user.readable
+
+
 def _inherits(config: Config) -> bool:
     has_own = config.requirepass or config.aclfile or config.inherit_password is False
     return bool(config.datastore and config.datastore_password and not has_own)

@@ -150,6 +150,9 @@ class Dialect(Protocol):
     def refusal(self, reply: bytes) -> str:
         """Of a reply to one of these three: what the datastore says against it, or nothing."""
 
+    def backup_filter(self) -> Callable[[bytes], bytes]:
+        """Return a filter for the requests of one backup connection. It raises backup_filters.Forbidden."""
+
     def replies(self) -> Replies: ...
     def fate(self, reply: bytes) -> int:
         """What it says of the request that it answers: bits of errors.Fate."""

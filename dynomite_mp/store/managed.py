@@ -259,6 +259,7 @@ def command_line(
         "appendfsync": "no",  # replication.log_sync does it
         # Every io worker has a few connections and no client reaches it, so idle ones are never to be closed.
         "timeout": "0",
+        "repl-diskless-sync-delay": "0",  # a backup's snapshot would wait 5 s for other replicas
     }
     if binary.name == "valkey" or binary.version >= (6, 2, 0):
         settings["proc-title-template"] = f"{title} ({binary.label})"

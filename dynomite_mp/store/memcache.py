@@ -21,6 +21,7 @@ from dynomite_mp.proto.memcache.replies import reply_size
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import Error, encode_reply
 from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.store.backup_filters import MemcachedFilter
 from dynomite_mp.store.question import DatastoreUnreachable, Held, Question, Refused, Requests, Value
 
 OLDEST: Final = (1, 6, 10)
@@ -93,6 +94,9 @@ class Memcache:
 
     def refusal(self, reply: bytes) -> str:
         return "" if reply.startswith(b"VERSION") else reply.split(b"\r\n", 1)[0].decode(errors="replace")
+
+    def backup_filter(self) -> MemcachedFilter:
+        return MemcachedFilter()
 
     def replies(self) -> MemcacheReplies:
         return MemcacheReplies()

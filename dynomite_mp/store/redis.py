@@ -24,6 +24,7 @@ from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import Error, encode_reply
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.value_digest import value_digest
+from dynomite_mp.store.backup_filters import RedisFilter
 from dynomite_mp.store.joined_values import JOINED, joined
 from dynomite_mp.store.question import (
     DatastoreUnreachable,
@@ -90,6 +91,9 @@ class Redis:
 
     def refusal(self, reply: bytes) -> str:
         return "" if reply.startswith(ASSENTS) else reply.split(b"\r\n", 1)[0].decode(errors="replace")
+
+    def backup_filter(self) -> RedisFilter:
+        return RedisFilter()
 
     def replies(self) -> hiredis.Reader:
         return hiredis.Reader(protocolError=DatastoreUnreachable)

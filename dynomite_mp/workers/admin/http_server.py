@@ -34,7 +34,7 @@ from urllib.parse import unquote, urlsplit
 import h11
 
 from dynomite_mp.log import NOTICE
-from dynomite_mp.node.user_file import Users, may_administer, unguarded
+from dynomite_mp.node.user_file import Users, may_administer, may_back_up, unguarded
 from dynomite_mp.workers.admin.routes import ROUTES, Answer, RestService, Route
 
 log = logging.getLogger(__name__)
@@ -44,6 +44,8 @@ REQUEST_DEADLINE_S: Final = 10.0
 MAX_CONNECTIONS: Final = 128
 MAX_HEAD_BYTES: Final = 16 * 1024
 MAX_BODY_BYTES: Final = 64 * 1024  # no verb reads one
+
+SWITCHING: Final = b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: datastore\r\n\r\n"
 
 OPEN_PATHS: Final = ("/ping", "/health/live", "/health/ready")  # for balancers, which know no password
 PROXY_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
@@ -140,6 +142,12 @@ def refusal_of(
 ) -> Answer | None:
     """Who may change anything may read, too; others go by the users of the clients' port."""
     why = refusal_of_mutation(local, headers, admin_token)
+    if route.is_for_backups:  # being on this machine gives no access to the keys
+        has_token = refusal_of_mutation(False, headers, admin_token) is None
+        if has_token or (not is_foreign_page(headers) and may_back_up(users(), *login_of(headers), is_local=not why)):
+            return None
+        sentence = "send the admin_token, or name and password of a user who may run PSYNC and read all keys\n"
+        return Answer.text(sentence, HTTPStatus.FORBIDDEN)
     if why is None or route.path in OPEN_PATHS:
         return None
     is_lured = route.mutating and is_foreign_page(headers)  # a browser sends a password that it knows by itself
@@ -255,7 +263,7 @@ class HttpServer:
         try:
             if refusal := refusal_of(route, is_local(transport), headers_of(request), self._admin_token, self._users):
                 return refusal
-            if route.mutating:
+            if route.is_audited:
                 caller = transport.get_extra_info("peername") or ("this host",)
                 log.log(NOTICE, "audit: %s %s from %s", method, urlsplit(target).path, caller[0])
             async with asyncio.timeout(REQUEST_DEADLINE_S):
@@ -338,6 +346,12 @@ class HttpConnection(asyncio.Protocol):
     def _send(self, answer: Answer) -> None:
         """The one answer; what the client does not take at once is kept until it does, or is too old."""
         self._server.counted(answer)
+        if answer.take_over is not None:
+            self._server.connections.pop(self, None)  # it is HTTP no longer, and may live as long as it is used
+            if not self._transport.is_closing():
+                self._transport.write(SWITCHING)
+            answer.take_over(self._transport)
+            return
         if self._transport.is_closing():
             return
         headers = {

@@ -6,6 +6,8 @@ make documents of it. Nothing is read unless somebody asks, but for one reading 
 
 import socket
 import time
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from dynomite_mp.cluster.view import ClusterView
@@ -15,6 +17,7 @@ from dynomite_mp.figures.histograms import HistogramWindow
 from dynomite_mp.figures.node import NodeFigures, NodeIdentity, read_histograms, read_node
 from dynomite_mp.figures.processes import ProcessTable, SystemFigures
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.node import last_backup
 
 
 class SlabSource:
@@ -64,6 +67,8 @@ class SlabSource:
         given = metrics.MetricsInput(
             node, read_histograms(self._slab), self._system(node), CLASS_OF_COMMAND, self.now_ns()
         )
+        if data_dir := self._slab.identity.get("data_dir"):
+            given = replace(given, last_backup_s=last_backup.read(Path(data_dir)), now_s=time.time())
         return metrics.metrics_text(given), metrics.CONTENT_TYPE
 
     def _system(self, node: NodeFigures) -> dict[int, SystemFigures]:

@@ -19,11 +19,13 @@ from typing import Any, Final, Protocol
 
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.enums import Consistency, NodeState
+from dynomite_mp.errors import DynomiteError
 from dynomite_mp.figures import health
 from dynomite_mp.figures.describe import ClusterDocument
 from dynomite_mp.figures.node import NodeFigures
 from dynomite_mp.ipc.bulletin import RepairRow
 from dynomite_mp.log import LEVEL_MAX, LEVEL_MIN
+from dynomite_mp.workers.admin.backup_service import BackupService
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 
 TEXT: Final = "text/plain; charset=utf-8"
@@ -43,6 +45,8 @@ class Answer:
     body: bytes
     content_type: str = TEXT
     headers: Mapping[str, str] = field(default_factory=dict)
+    take_over: Callable[[asyncio.Transport], None] | None = None
+    """With status 101: gets the connection after the answer."""
 
     @classmethod
     def text(cls, text: str, status: int = 200, headers: Mapping[str, str] | None = None) -> "Answer":
@@ -93,7 +97,10 @@ Words = Mapping[str, str]
 class RestService:
     """What the routes do. One instance serves all requests."""
 
-    def __init__(self, source: NodeSource, settings: LiveSettings, link: CommandLink) -> None:
+    def __init__(
+        self, source: NodeSource, settings: LiveSettings, link: CommandLink, backups: BackupService | None = None
+    ) -> None:
+        self._backups = backups
         self._source = source
         self._settings = settings
         self._link = link
@@ -257,6 +264,26 @@ class RestService:
                 break
         return answer
 
+    # -- backups
+
+    async def backup_node(self, words: Words) -> Answer:
+        assert self._backups is not None
+        return Answer.json(self._backups.report(self._source.view, self._source.figures()))
+
+    async def backup_datastore(self, words: Words) -> Answer:
+        assert self._backups is not None
+        try:
+            return Answer(101, b"", take_over=await self._backups.open_datastore())
+        except (OSError, DynomiteError) as error:
+            return Answer.text(f"the datastore cannot be reached: {error}\n", 503)
+
+    async def backup_completed(self, words: Words) -> Answer:
+        assert self._backups is not None
+        if not (words["time"].isascii() and words["time"].isdigit() and len(words["time"]) <= 12):
+            return Answer.text("the time is a whole number of seconds since 1970\n", 400)
+        self._backups.record_backup(int(words["time"]))
+        return Answer.json({})
+
 
 def _whole_number(text: str) -> int | None:
     return int(text) if text.isascii() and text.isdigit() and len(text) <= 9 else None
@@ -275,6 +302,12 @@ class Route:
     help: str
     choices: Mapping[str, str] | None = None
     methods: tuple[str, ...] = ("GET", "POST")
+    is_for_backups: bool = False
+    """The caller needs the right to read all keys, even on loopback."""
+
+    @property
+    def is_audited(self) -> bool:
+        return self.mutating or self.handler is RestService.backup_datastore
 
     @property
     def shown(self) -> str:
@@ -351,6 +384,24 @@ ROUTES: Final[tuple[Route, ...]] = (
         "starts or stops a repair of this node's keys",
         {"verb": "start|stop"},
     ),
+    Route("/backup/node", RestService.backup_node, READ_ONLY, "what backup and restore need to know, as JSON"),
+    Route(
+        "/backup/datastore",
+        RestService.backup_datastore,
+        READ_ONLY,
+        "turns the connection into a read-only one to the datastore",
+        methods=("POST",),
+        is_for_backups=True,
+    ),
+    Route(
+        "/backup/completed/{time}",
+        RestService.backup_completed,
+        READ_ONLY,
+        "records the time of the newest backup, for the metrics",
+        {"time": "unix_seconds"},
+        methods=("POST",),
+        is_for_backups=True,
+    ),
     Route(
         "/election/force",
         RestService.force_election,
@@ -379,5 +430,9 @@ def help_text() -> str:
 def describe() -> str:
     """The table as text, for the docs."""
     rows = (f"{'|'.join(route.methods)} {route.shown}: {route.help}" for route in ROUTES)
-    guarded = (" (loopback, admin_token or a user)" if route.mutating else "" for route in ROUTES)
+    guarded = (
+        " (loopback, admin_token or a user)" * route.mutating
+        + " (admin_token or a user who may run PSYNC)" * route.is_for_backups
+        for route in ROUTES
+    )
     return "\n".join(row + guard for row, guard in zip(rows, guarded, strict=True))

@@ -22,6 +22,7 @@ from dynomite_mp.ipc.proxies import SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.node import user_file
 from dynomite_mp.workers.admin import http_server as admin_http
+from dynomite_mp.workers.admin.backup_service import BackupService
 from dynomite_mp.workers.admin.http_server import HttpServer
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource
@@ -89,7 +90,7 @@ class AdminWorker(Worker):
         slab = Slab.open(self.context.slab_name)
         identity = identity_of(self.config, slab.created_at_ns / 1e9, os.environ)
         self._source = SlabSource(slab, identity, ClusterView.configured(self.config))
-        service = RestService(self._source, self.settings, self.link)
+        service = RestService(self._source, self.settings, self.link, BackupService(self.context))
         self._http = HttpServer(
             service,
             self.config.admin_token,

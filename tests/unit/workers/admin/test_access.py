@@ -2,11 +2,12 @@
 
 import asyncio
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from dynomite_mp.proto.redis.users import default_user
+from dynomite_mp.proto.redis.users import User, default_user
 from dynomite_mp.workers.admin import http_server as admin_http
 from dynomite_mp.workers.admin.routes import ROUTES
 from tests.unit.workers.admin.admin_client import Admin, healthy_admin, one, one_turn, parse, run
@@ -110,6 +111,21 @@ def test_neither_a_user_without_a_password_nor_another_site_changes_anything() -
     assert admin_http.refusal_of(route, False, login, None, unguarded)
     assert admin_http.refusal_of(route, False, login | {"sec-fetch-site": "cross-site"}, None, guarded)
     assert admin_http.refusal_of(admin_http.ROUTES[0], False, {}, None, unguarded) is None
+
+
+def test_reading_the_datastore_needs_the_right_to_read_all_keys() -> None:
+    route = next(route for route in admin_http.ROUTES if route.path == "/backup/datastore")
+    login, token = {"authorization": "Basic OnB3"}, {"authorization": f"Bearer {TOKEN}"}  # :pw
+
+    def is_allowed(local: bool, headers: dict[str, str], user: User) -> bool:
+        return admin_http.refusal_of(route, local, headers, TOKEN, {b"default": user}.copy) is None
+
+    guarded, unguarded = default_user("pw"), default_user(None)
+    assert is_allowed(False, login, guarded) and is_allowed(False, token, guarded) and is_allowed(True, {}, unguarded)
+    assert not is_allowed(True, {}, guarded) and not is_allowed(False, {}, unguarded)
+    assert not is_allowed(True, {"x-forwarded-for": "10.0.0.9"}, unguarded)
+    assert not is_allowed(True, login, replace(guarded, commands=guarded.commands - {"psync"}))
+    assert not is_allowed(True, login, replace(guarded, readable={}))
 
 
 def test_a_unix_socket_is_local(admin: Admin, tmp_path: Path) -> None:

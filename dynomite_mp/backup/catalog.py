@@ -1,0 +1,162 @@
+"""The backups of a location: list, choose, verify and prune."""
+
+import itertools
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from dynomite_mp.backup import scratch_server, values
+from dynomite_mp.backup.change_log import SEGMENT, ChangeLog, span_of
+from dynomite_mp.backup.location import Location, LocationError, Missing, Stored
+from dynomite_mp.backup.manifest import (
+    BACKUP_NAME,
+    FILE_NAME,
+    MANIFEST,
+    BackupFile,
+    Manifest,
+    checked_pieces,
+    read_manifest,
+)
+from dynomite_mp.backup.progress import Progress, now_ms, time_text
+from dynomite_mp.backup.rdb_file import decompressed, read_batches
+from dynomite_mp.errors import BackupError, StoreError
+
+ABANDONED_MS: Final = 86_400_000
+RECORDING_INTERVALS: Final = 6  # a change log that grew within this many intervals is still being recorded
+
+
+@dataclass(frozen=True, slots=True)
+class Listed:
+    name: str
+    state: str
+    """complete, incomplete or damaged."""
+    manifest: Manifest | None = None
+    problem: str = ""
+
+
+def _own_objects(location: Location, name: str) -> list[Stored]:
+    """Return what a backup has written to its folder, but for the manifest. Nothing else there is ever deleted."""
+    inner = ((one, one.path.partition("/")[2]) for one in location.objects(name))
+    return [one for one, path in inner if FILE_NAME.match(path) or SEGMENT.match(path)]
+
+
+def list_backups(location: Location) -> list[Listed]:
+    """Return the complete backups from the oldest to the newest, then the others."""
+    found = []
+    for name in filter(BACKUP_NAME.fullmatch, location.folders()):
+        try:
+            found.append(Listed(name, "complete", read_manifest(location, name)))
+        except Missing:
+            found += [Listed(name, "incomplete")] if _own_objects(location, name) else []
+        except LocationError:
+            raise
+        except BackupError as error:
+            found.append(Listed(name, "damaged", problem=str(error)))
+    return sorted(found, key=lambda one: (one.manifest is None, one.manifest.started_ms if one.manifest else 0))
+
+
+def choose(location: Location, name: str | None, at_ms: int | None = None) -> Manifest:
+    """Return the named backup, or else the newest. With a time, its change log must cover that time."""
+    if name is not None:
+        manifests = [read_manifest(location, name)]
+    else:
+        listed = list_backups(location)
+        manifests = [one.manifest for one in listed if one.manifest]
+        if problem := next((one.problem for one in listed if one.problem), ""):  # it may be the newest
+            raise BackupError(problem, "name the backup that you want")
+    if not manifests:
+        raise BackupError(f"{location.url} has no complete backup")
+    if len({manifest.cluster for manifest in manifests}) > 1:
+        raise BackupError(f"{location.url} has backups of several clusters", "name the backup that you want")
+    if at_ms is None:
+        return manifests[-1]
+    spans = []
+    for manifest in reversed(manifests):
+        if span := span_of(location, manifest):
+            if span[0] <= at_ms <= span[1]:
+                return manifest
+            spans.append(f"{time_text(span[0])} to {time_text(span[1])}")
+    hint = f"choose a time from {', or '.join(spans[:3])}" if spans else "only `backup create --follow` records one"
+    raise BackupError(f"no change log covers {time_text(at_ms)}", hint)
+
+
+def check_files(location: Location, manifest: Manifest, progress: Progress) -> None:
+    """Check the size and SHA-256 of every file."""
+    progress.begin("checking files", sum(file.size_bytes for file in manifest.files), "bytes")
+    for file in manifest.files:
+        for piece in checked_pieces(location, manifest, file):
+            progress.advance(len(piece))
+
+
+def verify(location: Location, manifest: Manifest, progress: Progress, *, is_deep: bool) -> None:
+    """Check that every file and segment is intact and has its keys. With `is_deep`, decode every value too."""
+    progress.begin("verifying", manifest.keys)
+    for file in manifest.files:
+        name, counts = f"{location.url}/{manifest.name}/{file.name}", Counter[str]()
+        for batch in read_batches(name, checked_pieces(location, manifest, file)):
+            counts.update(str(entry.database) for entry in batch)
+            for entry in batch if is_deep else ():
+                try:
+                    values.decoded(entry.dump)
+                except StoreError as error:
+                    raise BackupError(f"{name}, key {entry.key[:200]!r}: {error}") from None
+            progress.advance(len(batch))
+        if counts != Counter(file.keys):
+            raise BackupError(f"{name} has other keys than the manifest says: {dict(counts)} instead of {file.keys}")
+        log = ChangeLog(location, manifest, file)
+        for segment in log.segments:
+            log.read(segment)
+        if log.gap:
+            raise BackupError(f"the change log is incomplete: {log.gap}", "later times cannot be restored")
+
+
+def replayed(
+    location: Location, manifest: Manifest, file: BackupFile, at_ms: int | None
+) -> tuple[int, Iterator[bytes]]:
+    """Return the time that is reached, and an append-only file: the RDB, then the writes until `at_ms`."""
+    rdb = decompressed(f"{location.url}/{manifest.name}/{file.name}", checked_pieces(location, manifest, file))
+    if at_ms is None:
+        return file.started_ms, rdb
+    log = ChangeLog(location, manifest, file)
+    reached_ms, offset = log.mark_at(at_ms)
+    return reached_ms, itertools.chain(rdb, log.stream_until(offset))
+
+
+def try_loading(location: Location, manifest: Manifest, server: str | None, work_dir: Path, progress: Progress) -> None:
+    """Load each file, with its whole change log, into a temporary server."""
+    span = span_of(location, manifest)
+    progress.begin("loading into a temporary server", manifest.keys)
+    work_dir.mkdir(0o700, parents=True, exist_ok=True)
+    for file in manifest.files:
+        _, pieces = replayed(location, manifest, file, span[1] if span else None)
+        binary = scratch_server.find_server(file.server, server)
+        with scratch_server.loaded(binary, pieces, work_dir, progress):
+            progress.advance(sum(file.keys.values()))
+
+
+def prune(location: Location, keep: int, progress: Progress, *, is_dry_run: bool) -> list[str]:
+    """Delete all but the newest complete backups of each cluster, and abandoned ones. Return their names."""
+    assert keep >= 1
+    newer, doomed = Counter[str](), []
+    for one in reversed(list_backups(location)):
+        if one.manifest:
+            newer[one.manifest.cluster] += 1
+        if one.state == "damaged":
+            progress.note(f"{one.name} is kept: {one.problem}")
+        elif one.manifest is None or newer[one.manifest.cluster] > keep:
+            objects = _own_objects(location, one.name)
+            idle_ms = now_ms() - max((stored.modified_ms for stored in objects), default=0)
+            if one.manifest and idle_ms < one.manifest.follow_interval_s * RECORDING_INTERVALS * 1000:
+                progress.note(f"{one.name} is kept, because its change log is still being recorded")
+            elif one.manifest or idle_ms > ABANDONED_MS:
+                doomed.append((one, [stored.path for stored in objects]))
+    progress.begin("deleting", sum(len(paths) for _, paths in doomed), "files")
+    for one, paths in [] if is_dry_run else reversed(doomed):
+        if one.manifest:
+            location.delete([f"{one.name}/{MANIFEST}"])  # first, so that no manifest describes missing files
+        for at in range(0, len(paths), progress.batch_keys):
+            location.delete(part := paths[at : at + progress.batch_keys])
+            progress.advance(len(part))
+    return sorted(one.name for one, _ in doomed)

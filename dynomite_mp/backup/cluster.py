@@ -1,0 +1,190 @@
+"""The cluster as a command sees it: its nodes, their state, and connections to their datastores and client ports.
+
+Everything is discovered at the admin port (workers.admin.backup_service).
+"""
+
+import base64
+import http.client
+import json
+import ssl
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from dynomite_mp.backup.connection import Connection, Unavailable, is_error, open_socket
+from dynomite_mp.config.values import Address
+from dynomite_mp.errors import BackupError
+from dynomite_mp.node.connections import Destination
+
+ANSWER_S: Final = 10.0
+ASKED_AT_ONCE: Final = 16
+HINT_BY_STATUS: Final = {
+    401: "give --user and --password-file, or --token-file",
+    403: "give --user and --password-file, or --token-file",
+    404: "it is an older release or a Netflix Dynomite node; upgrade it",
+}
+
+Report = dict[str, Any]
+"""A node's answer to /backup/node."""
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """How to reach the cluster and log in."""
+
+    admins: Sequence[Destination]
+    """Admin ports. The first one that answers is the contact node; the others override discovered addresses."""
+    user: str | None = None
+    password: str | None = field(default=None, repr=False)
+    token: str | None = field(default=None, repr=False)
+    context: ssl.SSLContext | None = None
+    """For nodes that are discovered. Without it, a client port without TLS is preferred."""
+    client: Destination | None = None
+    """The contact node's client port, if its configuration file was read."""
+    is_password_optional: bool = False
+    """The password is the datastore's, which a node may or may not ask clients for."""
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    id: str
+    address: str
+    datacenter: str
+    rack: str
+    host: str
+    stats_port: int
+    tokens: tuple[int, ...]
+
+
+class Cluster:
+    def __init__(self, access: Access) -> None:
+        self._access = access
+        self._admins: dict[str, Destination] = {}
+        reports, errors = [], []
+        for admin in access.admins:
+            try:
+                reports.append(self._json(admin, "GET", "/backup/node"))
+                self._admins[reports[-1]["id"]] = admin
+            except BackupError as error:
+                errors.append(error)
+        if not reports:
+            raise BackupError(errors[0].detail, errors[0].hint or "name a running node with --node or --conf")
+        self.settings: Report = reports[0]
+        self.members = members_of(self.settings)
+        self.contact = next(member for member in self.members if member.id == self.settings["id"])
+        self.is_memcached: bool = self.settings["data_store"] == "memcache"
+
+    def rediscovered(self) -> "Cluster":
+        """Read the topology again. Any known node will do if the contact node is gone."""
+        others = [self._admin(member) for member in self.neighbours() if member.id not in self._admins]
+        return Cluster(replace(self._access, admins=[*self._access.admins, *others]))
+
+    @property
+    def identity(self) -> str:
+        return " ".join(sorted(member.address for member in self.members))
+
+    def neighbours(self) -> list[Member]:
+        """Return the nodes of the contact node's datacenter, that node first."""
+        near = [member for member in self.members if member.datacenter == self.contact.datacenter]
+        return sorted(near, key=lambda member: member != self.contact)
+
+    def report(self, member: Member) -> Report:
+        report: Report = self._json(self._admin(member), "GET", "/backup/node")
+        if report["id"] != member.id:
+            raise BackupError(f"the admin port of {member.address} is not known", "name it with one more --node")
+        return report
+
+    def reports(self) -> dict[Member, Report | BackupError]:
+        def ask(member: Member) -> Report | BackupError:
+            try:
+                return self.report(member)
+            except BackupError as error:
+                return error
+
+        with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
+            return dict(zip(self.members, pool.map(ask, self.members), strict=True))
+
+    def record_backup(self, member: Member, unix_ms: int) -> None:
+        self._json(self._admin(member), "POST", f"/backup/completed/{unix_ms // 1000}")
+
+    def open_datastore(self, member: Member) -> Connection:
+        """Return a read-only connection to the node's datastore."""
+        admin = self._admin(member)
+        headers = {"Host": "localhost", "Connection": "upgrade", "Upgrade": "datastore", **self._login()}
+        head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+        connection = Connection(f"the datastore of {member.address}", open_socket(_name(admin), admin))
+        with connection.closed_on_error():
+            connection.send(f"POST /backup/datastore HTTP/1.1\r\n{head}\r\n".encode())
+            status = connection.line().partition(b" ")[2][:3]
+            while connection.line():
+                pass
+            if status != b"101":
+                raise _refusal(admin, int(status) if status.isdigit() else 0, connection.line())
+        return connection
+
+    def open_client(self, member: Member) -> Connection:
+        access = self._access
+        if member == self.contact and access.client is not None and self._admin(member) == access.admins[0]:
+            destination = access.client
+        else:
+            destination = self._client_port(member)
+        name, password = f"the client port {destination.address}", None if self.is_memcached else access.password
+        if password and access.is_password_optional:
+            with Connection.open(name, destination) as probe:
+                password = password if is_error(probe.pipeline([("PING",)])[0]) else None
+        return Connection.open(name, destination, access.user, password)
+
+    def _client_port(self, member: Member) -> Destination:
+        report, admin = self.report(member), self._admin(member).address
+        uses_tls = report["tls_listen"] and (self._access.context or not report["listen"])
+        host, port, path = report["tls_listen" if uses_tls else "listen"]
+        if admin.path is None and (host in ("0.0.0.0", "::", "") or host == report["stats_host"]):
+            host = admin.host  # the name under which this machine reaches the node
+        address = Address("", 0, path) if path else Address(host, port).from_here
+        context = (self._access.context or ssl.create_default_context()) if uses_tls else None
+        return Destination(address, context, address.host)
+
+    def _admin(self, member: Member) -> Destination:
+        if member.id in self._admins:
+            return self._admins[member.id]
+        uses_tls = self._admins[self.contact.id].context is not None
+        return Destination(
+            Address(member.host, member.stats_port), self._access.context if uses_tls else None, member.host
+        )
+
+    def _login(self) -> dict[str, str]:
+        access = self._access
+        if access.token:
+            return {"Authorization": f"Bearer {access.token}"}
+        login = base64.b64encode(f"{access.user or ''}:{access.password}".encode()).decode()
+        return {"Authorization": f"Basic {login}"} if access.password else {}
+
+    def _json(self, admin: Destination, method: str, path: str) -> Any:
+        connection = http.client.HTTPConnection("localhost")
+        connection.sock = open_socket(_name(admin), admin)
+        connection.sock.settimeout(ANSWER_S)
+        try:
+            connection.request(method, path, headers=self._login())
+            response = connection.getresponse()
+            body = response.read()
+        except (OSError, http.client.HTTPException) as error:
+            raise Unavailable(f"{_name(admin)} gives no HTTP answer ({type(error).__name__})") from None
+        finally:
+            connection.close()
+        if response.status != 200 or not body.startswith(b"{"):
+            raise _refusal(admin, 404 if response.status == 200 else response.status, body)
+        return json.loads(body)
+
+
+def members_of(report: Report) -> list[Member]:
+    return sorted((Member(**row | {"tokens": tuple(row["tokens"])}) for row in report["members"]), key=lambda m: m.id)
+
+
+def _name(admin: Destination) -> str:
+    return f"the admin port {admin.address}"
+
+
+def _refusal(admin: Destination, status: int, body: bytes) -> BackupError:
+    detail = f"{_name(admin)} answers {status}: {body[:300].decode(errors='replace').strip()}"
+    return Unavailable(detail) if status >= 500 else BackupError(detail, HINT_BY_STATUS.get(status, ""))

@@ -1,0 +1,64 @@
+"""Compares keys in the cluster with those of a backup, a file or a running source, by value and expiry."""
+
+import itertools
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from dynomite_mp.backup import values
+from dynomite_mp.backup.progress import Problems, Progress, now_ms
+from dynomite_mp.backup.rdb_file import Batch
+from dynomite_mp.backup.target import Target
+from dynomite_mp.errors import StoreError
+from dynomite_mp.proto.redis.snapshot import RdbEntry
+
+RECHECKS_S: Final = (0.05, 0.5, 1.5)  # a write may still be on its way to the replica that is read
+RECHECKED_DIFFERENCES: Final = 100  # with more than these, waiting would not change the verdict
+
+Fetch = Callable[[int, Sequence[bytes]], Batch]
+
+
+class Comparison:
+    def __init__(self, target: Target, progress: Progress, expiry_tolerance_ms: int = 0) -> None:
+        self.compared = 0
+        self.differences = Problems()
+        self._target, self._progress = target, progress
+        self._tolerance_ms = max(expiry_tolerance_ms, target.expiry_tolerance_ms)
+
+    def differing(self, expected: Batch) -> list[tuple[RdbEntry, str]]:
+        """Return the expected entries that the cluster does not have, and how each differs."""
+        found = []
+        for database, group in itertools.groupby(expected, lambda entry: entry.database):
+            entries = list(group)
+            actual, now = self._target.fetch(database, [entry.key for entry in entries]), now_ms()
+            found += [
+                (one, how) for one, other in zip(entries, actual, strict=True) if (how := self._how(one, other, now))
+            ]
+        return found
+
+    def check(self, expected: Batch, fetch_again: Fetch | None = None) -> None:
+        """Record the differences that last. With `fetch_again`, the batch is of one database."""
+        differing = self.differing(expected)
+        for wait_s in RECHECKS_S:
+            if not differing or self.differences.count > RECHECKED_DIFFERENCES:
+                break
+            self._progress.wait(wait_s)
+            again = [entry for entry, _ in differing]
+            differing = self.differing(fetch_again(again[0].database, [e.key for e in again]) if fetch_again else again)
+        self.compared += len(expected)
+        for entry, how in differing:
+            self.differences.add_key(entry.database, entry.key, how)
+
+    def _how(self, expected: RdbEntry, actual: RdbEntry, now: int) -> str:
+        if not actual.dump:
+            has_expired = 0 < expected.expires_ms <= now + self._tolerance_ms
+            return "it is missing" if expected.dump and not has_expired else ""
+        if not expected.dump:
+            return "" if 0 < actual.expires_ms <= now + self._tolerance_ms else "the source does not have it"
+        try:
+            if not values.are_equal(expected.dump, actual.dump, now):
+                return "the value differs"
+        except StoreError as error:
+            return str(error)
+        if self._target.keeps_flags and expected.flags != actual.flags:
+            return "the flags differ"
+        return "the expiry differs" if abs(expected.expires_ms - actual.expires_ms) > self._tolerance_ms else ""

@@ -1,0 +1,225 @@
+"""Imports a running Redis, Valkey or Redis Cluster, and follows its writes until the cut-over.
+
+    each primary --PSYNC--> spool --snapshot--> load --> cluster
+                              '----stream-----> replay --^
+
+A source that forbids PSYNC is compared with the cluster again and again, and what differs is copied.
+"""
+
+import contextlib
+import functools
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.backup.checkpoint import Checkpoint
+from dynomite_mp.backup.compare import Comparison
+from dynomite_mp.backup.load import Loader, Outcome, checked_file
+from dynomite_mp.backup.rdb_file import Batch
+from dynomite_mp.backup.replay import Replay
+from dynomite_mp.backup.replica import HistoryLost, PsyncRefused
+from dynomite_mp.backup.servers import RedisServer, fetched
+from dynomite_mp.backup.source import Endpoint, Source, find_sources
+from dynomite_mp.backup.spool import Spool
+from dynomite_mp.backup.target import RedisTarget
+from dynomite_mp.errors import BackupError
+
+IDLE_S: Final = 0.02
+SAMPLE_S: Final = 0.25
+PASS_PAUSE_S: Final = 1.0
+FULL_SYNCS: Final = 3
+RELATIVE_EXPIRY_TOLERANCE_MS: Final = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class CutOver:
+    """When to finish. The import first applies everything that the source had at that moment."""
+
+    requested: threading.Event = field(default_factory=threading.Event)
+    idle_s: float | None = None
+    """Finish when the source has had no write for this long. 0: finish as soon as the import has caught up."""
+    on_following: Callable[[], None] = lambda: None
+
+
+class Importer:
+    def __init__(self, endpoint: Endpoint, loader: Loader, cut_over: CutOver) -> None:
+        if not isinstance(loader.target, RedisTarget):
+            raise BackupError("a memcached cluster cannot follow a Redis", "import an RDB file of strings instead")
+        self._target = loader.target
+        self._endpoint, self._loader, self._cut_over = endpoint, loader, cut_over
+        self._options, self._progress = loader.options, loader.progress
+        self._sources = find_sources(endpoint, self._progress)
+
+    def run(self) -> Outcome:
+        try:
+            sizes = [source.ask(RedisServer.sizes) for source in self._sources]
+            self._loader.check_databases(database for one in sizes for database in one)
+            if self._options.writes:
+                self._import()
+            return self._loader.outcome(self._verify() if self._options.verifies else None)
+        finally:
+            for source in self._sources:
+                source.server.connection.close()
+
+    def _import(self) -> None:
+        identity = str(self._endpoint.destination.address), *(source.name for source in self._sources)
+        with self._loader.checkpoint(*identity) as checkpoint:
+            for attempt in range(1, FULL_SYNCS + 1):
+                try:
+                    return self._replicate(checkpoint)
+                except PsyncRefused as error:
+                    if checkpoint.has_begun:
+                        raise
+                    self._progress.note(f"{error}; keys are copied by repeated scans instead")
+                    return self._copy_by_scans(checkpoint)
+                except HistoryLost as error:
+                    if attempt == FULL_SYNCS or (checkpoint.has_begun and not self._options.replaces):
+                        again = "--restart" if self._options.merges else "--replace"
+                        hint = f"raise repl-backlog-size at the source, and begin again with {again}"
+                        raise BackupError(error.detail, hint) from None
+                    self._progress.note(f"{error}; beginning again")
+                    checkpoint.reset()
+        return None
+
+    # ---- with PSYNC
+
+    def _replicate(self, checkpoint: Checkpoint) -> None:
+        with contextlib.ExitStack() as stack:
+            spools = []
+            for number, source in enumerate(self._sources):
+                applied = (checkpoint.get(source.name) or [None])[0]
+                spools.append(Spool(source.endpoint, checkpoint.directory / f"source-{number}", applied))
+                spools[-1].start()
+                stack.callback(spools[-1].stop)
+            self._wait_for_snapshots(spools)
+            pairs = list(zip(self._sources, spools, strict=True))
+            if not checkpoint.get("is_loaded"):
+                parts = [checked_file(spool.snapshot, self._progress, source.owned) for source, spool in pairs]
+                self._loader.load(parts, checkpoint)
+                checkpoint.save("is_loaded", True)
+            for spool in spools:
+                spool.snapshot.unlink(missing_ok=True)
+            self._follow([Replay(source, spool, self._loader, checkpoint) for source, spool in pairs], spools)
+
+    def _wait_for_snapshots(self, spools: list[Spool]) -> None:
+        self._progress.begin("receiving the snapshot", unit="bytes")
+        counted = 0
+        while not all(spool.is_streaming for spool in spools):
+            for spool in spools:
+                spool.check()
+            received = sum(spool.snapshot_bytes for spool in spools)
+            self._progress.advance(received - counted)
+            counted = received
+            self._progress.wait(IDLE_S)
+
+    def _follow(self, replays: list[Replay], spools: list[Spool]) -> None:
+        self._progress.begin("following", unit="writes")
+        self._cut_over.on_following()
+        unreached = deque[tuple[float, list[int]]]()  # times, and the sources' offsets then
+        sampled_s, is_last = 0.0, False
+        while True:
+            for spool in spools:
+                spool.check()
+            if not is_last and time.monotonic() >= sampled_s + SAMPLE_S:
+                sampled_s, idle_s = time.monotonic(), self._cut_over.idle_s
+                quiet_s = sampled_s - max(replay.written_s for replay in replays)
+                is_last = self._cut_over.requested.is_set() or (
+                    idle_s is not None and not unreached and quiet_s >= idle_s
+                )
+                unreached.append((sampled_s, self._offsets()))
+            has_worked = [replay.step() for replay in replays]
+            while unreached and all(one.offset >= offset for one, offset in zip(replays, unreached[0][1], strict=True)):
+                unreached.popleft()
+            if is_last and not unreached:
+                return
+            behind = zip(replays, unreached[-1][1], strict=True) if unreached else ()
+            self._progress.details = {
+                "lag_bytes": sum(max(offset - replay.offset, 0) for replay, offset in behind),
+                "lag_s": round(time.monotonic() - unreached[0][0], 1) if unreached else 0,
+                "idle_s": round(time.monotonic() - max(replay.written_s for replay in replays), 1),
+            }
+            self._progress.wait(0 if any(has_worked) and unreached else IDLE_S)  # waiting makes batches larger
+
+    def _offsets(self) -> list[int]:
+        for source in self._sources:
+            source.check_slots()
+        return [source.ask(RedisServer.offset) for source in self._sources]
+
+    # ---- by comparing
+
+    def _comparison(self) -> Comparison:
+        is_exact = all(source.server.has_exact_expiry for source in self._sources)
+        return Comparison(self._target, self._progress, 0 if is_exact else RELATIVE_EXPIRY_TOLERANCE_MS)
+
+    def _fetch(self, source: Source, database: int, keys: Sequence[bytes]) -> Batch:
+        return self._options.selected(source.fetch(database, keys))
+
+    def _keys_of(self, source: Source, database: int) -> Iterator[bytes]:
+        cursor = b""
+        while cursor != b"0":
+            page = functools.partial(
+                RedisServer.page, database=database, cursor=cursor or b"0", pattern=self._options.pattern
+            )
+            cursor, keys = source.ask(page)
+            yield from filter(source.owns, keys)
+
+    def _expected(self, phase: str) -> Iterator[tuple[Source, Batch]]:
+        """Yield the source's keys. Then yield an empty entry for each extra key of the cluster, unless we merge."""
+        sizes = [source.ask(RedisServer.sizes) for source in self._sources]
+        self._loader.check_databases(database for one in sizes for database in one)
+        total, most = sum(one[n] for one in sizes for n in self._options.databases(one)), self._progress.batch_keys
+        self._progress.begin(phase, total)
+        for source, databases in zip(self._sources, sizes, strict=True):
+            for database in self._options.databases(databases):
+                for batch in fetched(
+                    functools.partial(self._fetch, source, database), self._keys_of(source, database), most
+                ):
+                    yield source, batch
+                    self._progress.advance(len(batch))
+        self._progress.begin(f"{phase}: looking for extra keys", total)
+        for database in [] if self._options.merges else self._options.databases(range(self._target.databases)):
+            keys = self._target.keys(database, self._options.pattern)
+            while page := [key for _, key in zip(range(most), keys, strict=False)]:
+                yield from (
+                    (source, batch) for source in self._sources if (batch := self._absent(source, database, page))
+                )
+                self._progress.advance(len(page))
+
+    def _absent(self, source: Source, database: int, keys: list[bytes]) -> Batch:
+        owned = list(filter(source.owns, keys))
+        return source.ask(lambda server: server.absent(database, owned)) if owned else []
+
+    def _verify(self) -> Comparison:
+        comparison = self._comparison()
+        for source, batch in self._expected("verifying"):
+            comparison.check(batch, functools.partial(self._fetch, source))
+        if self._options.selects_all:
+            wanted = {code for source in self._sources for code in source.ask(RedisServer.libraries)}
+            for code in sorted(wanted.difference(self._target.libraries())):
+                comparison.differences.add(f"function library {code.splitlines()[0][:100]!r}: it is missing or differs")
+        return comparison
+
+    def _copy_by_scans(self, checkpoint: Checkpoint) -> None:
+        """This saves no checkpoint: a restarted importer must not overwrite a cluster whose clients have moved."""
+        self._loader.prepare_cluster(checkpoint)
+        comparison, changed_s, is_last = self._comparison(), time.monotonic(), False
+        while not is_last:
+            began_s, idle_s = time.monotonic(), self._cut_over.idle_s
+            is_last = self._cut_over.requested.is_set() or (idle_s is not None and began_s - changed_s >= idle_s)
+            self._target.tally.failed.count, self._target.tally.failed.first = 0, []  # each pass tries them again
+            written = self._target.tally.written
+            for _, batch in self._expected("copying"):
+                self._target.write([[entry for entry, _ in comparison.differing(batch)]])
+            for source in self._sources:
+                source.check_slots()
+                self._target.load_libraries(source.ask(RedisServer.libraries) if self._options.selects_all else ())
+            changed_s = time.monotonic() if self._target.tally.written > written else changed_s
+            self._progress.begin("following", unit="writes")
+            self._progress.details = {
+                "lag_s": round(time.monotonic() - began_s, 1), "idle_s": round(time.monotonic() - changed_s, 1)
+            }  # fmt: skip
+            self._cut_over.on_following()
+            self._cut_over.requested.wait(0 if is_last else PASS_PAUSE_S)

@@ -1,0 +1,273 @@
+"""Loads RDB files into a cluster. This is the common part of restore and import.
+
+    check every file --> refuse or clear the target --> write, with checkpoints --> compare
+
+Invariants: nothing is written before every file has been checked. Keys are deleted only with `--replace`.
+"""
+
+import functools
+import heapq
+import itertools
+import math
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from dynomite_mp.backup import values
+from dynomite_mp.backup.checkpoint import Checkpoint, default_work_dir
+from dynomite_mp.backup.compare import Comparison
+from dynomite_mp.backup.progress import Problems, Progress, now_ms
+from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
+from dynomite_mp.backup.target import Tally, Target, without_expired
+from dynomite_mp.errors import BackupError
+from dynomite_mp.proto.redis import patterns
+from dynomite_mp.proto.redis.snapshot import RdbEntry, RdbReader
+
+CHECKPOINT_S: Final = 0.5
+SAMPLED_KEYS: Final = 16
+
+
+@dataclass(frozen=True)
+class LoadOptions:
+    database: int | None = None
+    pattern: bytes | None = None
+    replaces: bool = False
+    merges: bool = False
+    restarts: bool = False
+    drops_field_expiries: bool = False
+    writes: bool = True
+    verifies: bool = False
+    work_dir: Path = field(default_factory=default_work_dir)
+
+    @functools.cached_property
+    def _matches(self) -> Callable[[bytes], object]:
+        return patterns.compiled(self.pattern or b"*").fullmatch
+
+    @property
+    def selects_all(self) -> bool:
+        return self.database is None and self.pattern is None
+
+    def selects(self, database: int, key: bytes) -> bool:
+        return self.database in (None, database) and (self.pattern is None or bool(self._matches(key)))
+
+    def databases(self, available: Iterable[int]) -> list[int]:
+        return [number for number in sorted(available) if self.database in (None, number)]
+
+    def selected(self, batch: Batch) -> Batch:
+        """Return the selected entries, as they are to be written."""
+        if not self.selects_all:
+            batch = [entry for entry in batch if self.selects(entry.database, entry.key)]
+        if self.drops_field_expiries:
+            dumps = ((e, e.dump and values.without_field_expiries(e.dump, now_ms())) for e in batch)
+            batch = [RdbEntry(e.database, e.key, dump or b"", e.expires_ms, e.flags) for e, dump in dumps]
+        return batch
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """One RDB file that has been checked."""
+
+    name: str
+    pieces: Callable[[], Iterable[bytes]]
+    keys: Counter[int]
+    """By database."""
+    adapt: Callable[[Batch], Batch] = lambda batch: batch
+    is_repeatable: bool = True
+    """Whether the next run gets the same keys in the same order."""
+
+
+@dataclass(slots=True)
+class Outcome:
+    written: int = 0
+    expired: int = 0
+    failed: Problems = field(default_factory=Problems)
+    is_resumed: bool = False
+    compared: int | None = None
+    differences: Problems = field(default_factory=Problems)
+
+
+def checked_file(path: Path, progress: Progress, adapt: Callable[[Batch], Batch] = lambda batch: batch) -> Part:
+    """Read a local file to its end, and count its keys."""
+
+    def counted() -> Iterator[bytes]:
+        for piece in file_pieces(path):
+            progress.advance(len(piece))
+            yield piece
+
+    progress.begin("checking the RDB", path.stat().st_size, "bytes")
+    keys, reader = Counter[int](), RdbReader()
+    for batch in read_batches(str(path), counted(), reader):
+        keys.update(entry.database for entry in batch)
+    if reader.has_module_data:
+        progress.note("data that modules keep outside keys, such as search indexes, is not copied")
+    return Part(str(path), functools.partial(file_pieces, path), keys, adapt)
+
+
+class Loader:
+    def __init__(self, target: Target, options: LoadOptions, progress: Progress) -> None:
+        self.target, self.options, self.progress = target, options, progress
+        self.is_resumed = False
+
+    def checkpoint(self, *source: object) -> Checkpoint:
+        """Open the checkpoint of this transfer. Refuse a cluster that has keys, unless that transfer wrote them."""
+        options = self.options
+        identity = (*source, options.pattern, options.merges)
+        checkpoint = Checkpoint(options.work_dir, self.target.cluster.identity, options.database, identity)
+        try:
+            found = self.first_key()
+            if options.restarts or found is None or not checkpoint.has_begun or self._was_flushed(checkpoint):
+                self.refuse_keys(found)
+                checkpoint.reset()
+        except BaseException as error:
+            checkpoint.__exit__(type(error))
+            raise
+        self.is_resumed = checkpoint.has_begun
+        if self.is_resumed:
+            self.progress.note("resuming where the same command was interrupted; --restart would begin again")
+            written, expired, count, first = checkpoint.get("tally") or (0, 0, 0, [])
+            self.target.tally = Tally(written, expired, Problems(count, first))
+        return checkpoint
+
+    def _was_flushed(self, checkpoint: Checkpoint) -> bool:
+        """Return whether the first keys of the interrupted run are gone. Clients may have written others since."""
+        sample = checkpoint.get("sample")
+        return bool(sample) and not any(self.target.fetch(database, [key])[0].dump for database, key in sample)
+
+    def save_tally(self, checkpoint: Checkpoint) -> None:
+        tally = self.target.tally
+        checkpoint.save("tally", (tally.written, tally.expired, tally.failed.count, tally.failed.first))
+
+    def first_key(self) -> tuple[int, bytes] | None:
+        """Return a selected key that the cluster has."""
+        databases = self.options.databases(range(self.target.databases))
+        return next(((one, key) for one in databases for key in self.target.keys(one, self.options.pattern)), None)
+
+    def refuse_keys(self, found: tuple[int, bytes] | None) -> None:
+        if found and not (self.options.replaces or self.options.merges):
+            raise BackupError(
+                f"the cluster already has keys, such as {repr(found[1][:100])[1:]} in database {found[0]}",
+                "give --replace to delete them first, or --merge to overwrite only those with the same names",
+            )
+
+    def check_databases(self, used: Iterable[int]) -> None:
+        if missing := [number for number in self.options.databases(used) if number >= self.target.databases]:
+            raise BackupError(
+                f"the source has keys in database {missing[-1]}, but the cluster has {self.target.databases} databases",
+                "raise `databases` in the configuration, or choose one database with --database",
+            )
+
+    def clear(self, databases: Iterable[int], is_doomed: Callable[[int, bytes], bool] = lambda *_name: True) -> None:
+        """Delete selected keys."""
+        for database in self.options.databases(databases):
+            keys = filter(functools.partial(is_doomed, database), self.target.keys(database, self.options.pattern))
+            for count in self.target.delete(database, keys):
+                self.progress.advance(count)
+
+    def prepare_cluster(self, checkpoint: Checkpoint) -> None:
+        """Delete the keys that are to be replaced. An earlier transfer cannot resume once its keys are gone."""
+        if self.options.replaces or not (self.options.merges or self.options.pattern):
+            checkpoint.discard_others()
+        if self.options.replaces:
+            self.progress.begin("deleting the cluster's keys")
+            self.clear(range(self.target.databases))
+
+    def load(self, parts: Sequence[Part], checkpoint: Checkpoint) -> None:
+        """Write the parts, or what an earlier run has left of them."""
+        self.check_databases(number for part in parts for number in part.keys)
+        if not checkpoint.has_begun:
+            self.prepare_cluster(checkpoint)
+            checkpoint.save("has_begun", True)
+        first, skipped = checkpoint.get("position") or (0, 0)
+        if first < len(parts) and not parts[first].is_repeatable:
+            skipped = 0
+        done = sum(part.keys.total() for part in parts[:first]) + skipped
+        self.progress.begin("writing", sum(part.keys.total() for part in parts), done=done)
+        for number in range(first, len(parts)):
+            self._write(parts[number], number, skipped if number == first else 0, checkpoint)
+            self.save_tally(checkpoint)
+            checkpoint.save("position", (number + 1, 0))
+        checkpoint.save("sample", None)  # the writes that an import follows may delete those keys
+
+    def _write(self, part: Part, number: int, skipped: int, checkpoint: Checkpoint) -> None:
+        reader, in_flight, position, saved_s = RdbReader(), deque[tuple[int, Batch]](), skipped, time.monotonic()
+
+        def batches() -> Iterator[Batch]:
+            for size, batch in self._batches(part, reader, skipped):
+                in_flight.append((size, alive := without_expired(batch, self.target.tally)))
+                yield alive
+
+        def on_written() -> None:
+            nonlocal position, saved_s
+            size, batch = in_flight.popleft()
+            position += size
+            if batch and not checkpoint.get("sample"):
+                lasting = heapq.nlargest(SAMPLED_KEYS, batch, lambda entry: entry.expires_ms or math.inf)
+                checkpoint.save("sample", [(entry.database, entry.key) for entry in lasting])
+            if time.monotonic() >= saved_s + CHECKPOINT_S:
+                self.save_tally(checkpoint)  # first, so that no failure is forgotten
+                checkpoint.save("position", (number, position))
+                saved_s = time.monotonic()
+            self.progress.advance(size)
+
+        self.target.write(batches(), on_written)
+        if self.options.selects_all:
+            self.target.load_libraries(reader.libraries)
+
+    def _batches(self, part: Part, reader: RdbReader, skipped: int = 0) -> Iterator[tuple[int, Batch]]:
+        """Yield how many entries of the file each batch stands for, and the selected ones."""
+        most = self.progress.batch_keys
+        for whole in read_batches(part.name, part.pieces(), reader):
+            for batch in (whole[at : at + most] for at in range(skipped, len(whole), most)):
+                if not self.target.keeps_flags and any(entry.flags for entry in batch):
+                    self.progress.note("the flags of memcached items are left out, because Redis has none")
+                yield len(batch), self.options.selected(part.adapt(batch))
+            skipped = max(skipped - len(whole), 0)
+
+    def count(self, parts: Sequence[Part]) -> Outcome:
+        """Return what `load` would write."""
+        self.check_databases(number for part in parts for number in part.keys)
+        self.refuse_keys(self.first_key())
+        self.progress.begin("counting", sum(part.keys.total() for part in parts))
+        for size, batch in itertools.chain.from_iterable(self._batches(part, RdbReader()) for part in parts):
+            self.target.tally.written += len(without_expired(batch, self.target.tally))
+            self.progress.advance(size)
+        return self.outcome()
+
+    def compare(self, parts: Sequence[Part]) -> Comparison:
+        """Look for every selected key of the parts in the cluster."""
+        self.check_databases(number for part in parts for number in part.keys)
+        comparison = Comparison(self.target, self.progress)
+        self.progress.begin("verifying", sum(part.keys.total() for part in parts))
+        for size, batch in itertools.chain.from_iterable(self._batches(part, RdbReader()) for part in parts):
+            comparison.check(without_expired(batch, Tally()))
+            self.progress.advance(size)
+        return comparison
+
+    def run(self, source: tuple[object, ...], make_parts: Callable[[], Sequence[Part]]) -> Outcome:
+        """Do what the options ask for. `make_parts` checks the files, which is slow, so the target is checked first."""
+        if self.options.writes:
+            with self.checkpoint(*source) as checkpoint:
+                self.load(parts := make_parts(), checkpoint)
+        elif self.options.verifies:
+            parts = make_parts()
+        else:
+            return self.count(make_parts())
+        return self.outcome(self.compare(parts) if self.options.verifies else None)
+
+    def outcome(self, comparison: Comparison | None = None) -> Outcome:
+        tally = self.target.tally
+        outcome = Outcome(tally.written, tally.expired, tally.failed, self.is_resumed)
+        if comparison is not None:
+            outcome.compared, outcome.differences = comparison.compared, comparison.differences
+        return outcome
+
+
+def import_file(path: Path, loader: Loader) -> Outcome:
+    status = path.stat()
+    if not path.is_file():
+        raise BackupError(f"{path} is not a regular file", "an RDB file is read twice, so save it to disk first")
+    source = str(path.resolve()), status.st_size, status.st_mtime_ns
+    return loader.run(source, lambda: [checked_file(path, loader.progress)])

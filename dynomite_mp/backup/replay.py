@@ -1,0 +1,258 @@
+"""Applies a source's replication stream to the cluster, so that every write takes effect exactly once.
+
+Most commands are sent as they are. Where that is impossible or its outcome is unknown, the keys are copied by value:
+they are read from the source in a transaction that also gives its replication offset. The stream's commands up to that
+offset are already in those values, and are skipped for those keys.
+
+    offset    100       110       120       130
+    stream    INCR n    INCR n    INCR n    INCR n
+    cluster   sent, and the importer is killed
+              after the restart, n is read at 120: skip, skip; send
+
+Invariants:
+- Before a batch is sent, the checkpoint has its end and its keys. A restart copies those keys and continues after it.
+- A command is sent only if the cluster has all of its keys as the source had them just before that command.
+"""
+
+import functools
+import itertools
+import time
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, NamedTuple
+
+import hiredis
+
+from dynomite_mp.backup.checkpoint import Checkpoint, Name
+from dynomite_mp.backup.connection import Words, is_error
+from dynomite_mp.backup.load import Loader
+from dynomite_mp.backup.servers import RedisServer
+from dynomite_mp.backup.source import Source, slot_of
+from dynomite_mp.backup.spool import Spool
+from dynomite_mp.backup.target import RedisTarget
+from dynomite_mp.errors import BackupError
+from dynomite_mp.proto.redis.commands import command_of
+from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.plain_values import has_ambiguous_element
+from dynomite_mp.proto.redis.request_writer import request_of
+
+READ_BYTES: Final = 256 * 1024
+BATCH_COMMANDS: Final = 5000
+COPIED_AT_ONCE: Final = 64
+
+IGNORED: Final = frozenset({b"ping", b"replconf", b"multi", b"exec", b"publish", b"spublish", b"script"})
+WITHOUT_KEYS: Final = frozenset({b"flushall", b"flushdb", b"swapdb", b"function"})
+EACH_KEY: Final = {b"del": (b"DEL", 1), b"unlink": (b"UNLINK", 1), b"mset": (b"SET", 2), b"msetnx": (b"SET", 2)}
+MOVES: Final = frozenset({b"lmove", b"rpoplpush", b"smove", b"rename", b"renamenx"})
+"""Commands with two keys that fail visibly if the cluster has expired the first one too early."""
+FAILS_WITH_ZERO: Final = frozenset({b"pexpireat", b"persist", b"smove", b"renamenx", b"setnx", b"hsetnx"})
+BY_VALUE: Final = frozenset(
+    {
+        *(b"expire", b"pexpire", b"expireat", b"setex", b"psetex", b"getex"),  # older servers send relative times
+        *(b"hpexpireat", b"hpersist", b"hsetex", b"hgetex"),  # Redis and Valkey differ
+        *(b"eval", b"evalsha", b"sort", b"pfcount", b"restore"),
+    }
+)
+
+
+class _Change(NamedTuple):
+    end: int
+    """The offset after it."""
+    names: list[Name]
+    """The keys that it writes."""
+    words: Words | None
+    """None: the keys are copied by value."""
+
+
+class Replay:
+    def __init__(self, source: Source, spool: Spool, loader: Loader, checkpoint: Checkpoint) -> None:
+        assert isinstance(loader.target, RedisTarget)
+        self._source, self._spool, self._loader, self._checkpoint = source, spool, loader, checkpoint
+        self._target = loader.target
+        self.offset: int
+        self._database: int
+        self.offset, self._database, in_doubt = checkpoint.get(source.name) or (spool.snapshot_offset, 0, [])
+        self.written_s = time.monotonic()
+        self._read = self.offset
+        self._parser = hiredis.Reader()
+        self._copied = checkpoint.copied(source.name)  # in the order of their offsets
+        self._failures = self._target.tally.failed.count
+        self._copy((database, key) for database, key in in_doubt)
+
+    def step(self) -> bool:
+        """Apply the next batch. Return False if the spool has nothing new."""
+        progress, changes, count, before = self._loader.progress, list[_Change](), 0, (self.offset, self._read)
+        most = BATCH_COMMANDS if progress.batch_keys >= 1000 else progress.batch_keys
+        while count < most and self.offset < before[0] + 4 * READ_BYTES and (words := self._next_command()):
+            name, end = words[0].lower(), self.offset + len(request_of(tuple(words)))
+            if name == b"select":
+                self._database = int(words[1])
+            elif name in WITHOUT_KEYS:
+                self._apply(changes)
+                self._apply_without_keys(name, words, end)
+                changes, self.offset, count = [], end, count + 1
+                self._save([])  # only now: it is safe to repeat, as long as nothing later was sent
+            elif name not in IGNORED:
+                changes += self._changes(name, words, end)
+                count += 1
+            self.offset = end
+        self._apply(changes)
+        if count:
+            self.written_s = time.monotonic()
+            progress.advance(count)
+        return before != (self.offset, self._read)
+
+    def _next_command(self) -> list[bytes] | None:
+        while (words := self._parser.gets()) is False:
+            if not (data := self._spool.read(self._read, READ_BYTES)):
+                return None
+            self._read += len(data)
+            self._parser.feed(data)
+        assert isinstance(words, list)
+        return words
+
+    # ---- what a command does
+
+    def _changes(self, name: bytes, words: list[bytes], end: int) -> Iterator[_Change]:
+        if name in EACH_KEY:  # their keys may have different owners
+            command, size = EACH_KEY[name]
+            for at in range(1, len(words), size):
+                yield from self._selected(end, [(self._database, words[at])], (command, *words[at : at + size]))
+        else:
+            names = self._written(name, words)
+            yield from self._selected(
+                end, names, self._to_send(name, words) if len(names) == 1 or name in MOVES else None
+            )
+
+    def _selected(self, end: int, names: list[Name], words: Words | None) -> Iterator[_Change]:
+        selected = [name for name in names if self._loader.options.selects(*name) and self._source.owns(name[1])]
+        self._loader.check_databases(database for database, _ in selected)
+        if selected:
+            yield _Change(end, selected, words if len(selected) == len(names) else None)
+
+    def _written(self, name: bytes, words: list[bytes]) -> list[Name]:
+        here, row = self._database, command_of(words)
+        if name == b"restore-asking":
+            raise BackupError("slots of the source are moving", "import again with --replace after the resharding")
+        if name == b"move":
+            return [(here, words[1]), (int(words[2]), words[1])]
+        if name == b"copy":
+            options = [word.lower() for word in words[3:]]
+            return [(int(options[options.index(b"db") + 1]) if b"db" in options else here, words[2])]
+        if row is not None and row.key_spec == "1:1:1":
+            return [(here, words[1])]
+        keys = frame_keys(request_of(tuple(words))).keys if row is not None and name != b"sort" else []
+        if not keys:
+            (keys,) = self._source.ask(lambda server: server.connection.pipeline([("COMMAND", "GETKEYS", *words)]))
+        if is_error(keys) or not keys:
+            self._target.tally.failed.add(f"the command {name[:50]!r} names no key, and was not applied")
+            return []
+        return [
+            (here, key) for key in (keys[:1] if name.endswith(b"store") or name in (b"bitop", b"pfmerge") else keys)
+        ]
+
+    def _to_send(self, name: bytes, words: list[bytes]) -> Words | None:
+        """Return None for a command that reads other keys, or that means something else when it runs later."""
+        row = command_of(words)
+        if name == b"restore" and words[2] == b"0" and not has_ambiguous_element(words[3]):
+            return None if self._loader.options.drops_field_expiries else (*words[:4], b"REPLACE")
+        if (
+            row is None
+            or name in BY_VALUE
+            or not (row.key_spec in ("1:1:1", "2:2:1") or name in MOVES)
+            or name == b"move"
+        ):
+            return None
+        if name == b"set" and {b"ex", b"px"}.intersection(map(bytes.lower, words[3:])):
+            return None
+        # The cluster expires keys by its own clock. If we lag, a key may be gone, or be recreated by a later INCR,
+        # before its expiry is extended. It has no expiry then, so XX fails and the key is copied.
+        return (*words[:3], b"XX") if name == b"pexpireat" else tuple(words)
+
+    # ---- applying
+
+    def _apply(self, changes: list[_Change]) -> None:
+        if not changes:
+            return
+        sent, by_value = list[_Change](), set[Name]()
+        for change in changes:
+            included = [self._copied.get(name, 0) >= change.end for name in change.names]
+            if all(included):
+                continue
+            if change.words is None or any(included) or not by_value.isdisjoint(change.names):
+                by_value.update(change.names)
+            else:
+                sent.append(change)
+        self._save(list(by_value.union(name for change in sent for name in change.names)))
+        self._copy(by_value | self._send(sent))
+        for name in list(itertools.takewhile(lambda name: self._copied[name] <= self.offset, self._copied)):
+            del self._copied[name]
+        self._checkpoint.drop_copied(self._source.name, self.offset)
+        self._spool.release(self.offset)
+
+    def _save(self, in_doubt: list[Name]) -> None:
+        if self._failures != self._target.tally.failed.count:
+            self._failures = self._target.tally.failed.count
+            self._loader.save_tally(self._checkpoint)
+        self._checkpoint.save(self._source.name, (self.offset, self._database, in_doubt))
+
+    def _send(self, changes: list[_Change]) -> set[Name]:
+        """Return the keys that may now differ from the source's."""
+        commands, places, largest = list[Words](), [], self._target.cluster.settings["max_value_bytes"]
+        for database, group in itertools.groupby(changes, lambda change: change.names[0][0]):
+            commands.append((b"SELECT", database))
+            for change in group:
+                assert change.words
+                fits = all(len(word) <= largest for word in change.words if isinstance(word, bytes))
+                places.append(len(commands) if fits else None)
+                commands += [change.words] if fits else []
+        replies = self._target.execute(commands) if commands else []
+        wrong = set[Name]()
+        for change, place in zip(changes, places, strict=True):
+            if (
+                replies is None
+                or place is None
+                or _has_failed(change, replies[place])
+                or wrong.intersection(change.names)
+            ):
+                wrong.update(change.names)
+        return wrong
+
+    def _copy(self, names: Iterable[Name]) -> None:
+        """Copy keys by value. A transaction of Redis Cluster can read only keys of one slot."""
+
+        def group_of(name: Name) -> tuple[int, int]:
+            return name[0], slot_of(name[1]) if self._source.slots else 0
+
+        ordered = sorted(names, key=group_of)
+        for at in range(0, len(ordered), COPIED_AT_ONCE):
+            grouped = itertools.groupby(ordered[at : at + COPIED_AT_ONCE], group_of)
+            groups = [(database, [key for _, key in group]) for (database, _), group in grouped]
+            found = self._source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups))
+            self._target.write([self._loader.options.selected([entry for batch, _ in found for entry in batch])])
+            for batch, offset in found:
+                copied = [(entry.database, entry.key) for entry in batch]
+                self._checkpoint.add_copied(self._source.name, offset, copied)
+                for name in copied:
+                    self._copied.pop(name, None)
+                    self._copied[name] = offset
+
+    def _apply_without_keys(self, name: bytes, words: list[bytes], end: int) -> None:
+        options = self._loader.options
+        if name == b"swapdb":
+            raise BackupError("the source has run SWAPDB, which a cluster cannot follow", "add --restart --replace")
+        is_flush = name != b"function" or words[1].lower() == b"flush"
+        if is_flush and options.merges:
+            self._target.tally.failed.add(f"the source ran {name.decode().upper()}; with --merge nothing is flushed")
+        elif name != b"function":
+            databases = [n for n in range(self._target.databases) if name == b"flushall" or n == self._database]
+            self._loader.clear(databases, lambda *key: self._source.owns(key[1]) and self._copied.get(key, 0) < end)
+        elif options.selects_all:
+            if words[1].lower() in (b"delete", b"flush"):
+                self._target.call(*words)  # the library may be gone already
+            self._target.load_libraries(self._source.ask(lambda server: server.libraries()))
+
+
+def _has_failed(change: _Change, reply: Any) -> bool:
+    """The source sends only commands that changed something, so they must do so here too."""
+    assert change.words and isinstance(change.words[0], bytes)
+    return reply is None or is_error(reply) or (reply == 0 and change.words[0].lower() in FAILS_WITH_ZERO)

@@ -1,0 +1,85 @@
+"""Turns a backup into checked RDB files, as it was taken or as of a later time, and loads them."""
+
+import contextlib
+import functools
+import tempfile
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from dynomite_mp.backup import catalog, scratch_server
+from dynomite_mp.backup.load import Loader, Outcome, Part, checked_file
+from dynomite_mp.backup.location import Location
+from dynomite_mp.backup.manifest import BackupFile, Manifest, checked_pieces
+from dynomite_mp.backup.progress import Progress, now_ms, time_text
+from dynomite_mp.backup.rdb_file import Batch
+from dynomite_mp.proto.redis.snapshot import RdbEntry
+
+NOTED_GAP_MS: Final = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """A backup to read. With `at_ms`, its change log is replayed up to that time by the program `server`."""
+
+    location: Location
+    manifest: Manifest
+    at_ms: int | None = None
+    server: str | None = None
+
+    @contextlib.contextmanager
+    def parts(self, work_dir: Path, progress: Progress) -> Iterator[list[Part]]:
+        catalog.check_files(self.location, self.manifest, progress)
+        if any(file.is_stale for file in self.manifest.files):
+            progress.note("this backup was taken with --allow-stale, and may be missing writes")
+        if self.at_ms is None:
+            yield [self._stored(file) for file in self.manifest.files]
+            return
+        work_dir.mkdir(0o700, parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix="replay-", dir=work_dir) as directory:
+            yield [self._replayed(file, self.at_ms, Path(directory), progress) for file in self.manifest.files]
+
+    def _stored(self, file: BackupFile) -> Part:
+        return Part(
+            f"{self.location.url}/{self.manifest.name}/{file.name}",
+            functools.partial(checked_pieces, self.location, self.manifest, file),
+            Counter({int(database): count for database, count in file.keys.items()}),
+        )
+
+    def _replayed(self, file: BackupFile, at_ms: int, directory: Path, progress: Progress) -> Part:
+        progress.begin(f"replaying the changes of {file.node}")
+        reached_ms, pieces = catalog.replayed(self.location, self.manifest, file, at_ms)
+        if reached_ms < at_ms - NOTED_GAP_MS:
+            progress.note(f"the keys of {file.node} are as of {time_text(reached_ms)}: recording was interrupted then")
+        path = directory / file.name.removesuffix(".gz")
+        with scratch_server.loaded(
+            scratch_server.find_server(file.server, self.server), pieces, directory, progress
+        ) as it:
+            it.save_as(path)
+        part = checked_file(path, progress, self.manifest.selector(file.ranges, file.has_local_keys))
+        served = Counter(
+            {database: count for database, count in part.keys.items() if database < self.manifest.databases}
+        )
+        return replace(part, keys=served, is_repeatable=False)
+
+
+def restore(backup: Backup, loader: Loader, *, shifts_expiry: bool = False) -> Outcome:
+    manifest, settings = backup.manifest, loader.target.cluster.settings
+    if manifest.hash_tag and manifest.hash_tag != settings["hash_tag"]:
+        loader.progress.note(
+            f"the backup's hash_tag is {manifest.hash_tag!r}; with another one, tagged keys are separated"
+        )
+    shift_ms = now_ms() - manifest.started_ms
+
+    def shifted(batch: Batch) -> Batch:
+        return [RdbEntry(e.database, e.key, e.dump, e.expires_ms and e.expires_ms + shift_ms, e.flags) for e in batch]
+
+    with contextlib.ExitStack() as stack:
+
+        def make_parts() -> list[Part]:
+            parts = stack.enter_context(backup.parts(loader.options.work_dir, loader.progress))
+            return [replace(part, adapt=shifted) for part in parts] if shifts_expiry else parts
+
+        return loader.run((*(file.sha256 for file in manifest.files), backup.at_ms), make_parts)

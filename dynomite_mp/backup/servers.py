@@ -1,0 +1,205 @@
+"""Reads keys from a server one by one: SCAN and DUMP, or memcached's metadump and mg.
+
+A key that does not exist is an entry with an empty payload.
+"""
+
+import itertools
+import re
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Final
+from urllib.parse import unquote_to_bytes
+
+from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_error
+from dynomite_mp.backup.progress import now_ms
+from dynomite_mp.backup.rdb_file import Batch, is_reserved, packed_string, sealed, version_of
+from dynomite_mp.errors import BackupError, Fate
+from dynomite_mp.proto.memcache import items
+from dynomite_mp.proto.redis.refusals import fate
+from dynomite_mp.proto.redis.snapshot import RdbEntry
+
+SCAN_KEYS: Final = 1000
+FETCH_BYTES: Final = 2 << 20
+OLDEST_RDB_VERSION: Final = 9
+CRAWLER_TRIES, CRAWLER_WAIT_S = 240, 0.25  # memcached runs one crawl at a time
+ITEM_KEY_BYTES: Final = 250
+
+
+def is_temporary(error: object) -> bool:
+    """Return whether the command may succeed if it is sent again."""
+    bits = fate(f"-{error}\r\n".encode())
+    return bool(bits & Fate.OPEN) and not bits & Fate.LARGE and not str(error).startswith("NOAUTH")
+
+
+def fetched(fetch: Callable[[list[bytes]], Batch], keys: Iterable[bytes], most: int) -> Iterator[Batch]:
+    """Fetch the keys in batches of about FETCH_BYTES. Each batch's size is estimated from the one before."""
+    keys, count = iter(keys), min(8, most)
+    while part := list(itertools.islice(keys, count)):
+        batch = fetch(part)
+        size_bytes = sum(len(entry.dump) for entry in batch)
+        count = max(1, min(most, 4 * count, len(part) * FETCH_BYTES // (size_bytes + 1)))
+        yield batch
+
+
+class RedisServer:
+    """A Redis, a Valkey, a disk engine, or the client port of a node."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        (reply,) = connection.pipeline([("PEXPIRETIME", "dynomite-mp")])
+        self.has_exact_expiry = not (is_error(reply) and "unknown command" in str(reply))  # from Redis 7 on
+
+    def ask(self, commands: Sequence[Words]) -> list[Any]:
+        return self._checked(self.connection.pipeline(commands))
+
+    def _checked(self, replies: list[Any]) -> list[Any]:
+        if error := next(filter(is_error, replies), None):
+            if str(error).startswith(("MOVED", "ASK ")):
+                raise BackupError(f"slots are moving at {self.connection.name}", "import after the resharding ends")
+            raise (Unavailable if is_temporary(error) else BackupError)(f"{self.connection.name} answers: {error}")
+        return replies
+
+    def info(self, section: str) -> dict[str, str]:
+        (text,) = self.ask([("INFO", section)])
+        return dict(re.findall(r"^([^#:\r\n]+):([^\r\n]*)", text.decode(errors="replace"), re.MULTILINE))
+
+    def label(self) -> str:
+        """Return the server's name and version, such as `valkey 9.1.2`."""
+        info = self.info("server")
+        name = "valkey" if "valkey_version" in info else "redis"
+        return f"{name} {info.get(name + '_version', '0.0.0')}"
+
+    def sizes(self) -> dict[int, int]:
+        """Return the number of keys by database."""
+        rows = ((name, re.match(r"keys=(\d+)", text)) for name, text in self.info("keyspace").items())
+        return {int(name[2:]): int(keys[1]) for name, keys in rows if keys and name[2:].isdigit()}
+
+    def offset(self) -> int:
+        """Return how many bytes the replication stream has had."""
+        return int(self.info("replication")["master_repl_offset"])
+
+    def libraries(self) -> list[bytes]:
+        (listed,) = self.connection.pipeline([("FUNCTION", "LIST", "WITHCODE")])
+        if is_error(listed) and "unknown command" in str(listed):
+            return []
+        return [dict(zip(row[::2], row[1::2], strict=True))[b"library_code"] for row in self._checked([listed])[0]]
+
+    def rdb_version(self) -> int:
+        (dump,) = self.connection.pipeline([("FUNCTION", "DUMP")])
+        return OLDEST_RDB_VERSION if is_error(dump) else version_of(dump)
+
+    def page(self, database: int, cursor: bytes, pattern: bytes | None = None) -> tuple[bytes, list[bytes]]:
+        matching = () if pattern is None else ("MATCH", pattern)
+        _, (cursor, keys) = self.ask([("SELECT", database), ("SCAN", cursor, "COUNT", SCAN_KEYS, *matching)])
+        return cursor, [key for key in keys if not is_reserved(key)]
+
+    def keys(self, database: int, pattern: bytes | None = None) -> Iterator[bytes]:
+        """A key may come twice."""
+        cursor = b""
+        while cursor != b"0":
+            cursor, keys = self.page(database, cursor or b"0", pattern)
+            yield from keys
+
+    def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
+        return self._entries(database, keys, self.ask([("SELECT", database), *self._reads(keys)])[1:])
+
+    def absent(self, database: int, keys: Sequence[bytes]) -> Batch:
+        """Return an empty entry for each key that does not exist."""
+        selected, *counts = self.connection.pipeline([("SELECT", database), *(("EXISTS", key) for key in keys)])
+        found = [0] * len(keys) if is_error(selected) else self._checked(counts)  # it may have fewer databases
+        return [RdbEntry(database, key, b"") for key, count in zip(keys, found, strict=True) if not count]
+
+    def fetch_at_offsets(self, groups: Sequence[tuple[int, Sequence[bytes]]]) -> list[tuple[Batch, int]]:
+        """Read each group of keys in one transaction, with the replication offset of that moment."""
+        commands, ends = list[Words](), []
+        for database, keys in groups:
+            commands += [("SELECT", database), ("MULTI",), ("ROLE",), *self._reads(keys), ("EXEC",)]
+            ends.append(len(commands) - 1)
+        replies, found = self.ask(commands), []
+        for (database, keys), end in zip(groups, ends, strict=True):
+            role, *values = self._checked(replies[end])
+            offset = role[1] if role[0] == b"master" else role[4]
+            if offset < 0:
+                raise Unavailable(f"{self.connection.name} is a replica that has lost its primary")
+            found.append((self._entries(database, keys, values), offset))
+        return found
+
+    def _reads(self, keys: Sequence[bytes]) -> list[Words]:
+        expiry = b"PEXPIRETIME" if self.has_exact_expiry else b"PTTL"
+        return [words for key in keys for words in ((expiry, key), (b"DUMP", key))]
+
+    def _entries(self, database: int, keys: Sequence[bytes], replies: list[Any]) -> Batch:
+        base_ms = 0 if self.has_exact_expiry else now_ms()
+        return [
+            RdbEntry(database, key, dump if dump and ms != -2 else b"", base_ms + ms if ms >= 0 else 0)
+            for key, ms, dump in zip(keys, replies[::2], replies[1::2], strict=True)
+        ]
+
+
+def item_line(command: bytes, key: bytes, *words: bytes) -> bytes | None:
+    """Return the line of a meta command, or None if memcached cannot have this key."""
+    line = items.line_of(command, key, *words)
+    return line if key and len(line.split(b" ", 2)[1].rstrip(b"\r\n")) <= ITEM_KEY_BYTES else None
+
+
+class Memcached:
+    """A memcached, or the client port of a node. An item is a string with flags."""
+
+    has_exact_expiry = False
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+
+    def _statistics(self) -> dict[bytes, bytes]:
+        self.connection.send(b"stats\r\n")
+        found = {}
+        while (line := self.connection.line()).startswith(b"STAT "):
+            name, _, found[name] = line[5:].partition(b" ")
+        if line != b"END":
+            raise BackupError(f"{self.connection.name} answers stats with {line[:200]!r}")
+        return found
+
+    def label(self) -> str:
+        return f"memcached {self._statistics()[b'version'].decode(errors='replace')}"
+
+    def sizes(self) -> dict[int, int]:
+        return {0: int(self._statistics()[b"curr_items"])}
+
+    def libraries(self) -> list[bytes]:
+        return []
+
+    def rdb_version(self) -> int:
+        return OLDEST_RDB_VERSION
+
+    def keys(self, _database: int) -> Iterator[bytes]:
+        """The connection serves nothing else until the last key is read."""
+        for _ in range(CRAWLER_TRIES):
+            self.connection.send(b"lru_crawler metadump hash\r\n")
+            if not (line := self.connection.line()).startswith((b"BUSY", b"ERROR locked")):
+                break
+            time.sleep(CRAWLER_WAIT_S)
+        while line.startswith(b"key="):
+            if not is_reserved(key := unquote_to_bytes(line[4:].partition(b" ")[0])):
+                yield key
+            line = self.connection.line()
+        if line != b"END":
+            raise BackupError(f"{self.connection.name} does not list its keys: {line[:200]!r}", "start it without -X")
+
+    def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
+        lines = [item_line(b"mg", key, b"v f t u") for key in keys]
+        self.connection.send(b"".join(filter(None, lines)))
+        found = ((key, self._item() if line else None) for key, line in zip(keys, lines, strict=True))
+        return [
+            RdbEntry(database, key, sealed(b"\0" + packed_string(item.value), 9), item.expiry * 1000, item.flags)
+            if item
+            else RdbEntry(database, key, b"")
+            for key, item in found
+        ]
+
+    def _item(self) -> items.Item | None:
+        line = self.connection.line()
+        if line.startswith(b"EN"):
+            return None
+        if not line.startswith(b"VA "):
+            raise Unavailable(f"{self.connection.name} answers mg with {line[:200]!r}")
+        return items.item_in(line + b"\r\n" + self.connection.exactly(int(line.split()[1]) + 2), int(time.time()))

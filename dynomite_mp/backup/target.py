@@ -1,0 +1,397 @@
+"""Writes keys to a cluster as an ordinary client, in pipelines.
+
+Writing a key replaces it, so it is safe to repeat. After a temporary error or a lost connection the key is written
+again, through another node if necessary. A payload that the datastore refuses is tried in each of its other forms.
+
+Invariant: when `write` returns, each entry was either acknowledged or counted in `tally`.
+"""
+
+import functools
+import itertools
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple, TypeVar
+
+from dynomite_mp.backup import values
+from dynomite_mp.backup.cluster import Cluster
+from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_error
+from dynomite_mp.backup.key_set import KeySet
+from dynomite_mp.backup.progress import Problems, Progress, now_ms
+from dynomite_mp.backup.rdb_file import Batch, version_of
+from dynomite_mp.backup.servers import Memcached, RedisServer, is_temporary, item_line
+from dynomite_mp.errors import BackupError, StoreError
+from dynomite_mp.proto.redis import patterns
+from dynomite_mp.proto.redis.plain_values import has_ambiguous_element, plain_value
+from dynomite_mp.proto.redis.request_writer import request_of
+from dynomite_mp.proto.redis.snapshot import RdbEntry
+
+PATIENCE_S: Final = 60.0
+RETRY_S: Final = 0.2
+BACKLOG_BYTES: Final = 256 << 20
+BACKLOG_CHECK_S: Final = 2.0
+NATIVE, PORTABLE, PLAIN, COMMANDS = range(4)  # the forms of a value, in the order in which they are tried
+OTHER_VERSION: Final = "DUMP payload version"
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class Tally:
+    written: int = 0
+    expired: int = 0
+    failed: Problems = field(default_factory=Problems)
+
+
+class _Write(NamedTuple):
+    entry: RdbEntry
+    form: int
+    requests: list[bytes]
+
+
+class _Unwritable(Exception):
+    """The value has no form that this cluster takes."""
+
+
+class Target(ABC):
+    """What writing to Redis and to memcached have in common. An entry with an empty payload deletes its key."""
+
+    expiry_tolerance_ms = 0
+    keeps_flags = False
+
+    def __init__(self, cluster: Cluster, consistency: str, progress: Progress) -> None:
+        self.cluster = cluster
+        self.databases: int = cluster.settings["databases"]
+        self.tally = Tally()
+        self._consistency, self._progress = consistency, progress
+        self._largest: int = cluster.settings["max_value_bytes"]
+        self._members = itertools.cycle(cluster.neighbours())
+        self._member = next(self._members)
+        self._connection: Connection | None = None
+        self._backlog_s = time.monotonic()
+        self._link()
+
+    # ---- by protocol
+
+    @abstractmethod
+    def _greet(self, connection: Connection) -> None: ...
+
+    @abstractmethod
+    def _encode(self, entry: RdbEntry, form: int) -> _Write:
+        """Use the first form from `form` on that the value has. Raise _Unwritable or StoreError."""
+
+    @abstractmethod
+    def _send(self, writes: list[_Write]) -> None: ...
+
+    @abstractmethod
+    def _errors(self, writes: list[_Write]) -> list[tuple[_Write, str, bool]]:
+        """Read the replies. Return each refused write, its error, and whether that is temporary."""
+
+    @abstractmethod
+    def _refused(self, write: _Write, error: str) -> list[_Write]:
+        """Return what to send instead of a write that was refused for good."""
+
+    @abstractmethod
+    def keys(self, database: int, pattern: bytes | None) -> Iterator[bytes]:
+        """A key may come twice."""
+
+    @abstractmethod
+    def fetch(self, database: int, keys: Sequence[bytes]) -> Batch: ...
+
+    @abstractmethod
+    def load_libraries(self, codes: Iterable[bytes]) -> None: ...
+
+    # ---- the connection
+
+    def _link(self) -> Connection:
+        if self._connection is None:
+            connection = self.cluster.open_client(self._member)
+            with connection.closed_on_error():
+                self._greet(connection)
+            self._connection = connection
+        return self._connection
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def _fail_over(self) -> None:
+        self.close()
+        self._member = next(self._members)
+
+    def _wait_to_retry(self, since_s: float, error: object) -> None:
+        if time.monotonic() > since_s + PATIENCE_S:
+            raise BackupError(f"the cluster has failed for {PATIENCE_S:.0f} s: {error}", "fix that, and run this again")
+        self._progress.wait(RETRY_S)
+
+    def _retrying(self, action: Callable[[], T]) -> T:
+        since_s = time.monotonic()
+        while True:
+            try:
+                self._link()
+                return action()
+            except Unavailable as error:
+                self._fail_over()
+                self._wait_to_retry(since_s, error)
+
+    # ---- writing
+
+    def write(self, batches: Iterable[Batch], on_written: Callable[[], None] = lambda: None) -> None:
+        """Call `on_written` for each batch, in order. The next batch is prepared while one is in flight."""
+        in_flight: list[_Write] | None = None
+        for batch in batches:
+            writes = self._encode_all((entry, NATIVE) for entry in batch)
+            if in_flight is not None:
+                self._settle(in_flight)
+                on_written()
+            self._wait_for_backlog()
+            self._start(in_flight := writes)
+        if in_flight is not None:
+            self._settle(in_flight)
+            on_written()
+
+    def delete(self, database: int, keys: Iterable[bytes]) -> Iterator[int]:
+        """Yield how many keys each step has deleted."""
+        keys = iter(keys)
+        while batch := [RdbEntry(database, key, b"") for key in itertools.islice(keys, self._progress.batch_keys)]:
+            self.write([batch])
+            yield len(batch)
+
+    def _encode_all(self, entries: Iterable[tuple[RdbEntry, int]]) -> list[_Write]:
+        writes = []
+        for entry, form in entries:
+            try:
+                if entry.database >= self.databases:
+                    raise _Unwritable(f"the cluster has `databases: {self.databases}`")
+                writes.append(self._encode(entry, form))
+            except (_Unwritable, StoreError) as error:
+                self.tally.failed.add_key(entry.database, entry.key, str(error))
+        return writes
+
+    def _start(self, writes: list[_Write]) -> None:
+        self._unsent: Unavailable | None = None
+        try:
+            self._link()
+            self._send(writes)
+        except Unavailable as error:
+            self._unsent = error
+
+    def _settle(self, writes: list[_Write]) -> None:
+        since_s = time.monotonic()
+        while True:
+            try:
+                if self._unsent:
+                    raise self._unsent
+                errors = self._errors(writes)
+            except Unavailable as error:
+                self._fail_over()
+                errors = [(write, str(error), True) for write in writes]
+            self.tally.written += sum(1 for w in writes if w.entry.dump) - sum(1 for w, *_ in errors if w.entry.dump)
+            since_s = time.monotonic() if len(errors) < len(writes) else since_s
+            writes = [new for old, text, again in errors for new in ([old] if again else self._refused(old, text))]
+            if not writes:
+                return
+            if temporary := next((text for _, text, again in errors if again), ""):
+                self._wait_to_retry(since_s, temporary)
+                self._fail_over()
+            self._start(writes)
+
+    def _wait_for_backlog(self) -> None:
+        """Let lagging replicas and datacenters catch up before their logs overflow. Do not wait for a dead one."""
+        before = None
+        while time.monotonic() >= self._backlog_s + BACKLOG_CHECK_S:
+            self._backlog_s = time.monotonic()
+            try:
+                backlog = sum(row["size_bytes"] for row in self.cluster.report(self._member)["backlog"])
+            except Unavailable:
+                return  # the next write finds out whether the node is gone
+            if backlog > BACKLOG_BYTES and (before is None or backlog < before):
+                self._progress.note("slowing down, because a replica or datacenter lags")
+                self._progress.wait(BACKLOG_CHECK_S)
+            before = backlog
+
+
+class RedisTarget(Target):
+    def __init__(self, cluster: Cluster, consistency: str, progress: Progress) -> None:
+        self._first_forms: dict[int, tuple[int, int]] = {}  # by type: the version that was refused, the form to use
+        super().__init__(cluster, consistency, progress)
+
+    def _greet(self, connection: Connection) -> None:
+        connection.call("dyno_config:conn_consistency", self._consistency)
+        self._server = RedisServer(connection)
+        self.expiry_tolerance_ms = 0 if self._server.has_exact_expiry else 1000
+
+    def _encode(self, entry: RdbEntry, form: int) -> _Write:
+        key, dump = entry.key, entry.dump
+        if len(key) > self._largest:
+            raise _Unwritable("its name is longer than the cluster's max_value_bytes")
+        if not dump:
+            return _Write(entry, COMMANDS, [request_of((b"UNLINK", key))])
+        if dump[0] in self._first_forms and version_of(dump) == self._first_forms[dump[0]][0]:
+            form = max(form, self._first_forms[dump[0]][1])
+        payload = dump if form == NATIVE and not (dump[0] and has_ambiguous_element(dump)) else None
+        while payload is None and (form := max(form, PORTABLE)) < COMMANDS:
+            payload = values.portable(dump)
+            payload = plain_value(payload) if payload and form == PLAIN else payload
+            form += payload is None
+        if payload is not None and len(payload) <= self._largest:
+            return _Write(
+                entry, form, [request_of((b"RESTORE", key, entry.expires_ms, payload, b"REPLACE", b"ABSTTL"))]
+            )
+        commands = values.as_commands(key, dump, min(values.PART_BYTES, self._largest))
+        if commands is None:
+            raise _Unwritable(f"the datastore does not accept values of RDB type {dump[0]} (an array or a module's)")
+        if any(isinstance(word, bytes) and len(word) > self._largest for words in commands for word in words):
+            raise _Unwritable("one of its elements is larger than the cluster's max_value_bytes")
+        expiry: list[values.Words] = [(b"PEXPIREAT", key, entry.expires_ms)] if entry.expires_ms else []
+        return _Write(entry, COMMANDS, [request_of(words) for words in ((b"UNLINK", key), *commands, *expiry)])
+
+    def _send(self, writes: list[_Write]) -> None:
+        parts: list[bytes] = []
+        for database, group in itertools.groupby(writes, lambda write: write.entry.database):
+            parts.append(request_of((b"SELECT", database)))
+            for write in group:
+                parts += write.requests
+        self._link().send(b"".join(parts))
+        self._awaited = len(parts)
+
+    def _errors(self, writes: list[_Write]) -> list[tuple[_Write, str, bool]]:
+        replies = self._link().replies(self._awaited)
+        if not any(map(is_error, replies)):
+            return []
+        unread, errors = iter(replies), []
+        for database, group in itertools.groupby(writes, lambda write: write.entry.database):
+            if is_error(reply := next(unread)):
+                raise BackupError(f"the cluster refuses SELECT {database}: {reply}")
+            for write in group:
+                refusals = list(filter(is_error, itertools.islice(unread, len(write.requests))))
+                errors += [(write, str(refusals[0]), any(map(is_temporary, refusals)))] if refusals else []
+        return errors
+
+    def _refused(self, write: _Write, error: str) -> list[_Write]:
+        entry = write.entry
+        if write.form < COMMANDS and not error.startswith("NOPERM"):
+            if OTHER_VERSION in error:
+                self._first_forms[entry.dump[0]] = version_of(entry.dump), write.form + 1
+            return self._encode_all([(entry, write.form + 1)])
+        if "hpexpireat" in error.lower():
+            error = "the datastore has no expiring hash fields; --drop-field-expiries makes them permanent"
+        self.tally.failed.add_key(entry.database, entry.key, error)
+        is_partly_written = entry.dump and write.form == COMMANDS
+        return self._encode_all([(RdbEntry(entry.database, entry.key, b""), NATIVE)] if is_partly_written else [])
+
+    def execute(self, commands: Sequence[Words]) -> list[Any] | None:
+        """Send commands once. Return None if the connection is lost, so that it is unknown which of them ran."""
+        self._retrying(self._wait_for_backlog)
+        try:
+            return self._link().pipeline(commands)
+        except Unavailable:
+            self._fail_over()
+            return None
+
+    def call(self, *words: bytes | str | int) -> Any:
+        """Send a command that is safe to repeat. An error reply that is not temporary is returned."""
+
+        def attempt() -> Any:
+            (reply,) = self._link().pipeline([words])
+            if is_error(reply) and is_temporary(reply):
+                raise Unavailable(str(reply))
+            return reply
+
+        return self._retrying(attempt)
+
+    def keys(self, database: int, pattern: bytes | None) -> Iterator[bytes]:
+        if self.cluster.settings["has_slots"] and not database:  # SCAN covers only the node that is asked
+            for member in (one for one in self.cluster.neighbours() if one.rack == self._member.rack):
+                with self.cluster.open_client(member) as connection:
+                    yield from RedisServer(connection).keys(database, pattern)
+            return
+        cursor = b""
+        while cursor != b"0":
+            cursor, keys = self._retrying(functools.partial(self._page, database, cursor or b"0", pattern))
+            yield from keys
+
+    def _page(self, database: int, cursor: bytes, pattern: bytes | None) -> tuple[bytes, list[bytes]]:
+        return self._server.page(database, cursor, pattern)
+
+    def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
+        return self._retrying(lambda: self._server.fetch(database, keys))
+
+    def libraries(self) -> list[bytes]:
+        return self._retrying(lambda: self._server.libraries())
+
+    def load_libraries(self, codes: Iterable[bytes]) -> None:
+        for code in codes:
+            if is_error(reply := self.call("FUNCTION", "LOAD", "REPLACE", code)):
+                self.tally.failed.add(f"function library {code.splitlines()[0][:100]!r}: {reply}")
+
+
+class MemcachedTarget(Target):
+    """Writes at the cluster's configured consistency level: the protocol cannot choose another."""
+
+    expiry_tolerance_ms = 3000  # memcached counts in seconds, each server by its own clock
+    keeps_flags = True
+
+    def _greet(self, connection: Connection) -> None:
+        self._server = Memcached(connection)
+
+    def _encode(self, entry: RdbEntry, form: int) -> _Write:
+        if not entry.dump:
+            line, data = item_line(b"md", entry.key), b""
+        else:
+            kind, content = values.decoded(entry.dump)
+            if kind != "string" or len(content) > self._largest:
+                raise _Unwritable("memcached stores only strings, up to max_value_bytes")
+            expiry_s = -(-entry.expires_ms // 1000)
+            line, data = (
+                item_line(b"ms", entry.key, b"%d F%d T%d" % (len(content), entry.flags, expiry_s)),
+                content + b"\r\n",
+            )
+            if expiry_s >= 1 << 31:
+                raise _Unwritable("memcached cannot store an expiry after 2038")
+        if line is None:
+            raise _Unwritable("its name is empty or too long for memcached")
+        return _Write(entry, form, [line + data])
+
+    def _send(self, writes: list[_Write]) -> None:
+        self._link().send(b"".join(write.requests[0] for write in writes))
+
+    def _errors(self, writes: list[_Write]) -> list[tuple[_Write, str, bool]]:
+        lines = ((write, self._link().line().decode(errors="replace")) for write in writes)
+        return [
+            (write, line, line.startswith("SERVER_ERROR") and "too large" not in line)
+            for write, line in lines
+            if not line.startswith(("HD", "NF"))
+        ]
+
+    def _refused(self, write: _Write, error: str) -> list[_Write]:
+        self.tally.failed.add_key(0, write.entry.key, error)
+        return []
+
+    def keys(self, database: int, pattern: bytes | None) -> Iterator[bytes]:
+        """The client port cannot list keys, so the datastores of one rack do."""
+        with KeySet() as keys:
+            for member in (one for one in self.cluster.neighbours() if one.rack == self._member.rack):
+                with self.cluster.open_datastore(member) as connection:
+                    keys.update(filter(patterns.compiled(pattern or b"*").fullmatch, Memcached(connection).keys(0)))
+            yield from keys
+
+    def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
+        return self._retrying(lambda: self._server.fetch(database, keys))
+
+    def load_libraries(self, codes: Iterable[bytes]) -> None:
+        if list(codes):
+            self._progress.note("function libraries are left out, because memcached has none")
+
+
+def open_target(cluster: Cluster, consistency: str, progress: Progress) -> Target:
+    return (MemcachedTarget if cluster.is_memcached else RedisTarget)(cluster, consistency, progress)
+
+
+def without_expired(batch: Batch, tally: Tally) -> Batch:
+    now = now_ms()
+    alive = [entry for entry in batch if not 0 < entry.expires_ms <= now]
+    tally.expired += len(batch) - len(alive)
+    return alive

@@ -1,0 +1,20 @@
+"""The time of the cluster's newest backup, which `backup create` tells every node. It is kept in the data directory."""
+
+from pathlib import Path
+from typing import Final
+
+FILE_NAME: Final = "last-backup"
+
+
+def read(data_dir: Path) -> int:
+    """Return the Unix time in seconds, or 0 if no backup is known."""
+    try:
+        return int((data_dir / FILE_NAME).read_text())
+    except (FileNotFoundError, ValueError):  # the file is not synced, so a loss of power may leave it empty
+        return 0
+
+
+def write(data_dir: Path, unix_s: int) -> None:
+    fresh = data_dir / f"{FILE_NAME}.new"
+    fresh.write_text(f"{unix_s}\n")
+    fresh.replace(data_dir / FILE_NAME)

@@ -1,0 +1,151 @@
+"""The node's side of backup, restore, import and export: a report about itself, and read access to its datastore.
+
+    command --POST /backup/datastore--> 101 --only commands that read-------> datastore
+            <--------------------------- replies, snapshot, replication stream --'
+
+A managed datastore listens on a private unix socket, so the admin process relays the connection. It does not parse what
+the datastore sends, and it reads only as fast as the command does.
+"""
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable
+from typing import Any
+
+from dynomite_mp.cluster.topology import Node
+from dynomite_mp.cluster.view import ClusterView
+from dynomite_mp.config.values import Address
+from dynomite_mp.enums import ClusterMode, DataStore
+from dynomite_mp.figures.health import node_state
+from dynomite_mp.figures.node import NodeFigures
+from dynomite_mp.node import last_backup
+from dynomite_mp.store.backup_filters import Forbidden
+from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
+
+log = logging.getLogger(__name__)
+
+
+class _Relay(asyncio.Protocol):
+    """Takes over an HTTP connection. Both connections end together."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, allow: Callable[[bytes], bytes]):
+        self._reader, self._writer, self._allow = reader, writer, allow
+        self._requests = asyncio.StreamReader(READ_BYTES)
+        self._is_writable = asyncio.Event()
+        self._is_writable.set()
+
+    def start(self, transport: asyncio.Transport) -> asyncio.Task[None]:
+        if transport.is_closing():
+            self._requests.feed_eof()
+        else:
+            transport.set_protocol(self)
+            self._requests.set_transport(transport)
+        return asyncio.create_task(self._run(transport))
+
+    async def _run(self, transport: asyncio.Transport) -> None:
+        tasks = [asyncio.create_task(self._forward_requests()), asyncio.create_task(self._forward_replies(transport))]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.gather(*done)
+        except Forbidden:
+            log.warning("a connection to /backup/datastore was closed: it sent a command that backups do not use")
+        except OSError as error:
+            log.info("a connection to /backup/datastore ended: %s", error)
+        finally:
+            for task in tasks:
+                task.cancel()
+            self._writer.close()
+            transport.close()
+
+    async def _forward_requests(self) -> None:
+        while data := await self._requests.read(READ_BYTES):
+            self._writer.write(self._allow(data))
+            await self._writer.drain()
+
+    async def _forward_replies(self, transport: asyncio.Transport) -> None:
+        while (data := await self._reader.read(READ_BYTES)) and not transport.is_closing():
+            transport.write(data)
+            await self._is_writable.wait()
+
+    def data_received(self, data: bytes) -> None:
+        self._requests.feed_data(data)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._requests.feed_eof()
+
+    def pause_writing(self) -> None:
+        self._is_writable.clear()
+
+    def resume_writing(self) -> None:
+        self._is_writable.set()
+
+
+def _id_of(node: Node) -> str:
+    """Nodes may know each other by different addresses, but they agree on this."""
+    return f"{node.dc}/{node.rack}/{min(node.tokens)}"
+
+
+def _listed(address: Address | None) -> tuple[str, int, str | None] | None:
+    return (address.host, address.port, address.path) if address else None
+
+
+class BackupService:
+    def __init__(self, context: WorkerContext) -> None:
+        self._context = context
+        self._relays: set[asyncio.Task[None]] = set()
+
+    def report(self, view: ClusterView, figures: NodeFigures) -> dict[str, Any]:
+        config, nodes = self._context.config, list(view.topology.nodes())
+        stats_ports = {(row.host, row.port): row.stats_port or config.stats_listen.port for row in view.rows}
+        ids = {node.address: _id_of(node) for node in nodes}
+        return {
+            "id": next(_id_of(node) for node in nodes if node.is_local),
+            "state": node_state(figures).name,
+            "cluster_name": config.cluster_names[0],
+            "data_store": "redis" if config.data_store is DataStore.REDIS else "memcache",
+            "databases": config.databases if config.data_store is DataStore.REDIS else 1,
+            "hash": config.hash,
+            "hash_tag": config.hash_tag.decode("latin-1"),
+            "has_local_tags": bool(config.hash_tag)
+            and not (config.replicate_empty_tags or config.cluster_mode is ClusterMode.SLOTS),
+            "has_slots": config.cluster_mode is ClusterMode.SLOTS,
+            "max_value_bytes": config.max_value_bytes,
+            "listen": _listed(config.listen if config.has_plain_listener else None),
+            "tls_listen": _listed(config.tls_listen),
+            "stats_host": config.stats_listen.host,
+            "members": [
+                {
+                    "id": _id_of(node), "address": node.address, "datacenter": node.dc, "rack": node.rack,
+                    "host": node.host, "stats_port": stats_ports[node.host, node.port], "tokens": node.tokens,
+                }
+                for node in nodes
+            ],
+            # Writes that this node holds for a node, or for `datacenter NAME`.
+            "backlog": [
+                {
+                    "for": ids.get(row.name, row.name), "size_bytes": row.size_bytes, "oldest_ms": row.oldest_ms,
+                    "is_dirty": bool(row.dirty),
+                }
+                for row in figures.cluster.hints
+            ],
+        }  # fmt: skip
+
+    def record_backup(self, unix_s: int) -> None:
+        """A caller's clock that is ahead must not hide that backups have stopped."""
+        data_dir = self._context.data_dir
+        last_backup.write(data_dir, max(min(unix_s, int(time.time())), last_backup.read(data_dir)))
+
+    async def open_datastore(self) -> Callable[[asyncio.Transport], None]:
+        """Connect. Return a function that takes over the caller's connection. Raise OSError or StoreError."""
+        context = self._context
+        assert context.datastore is not None
+        relay = _Relay(*await open_store(context.datastore, context.dialect), context.dialect.backup_filter())
+
+        def take_over(transport: asyncio.Transport) -> None:
+            task = relay.start(transport)
+            self._relays.add(task)
+            task.add_done_callback(self._relays.discard)
+
+        return take_over

@@ -1,0 +1,217 @@
+"""An RDB file, a running Redis and a Redis Cluster are imported, and every write takes effect once."""
+
+import gzip
+
+import pytest
+
+from dynomite_mp.backup.replay import Replay
+from dynomite_mp.backup.target import RedisTarget
+from dynomite_mp.store import managed
+from tests.kit import rdb_values as kit
+from tests.kit.cluster import running_cluster
+from tests.kit.nodes import wait_for
+from tests.kit.transfers import Command, Writer, at, fails, redis_cluster, succeeds, tool, url_of
+
+DATABASES = (0, 2)
+
+
+@pytest.fixture(scope="module")
+def target():
+    with running_cluster({"dc1": {"r1": "oo"}}, databases=8, max_value_bytes=20_000) as cluster:
+        yield cluster.nodes[0]
+
+
+@pytest.fixture
+def empty(target):
+    assert target.call("FLUSHALL") == b"OK"
+    return target
+
+
+@pytest.fixture
+def source():
+    with kit.server() as store, kit.connect(store) as link:
+        kit.run(link, [("SELECT", 2), *kit.usual_commands(), ("SELECT", 0), *kit.usual_commands()])
+        yield store, link
+
+
+def assert_equal(link, node, databases=DATABASES):
+    with node.connect(30) as imported:
+        assert not kit.differences(kit.content_of(link, databases), kit.content_of(imported, databases))
+
+
+@pytest.fixture
+def while_following(monkeypatch):
+    """Run a function once, when the snapshot is loaded and before the stream is applied."""
+
+    def install(action):
+        start, actions = Replay.__init__, [action]
+
+        def started(*arguments):
+            start(*arguments)
+            while actions:
+                actions.pop()()
+
+        monkeypatch.setattr(Replay, "__init__", started)
+
+    return install
+
+
+@pytest.mark.parametrize("binary", kit.servers(), ids=lambda binary: managed.identify(binary).label)
+def test_a_file_of_any_server_is_imported(binary, empty, tmp_path):
+    has_field_expiries = not isinstance(empty.call("HPEXPIRETIME", "none", "FIELDS", 1, "f"), Exception)
+    with kit.server(binary) as store, kit.connect(store) as link:
+        kit.run(link, [*kit.usual_commands(), *kit.boundary_commands([64, 16378])])  # some exceed max_value_bytes
+        kit.run(link, [("SETBIT", "bits", 900_000, 1), ("SET", "expired", 1, "PX", 1)])
+        kit.add_newer_types(link)
+        link.call("DEL", "expired", *(f"{kind}:{n}" for kind in ("fields", "scores", "members") for n in (16383,)))
+        (tmp_path / "dump.rdb.gz").write_bytes(gzip.compress(kit.snapshot_of(store), 1))
+        if isinstance(link.call("HPEXPIRETIME", "none", "FIELDS", 1, "f"), list) and not has_field_expiries:
+            result = tool("import", tmp_path / "dump.rdb.gz", "--match", "timed:*", *at(empty))
+            assert result["failed"] == 2 and "--drop-field-expiries" in result["failed_keys"][0]
+            assert empty.call("DBSIZE") == 0
+            kit.run(link, [("HPERSIST", f"timed:{name}", "FIELDS", 2, "f0", "f2") for name in ("few", "many")])
+        dropping = [] if has_field_expiries else ["--drop-field-expiries"]
+        succeeds("import", tmp_path / "dump.rdb.gz", "--verify", *dropping, *at(empty))
+        assert_equal(link, empty, [0])
+
+
+def test_a_bad_file_is_refused_before_anything_is_written(source, empty, tmp_path):
+    store, link = source
+    data, path = kit.snapshot_of(store), tmp_path / "dump.rdb"
+    kit.run(link, [("SELECT", 9), ("SET", "beyond", 1)])
+    empty.call("SET", "own", 1)
+    for content, message in (
+        (data[:-1], "is truncated"),
+        (data.replace(b"value", b"vAlue"), "checksum does not match"),
+        (data + b"*1\r\n$4\r\nPING\r\n", "data after the end"),
+        (b"name,value\na,1\n", "not an RDB file"),
+        (b"", "not an RDB file"),
+        (gzip.compress(data)[:-3], "is truncated"),
+        (kit.snapshot_of(store), "keys in database 9"),
+    ):
+        path.write_bytes(content)
+        assert message in fails("import", path, "--replace", *at(empty))
+    assert "No such file" in fails("import", tmp_path / "none", *at(empty))
+    assert empty.call("KEYS", "*") == [b"own"]
+
+
+def test_a_killed_import_resumes_and_cuts_over_at_ctrl_c(source, empty, work_dir):
+    store, link = source
+    kit.run(link, [("CONFIG", "SET", "repl-backlog-size", "50mb")])
+    arguments = "import", url_of(store), "--verify", *at(empty)
+    with Writer([(store.host, store.port)], 1000):
+        with Command(*arguments) as importer:
+            importer.wait_for("following", lambda status: status["done"] and "lag_bytes" in status)
+            assert "another process" in fails(*arguments)
+        importer = Command(*arguments)
+        importer.wait_for("following", lambda status: status["done"])
+    with importer:
+        result = importer.stop()
+    assert result["ok"] and result["resumed"], result
+    assert_equal(link, empty)
+    assert not list(work_dir.iterdir())
+    empty.call("SET", "extra", 1), empty.call("DEL", "text")
+    assert tool("import", url_of(store), "--verify-only", *at(empty))["different"] == 2
+
+
+@pytest.mark.parametrize("sent", [0, 2, 99])
+def test_a_batch_of_unknown_outcome_is_applied_once(source, empty, while_following, monkeypatch, sent):
+    store, link = source
+    execute = RedisTarget.execute
+
+    def dies(target, commands):
+        execute(target, commands[:sent])
+        kit.run(link, [("INCR", "n"), ("LPUSH", "queue", 3), ("RPOPLPUSH", "queue", "taken")])
+        raise OSError(5, "Input/output error")
+
+    while_following(lambda: kit.run(link, [("INCR", "n"), ("LPUSH", "queue", 1, 2), ("INCR", "n")]))
+    monkeypatch.setattr(RedisTarget, "execute", dies)
+    assert "Input/output error" in fails("import", url_of(store), "--until-idle", 0, *at(empty))
+    monkeypatch.setattr(RedisTarget, "execute", execute)
+    while_following(lambda: kit.run(link, [("INCR", "n")]))
+    assert succeeds("import", url_of(store), "--until-idle", 0, *at(empty))["resumed"]
+    assert empty.call("GET", "n") == b"4"
+    assert_equal(link, empty)
+
+
+def test_commands_that_a_cluster_cannot_run_as_they_are(source, empty, while_following):
+    store, link = source
+
+    def write():
+        kit.run(link, [("SELECT", 2), ("FLUSHDB",), ("SET", "after", 1), ("SELECT", 0), ("MOVE", "text", 2)])
+        kit.run(link, [("COPY", "set", "copy", "DB", 2), ("SORT", "set", "BY", "w_*", "STORE", "sorted")])
+        kit.run(link, [("MULTI",), *(("SMOVE", "set", f"set{n}", m) for n, m in enumerate("ab5")), ("EXEC",)])
+        kit.run(link, [("FUNCTION", "LOAD", kit.LIBRARY), ("PUBLISH", "news", 1), ("SETBIT", "bits", 800_000, 1)])
+        kit.run(link, [("XREADGROUP", "GROUP", "group", "three", "COUNT", 2, "STREAMS", "stream", ">")])
+        kit.run(link, [("XACK", "stream", "group", "1-1"), ("PFMERGE", "merged", "hll"), ("PFCOUNT", "merged")])
+        # By the time that these are applied, the first expiry has passed.
+        kit.run(
+            link, [("SET", "late", 5, "PX", 50), ("INCR", "late"), ("EXPIRE", "late", 9000), ("SET", "t", 1, "PX", 50)]
+        )
+        wait_for(lambda: not link.call("EXISTS", "t"), 10, "the expiry")
+
+    while_following(write)
+    succeeds("import", url_of(store), "--until-idle", 0, "--verify", *at(empty))
+    assert empty.call("GET", "late") == b"6" and empty.call("FCALL", "answer", 0) == 42
+    assert_equal(link, empty)
+
+
+def test_the_log_position_of_the_source_is_not_imported(source, empty, while_following):
+    store, link = source
+    link.call("SET", b"\xffdyno:log:0", 1)
+    while_following(lambda: kit.run(link, [("MULTI",), ("INCR", "n"), ("SET", b"\xffdyno:log:1", 2), ("EXEC",)]))
+    succeeds("import", url_of(store), "--until-idle", 0, "--verify", *at(empty))
+    assert link.call("DEL", b"\xffdyno:log:0", b"\xffdyno:log:1") == 2
+    assert_equal(link, empty)
+
+
+def test_lost_history_deletes_keys_only_with_replace(source, empty, while_following):
+    store, link = source
+
+    def interrupt():
+        raise OSError(5, "Input/output error")
+
+    while_following(interrupt)
+    fails("import", url_of(store), *at(empty))
+    kit.run(link, [("CONFIG", "SET", "repl-backlog-size", 16384), ("DEL", "text"), *[("SET", "a", "x" * 9000)] * 50])
+    assert "begin again with --replace" in fails("import", url_of(store), *at(empty))
+    assert empty.call("GET", "text") == b"value"
+    succeeds("import", url_of(store), "--until-idle", 0, "--replace", *at(empty))
+    assert_equal(link, empty)
+
+
+def test_a_source_that_forbids_psync_is_copied_by_scans(source, empty):
+    store, link = source
+    kit.run(link, [("ACL", "SETUSER", "reader", "on", ">p@ss", "~*", "+@all", "-psync", "-sync")])
+    assert "refuses the login" in fails("import", f"redis://reader:wrong@{store.host}:{store.port}", *at(empty))
+    with Command("import", f"redis://reader:p%40ss@{store.host}:{store.port}", "--verify", *at(empty)) as importer:
+        importer.wait_for("following")
+        kit.run(link, [("DEL", "text"), ("RPUSH", "list", "more")])
+        result = importer.stop()
+    assert result["ok"] and "repeated scans" in result["notes"][0], result
+    assert_equal(link, empty)
+
+
+def test_a_redis_cluster_is_imported(empty, while_following):
+    with redis_cluster() as stores:
+        with Writer([(store.host, store.port) for store in stores], 2000) as writer:
+            wait_for(lambda: writer.count > 300, 30, "writes")
+
+            def stop_writing():
+                count = writer.count
+                wait_for(lambda: writer.count > count + 500, 30, "more writes")
+                writer.__exit__()
+                with kit.connect(stores[1]) as link:
+                    link.call("FLUSHALL")  # of one primary
+
+            while_following(stop_writing)
+            result = succeeds("import", url_of(stores[0]), "--until-idle", 0, "--verify", *at(empty))
+        expected = {}
+        for store in stores:
+            with kit.connect(store) as link:
+                expected |= kit.content_of(link)
+        with empty.connect(30) as link:
+            assert kit.content_of(link) == expected and result["compared"] == len(expected) > 0
+        with kit.connect(stores[0]) as link, kit.connect(stores[1]) as other:
+            kit.run(link, [("CLUSTER", "SETSLOT", 0, "MIGRATING", other.call("CLUSTER", "MYID"))])
+        assert "moving" in fails("import", url_of(stores[0]), "--replace", *at(empty))

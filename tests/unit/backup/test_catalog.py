@@ -1,0 +1,110 @@
+"""Backups are stored, chosen and pruned alike in a directory and in a bucket."""
+
+import dataclasses
+import hashlib
+import os
+
+import pytest
+from obstore import store
+
+from dynomite_mp.backup import catalog
+from dynomite_mp.backup.connection import Unavailable
+from dynomite_mp.backup.location import LocationError, Missing, open_location
+from dynomite_mp.backup.manifest import FORMAT, BackupFile, Manifest, write_manifest
+from dynomite_mp.backup.progress import Progress, now_ms
+from dynomite_mp.backup.rdb_file import RdbWriter, compressed, header_of, packed_string, sealed
+from dynomite_mp.errors import BackupError
+from dynomite_mp.proto.redis.snapshot import RdbEntry
+from tests.kit.transfers import s3_variables
+
+FILE = "0-0123abcd.rdb.gz"
+
+
+@pytest.fixture(params=["directory", "bucket"])
+def location(request, tmp_path, monkeypatch):
+    """The bucket is the library's store in memory. `make accept TOPIC=backup` uses a real server."""
+    if request.param == "directory":
+        return open_location(str(tmp_path))
+    for name, value in s3_variables("http://127.0.0.1:1").items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr(store.S3Store, "from_url", lambda *_url, **_options: store.MemoryStore())
+    return open_location("s3://bucket/prefix", part_bytes=1000)
+
+
+def add_backup(location, name, started_ms, **changes):
+    writer, entry = RdbWriter(), RdbEntry(0, b"key", sealed(b"\0" + packed_string(b"value"), 9))
+    data = b"".join(compressed([writer.start(header_of(9), []), writer.add([entry]), writer.end()]))
+    location.write(f"{name}/{FILE}", [data])
+    file = BackupFile(
+        FILE, "dc/rack/0", [[0, 2**32 - 1]], False, "snapshot", "redis 7.0.15", {"0": 1}, len(data),
+        hashlib.sha256(data).hexdigest(), started_ms, started_ms, 0, False,
+    )  # fmt: skip
+    manifest = Manifest(
+        FORMAT, name, "shop", started_ms, started_ms, "redis", 16, "murmur", "", False, "dc", {}, 0, [], [file]
+    )
+    write_manifest(location, manifest := dataclasses.replace(manifest, **changes))
+    return manifest
+
+
+def states(location):
+    return [(one.name, one.state) for one in catalog.list_backups(location)]
+
+
+def test_an_object_is_stored_completely_or_not_at_all(location):
+    def failing():
+        yield b"x" * 5000
+        raise Unavailable("the source is gone")
+
+    with pytest.raises(Unavailable):
+        location.write("a/failed", failing())
+    with pytest.raises(Missing):
+        list(location.read("a/failed"))
+    location.write("a/whole", [data := os.urandom(3500)])
+    with pytest.raises(LocationError, match="exists already"):
+        location.create("a/whole", b"other")
+    assert [one.path for one in location.objects("a")] == ["a/whole"]
+    assert b"".join(location.read("a/whole")) == data
+
+
+def test_the_newest_complete_backup_is_chosen(location):
+    newest = add_backup(location, "a", 2000)
+    add_backup(location, "b", 1000)
+    location.write(f"c/{FILE}", [b"no manifest"])
+    assert states(location) == [("b", "complete"), ("a", "complete"), ("c", "incomplete")]
+    assert catalog.choose(location, None) == newest
+    catalog.verify(location, newest, Progress(), is_deep=True)
+    with pytest.raises(Missing, match="no complete backup called c"):
+        catalog.choose(location, "c")
+
+
+def test_a_backup_must_be_named_if_the_newest_is_not_certain(location):
+    first = add_backup(location, "a", 1000)
+    add_backup(location, "b", 2000, cluster="other")
+    with pytest.raises(BackupError, match="several clusters"):
+        catalog.choose(location, None)
+    location.write("b/manifest.json", [b"{"])
+    with pytest.raises(BackupError, match="damaged"):
+        catalog.choose(location, None)
+    assert catalog.choose(location, "a") == first
+
+
+def test_prune_deletes_only_old_backups_and_only_their_own_files(location, monkeypatch):
+    for number in range(1, 5):
+        add_backup(location, f"day{number}", number)
+    add_backup(location, "another", 0, cluster="other")
+    add_backup(location, "recording", 0, follow_interval_s=600)
+    location.write("day1/notes.txt", [b"of the operator"])
+    location.write(f"running/{FILE}", [b"no manifest"])
+    location.write("damaged/manifest.json", [b"{"])
+    before = states(location)
+    assert catalog.prune(location, 2, Progress(), is_dry_run=True) == ["day1", "day2"] and states(location) == before
+    assert catalog.prune(location, 2, Progress(), is_dry_run=False) == ["day1", "day2"]
+    assert [one.path for one in location.objects("day1")] == ["day1/notes.txt"] and not location.objects("day2")
+    monkeypatch.setattr(catalog, "now_ms", lambda: now_ms() + catalog.ABANDONED_MS + 60_000)
+    assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["day3", "recording", "running"]
+    assert states(location) == [("another", "complete"), ("day4", "complete"), ("damaged", "damaged")]
+
+
+def test_an_unknown_kind_of_location_is_refused():
+    with pytest.raises(BackupError, match="ftp:// is not a kind of location"):
+        open_location("ftp://127.0.0.1/backups")
