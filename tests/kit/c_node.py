@@ -22,7 +22,7 @@ import psutil
 from tests.kit.load.bare_store import BareStore, die_with_parent
 from tests.kit.nodes import PEER_PORT, STORE_PORT, Node, Resp, conf_text, wait_for
 
-OUR_KEYS = {"data_dir", "runtime_dir", "io_workers", "datastore_persistence", "peer_silence_ms"}
+OUR_KEYS = {"data_dir", "runtime_dir", "io_workers", "datastore_persistence", "peer_silence_ms", "replication"}
 
 
 def c_binary() -> str | None:

@@ -48,7 +48,7 @@ RESERVED, DATABASE_PREFIX = b"\xffdyno:", b"\xffdyno:db"
 LEVELS = ("DC_ONE", "DC_QUORUM", "DC_SAFE_QUORUM", "DC_EACH_SAFE_QUORUM")
 QUEUES = (
     "peer_in_queue", "peer_out_queue", "dnode_client_in_queue", "remote_peer_in_queue", "remote_peer_out_queue",
-    "in_queue", "out_queue",
+    "in_queue", "out_queue", "log_outbox_writes",
 )  # fmt: skip
 TTL_TOLERANCE_MS = 1500
 READ_WHOLE: dict[bytes, tuple[bytes, ...]] = {
@@ -68,8 +68,22 @@ def is_normal(node: Node) -> bool:
     return bool(node.status()["node_state"] == "NORMAL")
 
 
+def roles(node: Node, of: Node | None = None) -> list[str]:
+    """Return the role of each replica at `of` in the replication log, as `node` saw it up to a second ago."""
+    address = (of or node).conf["dyn_listen"]
+    return [row["role"] for row in node.status()["replicas"] if row["address"] == address]
+
+
+def is_in_sync(node: Node) -> bool:
+    """Tell whether the node sees an elected leader for every shard, and every other replica following it."""
+    rows = node.status()["replicas"]
+    return bool(rows) and all(row["role"] in ("leader", "follower") for row in rows)
+
+
 def leads(node: Node) -> bool:
     """Whether it leads now. On a busy machine a datastore may have paused before, and its node does not for a while."""
+    if node.has_log:
+        return "leader" in roles(node)
     log = node.log()
     return log.rfind("this node leads its share of the keys") > log.rfind("this node leads no keys")
 
@@ -112,7 +126,7 @@ class Cluster:
         """Until every node of a datacenter with several racks leads its share: that is a moment after the start."""
         datacenters = [datacenter for datacenter, _ in self.racks]
         nodes = [node for node in self.ours if datacenters.count(rack_of(node)[0]) > 1]
-        wait_for(lambda: all(map(leads, nodes)), 30, "all nodes to lead their share")
+        wait_for(lambda: all(is_in_sync(one) if one.has_log else leads(one) for one in nodes), 30, "the leaders")
 
     def _wait_peers(self, node: Node, group: Sequence[Node], timeout_s: float) -> None:
         """Every io worker connects to the nodes of its datacenter, the replication process to all others."""
@@ -141,6 +155,25 @@ class Cluster:
             return key
         tag, closing, _ = key.partition(marks[:1])[2].partition(marks[1:])
         return tag if tag and closing else key
+
+    def leader_of(self, key: bytes, database: int = 0) -> Node:
+        """Wait until the key's shard has one elected leader in the replication log, and return it."""
+        owners = self.owners(key, database=database)
+        addresses = {node.conf["dyn_listen"] for node in owners}
+
+        def has_won(node: Node) -> bool:
+            rows = node.status()["replicas"] if node.states() == {"running"} else ()
+            elsewhere = {row["shard"] for row in rows if row["address"] not in addresses}
+            own = (row for row in rows if row["address"] == node.conf["dyn_listen"] and row["shard"] not in elsewhere)
+            return any(row["role"] == "leader" for row in own)
+
+        def only_leader() -> Node | None:
+            leaders = list(filter(has_won, owners))
+            return leaders[0] if len(leaders) == 1 else None
+
+        leader = wait_for(only_leader, 30, f"one leader of {key!r}")
+        assert leader is not None
+        return leader
 
     def key_of(self, node: Node, prefix: str = "key") -> bytes:
         """A key that this node owns in its rack."""
@@ -228,6 +261,9 @@ def lead_first(nodes: Sequence[Node]) -> list[Node]:
         return [figures(node).get("lead_executed", 0) for node in nodes]
 
     def found() -> list[Node]:
+        if nodes[0].has_log:
+            leaders = list(filter(leads, nodes))
+            return sorted(nodes, key=lambda node: node not in leaders) if len(leaders) == 1 else []
         before = executed()
         nodes[0].call("GETDEL", "no such key")
         has_led = [after > count for after, count in zip(executed(), before, strict=True)]

@@ -45,6 +45,8 @@ POLL_S = 0.02
 STOOD_STILL_S = 2.0
 ORDERLY_END_S = 15.0
 PATIENCE = float(os.environ.get("DYNOMITE_MP_TEST_PATIENCE", "1"))  # more where everything is slow: sanitizers
+REPLICATION = os.environ.get("DYNOMITE_MP_TEST_REPLICATION")
+"""The setting `replication` of every node whose test does not choose one, and whose cluster can run the log."""
 MINIMAL_NODE = ("-m", "tests.kit.minimal_node")
 PRODUCT = ("-m", "dynomite_mp")
 
@@ -200,6 +202,8 @@ class Node:
             "runtime_dir": str(self.runtime_dir),
             **conf,
         }
+        if REPLICATION and conf.get("data_store") not in ("memcache", 1):
+            self.conf.setdefault("replication", REPLICATION)
         self.environ = {"PYTHONPATH": str(REPO), **(environ or {})}
         self.log_path = directory / "node.log"
         self.conf_path = directory / "node.yml"
@@ -297,6 +301,10 @@ class Node:
         destroy_all([self])
 
     # -- looking at it -----------------------------------------------------------------------------------------------
+
+    @property
+    def has_log(self) -> bool:
+        return self.conf.get("replication") == "log"
 
     @property
     def lock_path(self) -> Path:
@@ -448,8 +456,11 @@ class Nodes:
                 for place, factory in enumerate(classes):
                     token = str(2**32 // len(classes) * place)
                     made.append(self.make(factory=factory, datacenter=datacenter, rack=rack, tokens=token, **conf))
+        can_run_log = len(layout) == 1 and all("replication" in node.conf for node in made)
         for node in made:
             node.conf["dyn_seeds"] = [seed_line(other) for other in made if other is not node]
+            if not can_run_log and "replication" not in conf:
+                node.conf.pop("replication", None)
         return made
 
     def destroy(self) -> None:

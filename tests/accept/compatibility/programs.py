@@ -98,7 +98,8 @@ def install() -> None:
 class Killer:
     """Of the owners of database 1 it takes the one that has led most since its last look."""
 
-    def __init__(self, owners: Sequence[Node]) -> None:
+    def __init__(self, cluster: Cluster, owners: Sequence[Node]) -> None:
+        self._cluster = cluster
         self._led = {node: figures(node)["lead_executed"] for node in owners}
         self._due_s = 0.0
         self.kills = 0
@@ -108,6 +109,7 @@ class Killer:
         if time.monotonic() > self._due_s:
             before, self._led = self._led, {node: figures(node)["lead_executed"] for node in self._led}
             victim = max(before, key=lambda node: self._led[node] - before[node])
+            victim = self._cluster.leader_of(b"", 1) if victim.has_log else victim
             self._led[victim], self._due_s, self.kills = 0, time.monotonic() + KILL_S, self.kills + 1
             signal_all(victim.processes(), signal.SIGKILL)
             victim.wait()
@@ -123,7 +125,7 @@ def run(cluster: Cluster, name: str, jobs: int, folder: Path, with_kills: bool) 
     ledger.touch(), sent.touch()
     owners = cluster.owners(b"", "dc1", 1)
     nodes = [node for node in cluster.nodes if node.conf["datacenter"] == "dc1" and not (with_kills and node in owners)]
-    killer, first, ends, done_bytes = Killer(owners), 0, 0, 0
+    killer, first, ends, done_bytes = Killer(cluster, owners), 0, 0, 0
     with contextlib.ExitStack() as stack:
         log = stack.enter_context((folder / "log").open("w"))
 

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from tests.kit.cluster import LAYOUTS, running_cluster
 from tests.kit.load.bare_store import BareStore
-from tests.kit.nodes import CLIENT_PORT, Node, Resp, wait_for
+from tests.kit.nodes import CLIENT_PORT, Node, Resp
 from tests.kit.one_node import Findings
 
 TOPIC = "redis_suite"
@@ -80,7 +80,7 @@ def six_nodes() -> Iterator[tuple[str, int]]:
                 node.conf["servers"] = ["{}:{}:1".format(*stores[node.host])]
 
         cluster = stack.enter_context(running_cluster(LAYOUTS["3x2"], prepare=prepare, **SETTINGS))
-        wait_for(lambda: all("leads its share" in node.log() for node in cluster.nodes), 30, "all nodes to lead")
+        cluster.wait_leading()
         with cluster.nodes[0].connect(30) as client:
             client.call("SELECT", 1)
             client.call("DEBUG", "SLEEP", 0)  # it goes to the lead

@@ -7,7 +7,7 @@ from functools import partial
 import hiredis
 import pytest
 
-from tests.kit.cluster import Cluster, many, running_cluster
+from tests.kit.cluster import Cluster, contents, many, running_cluster
 from tests.kit.nodes import Resp, wait_for
 from tests.kit.scenarios import element_scans
 from tests.kit.scenarios.element_scans import ELEMENTS
@@ -152,9 +152,10 @@ def test_a_script_never_takes_one_share_for_all_keys(cluster, clients):
         ("EVAL", "local _ = _G return redis.call('dbsize')", 1, "k"),
         ("FCALL", "size", 0), ("FCALL", "size_ro", 0), ("FCALL_RO", "size_ro", 1, "k"),
     ]  # fmt: skip
+    size = len(KEYS) + (cluster.nodes[0].has_log and len(cluster.racks) > 1)  # a script sees the stored position
     for words in counts:
         for reply in (client.call(*words), many(client, [("MULTI",), words, ("EXEC",)])[-1][0]):
-            assert "send it outside the script" in str(reply) if is_sharded else reply == len(KEYS), (words, reply)
+            assert "send it outside the script" in str(reply) if is_sharded else reply == size, (words, reply)
     if is_sharded:
         for call in ("'RANDOMKEY'", "'FLUSHDB'", "'FLUSHALL'", "'SWAPDB', 0, 1", "'MOVE', 'key:1', 1"):
             reply = client.call("EVAL", f"return redis.call({call})", 1, "key:1")
@@ -186,8 +187,7 @@ def test_nothing_is_left_of_what_was_flushed(cluster: Cluster, clients: list[Res
         cluster.wait_quiet()
         for other, node in zip(clients, cluster.nodes, strict=True):
             assert other.call("DBSIZE") == 0 and other.call("RANDOMKEY") is None and other.call("KEYS", "*") == []
-            with node.store() as store:
-                assert store.call("DBSIZE") == 0
+            assert not contents(node)
 
 
 def test_a_node_that_is_away_leaves_no_gap(cluster: Cluster, clients: list[Resp]) -> None:
@@ -213,5 +213,4 @@ def test_a_node_that_is_away_leaves_no_gap(cluster: Cluster, clients: list[Resp]
     owner.start()
     cluster.wait_quiet()
     wait_for(lambda: owner.call("DBSIZE") == 0, 20, "what it had to be gone")
-    with owner.store() as store:
-        wait_for(lambda: store.call("DBSIZE") == 0, 20, "what it had to be gone")
+    wait_for(lambda: not contents(owner), 20, "what it had to be gone")

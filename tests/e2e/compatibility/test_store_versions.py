@@ -132,7 +132,7 @@ def test_racks_with_different_ones_are_equal(cluster: Cluster) -> None:
                         assert not isinstance(client.call(*words.split()), hiredis.ReplyError), words
     wait_for(lambda: not unequal(cluster), 30, "equal replicas")
     with cluster.nodes[0].store() as store:
-        assert store.call("DBSIZE") == 3 * 5 * 14
+        assert len(store.call("KEYS", "{*")) == 3 * 5 * 14
         for key in ("{0:0}b", "{1:0}c", "{2:0}e"):
             assert 0 < store.call("TTL", key) <= 1000
 

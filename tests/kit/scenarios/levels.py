@@ -167,7 +167,8 @@ def of_racks(racks: int, with_silent: bool = True) -> Iterator[tuple[str, list[s
     """All racks there; silent datastores; then fewer and fewer racks."""
     layout = {"dc1": {f"r{n}": "o" for n in range(1, racks + 1)}}
     # A counter that one rack alone counts would say nothing of what the others hold.
-    with running_cluster(layout, timeout=TIMEOUT_MS, peer_silence_ms=SILENCE_MS, exact_counts="false") as cluster:
+    fanout = {"replication": "fanout", "exact_counts": "false"}  # only there do replicas that differ take part
+    with running_cluster(layout, timeout=TIMEOUT_MS, peer_silence_ms=SILENCE_MS, **fanout) as cluster:
         trial = Trial(cluster)
         yield report(racks, "all there", trial)
         for silent in range(1, racks if with_silent else 1):
