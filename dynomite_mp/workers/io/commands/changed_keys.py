@@ -19,6 +19,7 @@ from typing import Final
 
 from dynomite_mp.cluster.places import place_of
 from dynomite_mp.proto.dnode.questions import OWN_DATACENTER, OWN_NODE
+from dynomite_mp.proto.redis.log.hidden import visible
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.store.question import DatastoreUnreachable
@@ -151,9 +152,10 @@ class ChangedKeys:
             async for said in replies_to(FOLLOW, store, DIALECTS[self._reach.config.data_store]):
                 if b"OK" in said:
                     self._number = (secrets.randbits(22) + 1) << COUNT_BITS
-                if parts := [one[1] for one in said if isinstance(one, list)]:
+                parts = [one[1] for one in said if isinstance(one, list)]
+                keys = None if None in parts else visible(key for part in parts for key in part)
+                if keys is None or keys:
                     self._number += 1
-                    keys = None if None in parts else [key for part in parts for key in part]
                     under_way.append(hearing.ask(OWN_DATACENTER, "changes", hearing.place, self._number, keys))
                     if len(under_way) > UNDER_WAY_MOST:
                         await under_way.popleft()

@@ -6,6 +6,7 @@ from typing import Final
 from dynomite_mp.cluster.slots import SLOTS, SlotMap
 from dynomite_mp.cluster.token import hash_key, tagged
 from dynomite_mp.proto.redis.commands import WITH_SLOTS
+from dynomite_mp.proto.redis.log.hidden import visible
 from dynomite_mp.proto.redis.replies import OK_LINE, elements_of, encode_reply, is_error, plain_text, text_of
 from dynomite_mp.proto.redis.requests import integer_of, request
 from dynomite_mp.workers.io.commands.connection import Session, Sessions
@@ -56,7 +57,7 @@ class ClusterCommands:
                 return page
             after, keys = elements_of(page)
             cursor = text_of(after)
-            found |= {key: None for key in map(text_of, elements_of(keys)) if slot_of(key) == numbers[0]}
+            found |= {key: None for key in visible(map(text_of, elements_of(keys))) if slot_of(key) == numbers[0]}
         return encode_reply(list(found)[: numbers[1]] if numbers[1:] else len(found), 2)
 
 

@@ -11,6 +11,7 @@ from typing import Final
 
 from dynomite_mp.enums import ClusterMode
 from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.redis.log.hidden import info_without_positions
 from dynomite_mp.proto.redis.replies import elements_of, is_error, plain_text, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.io.commands.connection import Session
@@ -36,7 +37,7 @@ class Info:
         reply = await reach.ask(session, *words)
         if is_error(reply):
             return reply
-        text = text_of(reply).removeprefix(b"txt:")
+        text = info_without_positions(text_of(reply).removeprefix(b"txt:"), reach.positions)
         if b"# Clients" in text or b"# Stats" in text:
             found = await reach.hearing.ask(OWN_NODE, "count_clients")
             for name in found[0] if found else ():
