@@ -35,6 +35,10 @@ TOUCHED_MOST: Final = 4096
 FIRST_ELECTION_SILENCES: Final = 4  # so long a new cluster waits for all its racks
 BUSY_SHARE: Final = 0.6  # of a request's timeout: a datastore that is silent for longer is not merely busy
 EXPIRED_EARLY_MS: Final = 60_000  # a clock that was further ahead has expired keys that are still wanted
+IS_NO_MEMBER: Final = (
+    "its data directory is new, so it cannot vote or follow until more of the other replicas are reachable. If they "
+    "are lost for good, request /election/force at every remaining replica"
+)
 
 
 class Replica:
@@ -47,7 +51,7 @@ class Replica:
         self.role: Leader | Follower | None = None
         self.is_leaving = False
         self.is_resting = False  # by an operator's order
-        self.is_forced = False  # the same: it leads with what it has
+        self.is_forced = False  # the same: it does without the absent replicas, until it is part of a majority
         self._is_connected = self._is_open = self._is_readable = self._can_lead = False
         self._job: Job[None] | None = None
         self._job_ms = self._open_ms = self._check_ms = 0.0
@@ -95,6 +99,8 @@ class Replica:
             return f"this node's clock is {abs(self._clock_error_us) / 1e6:.1f} s {side} the others; set the clock"
         if not self._is_connected:
             return "the datastore is not connected"
+        if not self.copy.ballot.is_member and any(status.epoch for status in self.statuses().values()):
+            return IS_NO_MEMBER
         return self._trouble or (self.role.trouble if isinstance(self.role, Follower) else "")
 
     @property
@@ -374,7 +380,7 @@ class Replica:
         highest = max(status.epoch for status in statuses.values())
         if not ballot.is_member:
             # On a new disk it may have voted before. Any majority that it was part of has one of these others.
-            if len(statuses) - 1 > len(shard.members) - shard.majority:
+            if len(statuses) - 1 > len(shard.members) - shard.majority or self.is_forced:
                 self._enter(highest, "?" if highest else "", is_member=True)
         elif highest > ballot.epoch:
             self._enter(highest, "")
@@ -384,7 +390,7 @@ class Replica:
     def _follow(self, leader: str, status: Status) -> None:
         role = self.role
         self._set_leader(leader)
-        self._votes = None
+        self._votes, self.is_forced = None, False
         if not self._is_open or self.is_resting:
             self._set_role(None)
         elif not (isinstance(role, Follower) and role.leader == leader):
@@ -396,7 +402,9 @@ class Replica:
 
     def _may_go_on(self, role: Leader, statuses: dict[str, Status]) -> bool:
         me, now_ms = self._around.me, self._around.now_ms
-        if role.term > 0 and len(statuses) < self.shard.majority and not self.is_forced:
+        if role.term > 0 and len(statuses) >= self.shard.majority:
+            self.is_forced = False
+        elif role.term > 0 and not self.is_forced:
             log.warning("shard %s: this leader has lost its majority", self.shard.name)
             return False
         if role.term < 0 and not statuses[me].unmerged:  # one isolated leader for each side of a partition
@@ -465,7 +473,7 @@ class Replica:
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
-            self._votes, self.is_forced = None, False
+            self._votes = None
             self._set_role(Leader(self._around, self.shard, self.copy, epoch))
             self._set_leader(me)
         elif self._around.now_ms > self._campaign_ends_ms:
