@@ -10,7 +10,7 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
-from dynomite_mp.proto.log.datastore import Applied, Exchange, Job, StoreOptions
+from dynomite_mp.proto.log.datastore import Applied, DatastoreTrouble, Exchange, Job, StoreOptions
 from dynomite_mp.proto.log.entries import EXPECT, MODIFY, NO_DEADLINE, OVERWRITE, RELOAD, RESERVED, Entry, Write
 from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.log.executor import PAUSE_EVERY, RedisExecutor, expectation
@@ -20,7 +20,7 @@ from dynomite_mp.proto.redis.log.writes import split_name
 from dynomite_mp.proto.redis.plain_values import plain_value
 from dynomite_mp.proto.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.script_rights import Rights
+from dynomite_mp.proto.redis.script_rights import HEAD, Rights, opened
 from dynomite_mp.proto.redis.unit_commands import words_in
 
 CURSOR_BITS: Final = 4  # the database
@@ -42,6 +42,7 @@ class RedisStore:
         self._transactions = Transactions(shard)
         self._owns = owns
         self._options = options
+        self._rights = Rights(options.secret, options.user, options.password)
         self._has_expiretime = True
 
     @property
@@ -53,9 +54,8 @@ class RedisStore:
         return self._transactions.is_full
 
     def executor(self) -> RedisExecutor:
-        options = self._options
-        rights = Rights(options.secret, options.user, options.password)
-        return RedisExecutor(self._transactions, (lambda _: True) if options.keeps_strays else self._owns, rights)
+        owns = (lambda _: True) if self._options.keeps_strays else self._owns
+        return RedisExecutor(self._transactions, owns, self._rights)
 
     def conflicts(self) -> KeyConflicts:
         return KeyConflicts()
@@ -127,9 +127,8 @@ class RedisStore:
                 _note_reply(applied, write, seq, reply)
         return applied
 
-    @staticmethod
     def _writes_of(
-        entries: Sequence[Entry], dirty: Collection[bytes], found: dict[bytes, int], checks_all: bool
+        self, entries: Sequence[Entry], dirty: Collection[bytes], found: dict[bytes, int], checks_all: bool
     ) -> tuple[list[Write], list[int]]:
         """What the datastore is sent, and the sequence number of each. Keys that cannot be applied go to `found`."""
         writes: list[Write] = []
@@ -147,6 +146,9 @@ class RedisStore:
                 if write[0] == RELOAD or ((dirty or found) and any(key in dirty or key in found for key in keys)):
                     for key in keys:
                         found.setdefault(key, entry.seq)
+                elif not keys and write[3].startswith(HEAD):  # a script that runs here too, with its user's rights
+                    rules, script = opened(write[3])
+                    writes += [(*write[:3], command, b"", 0) for command in self._rights.around([rules], [script])]
                 elif write[3]:
                     writes.append(write)
             seqs += [entry.seq] * (len(writes) - len(seqs))
@@ -197,12 +199,12 @@ class RedisStore:
         plain = None if is_error(dump) else plain_value(text_of(dump))
         if kind not in ELEMENTS or not (plain or is_error(dump)):
             if is_error(dump):
-                raise trouble(dump)
+                return [_unreadable(dump)]
             return [request(b"RESTORE", key, deadline, plain or text_of(dump), b"REPLACE", b"ABSTTL")]
         write, read, options = ELEMENTS[kind]
         (reply,) = yield from self._transactions.one_by_one([(database, request(read, key, *options))], 2)
         if is_error(reply):
-            raise trouble(reply)
+            return [_unreadable(reply)]
         found = [] if reply in NULLS else [reply] if write == b"SET" else elements_of(reply)
         elements = [text_of(one) for one in found]
         if write == b"ZADD":
@@ -217,7 +219,15 @@ class RedisStore:
             words = words_in(command)
             if words[0] == b"RESTORE":
                 found.append((OVERWRITE, database, keys, request(*words[:4], b"ABSTTL"), b"", deadline))
+            elif words[0] != b"UNLINK":  # the caller is about to delete these keys
+                raise DatastoreTrouble("its keys cannot be merged without DUMP", "allow DUMP for the datastore's user")
         return found
+
+
+def _unreadable(error: bytes) -> bytes:
+    """Return a command that fails, in place of a value that cannot be read. The replica that gets it reports the key
+    and asks again later, and the leader goes on serving."""
+    return request(b"EVAL", b"return redis.error_reply(ARGV[1])", 0, b"ERR the leader cannot read it: " + error[1:-2])
 
 
 def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
