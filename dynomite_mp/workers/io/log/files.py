@@ -180,8 +180,9 @@ class ShardFiles:
 
     def save(self, name: str, content: bytes, *, sync: bool) -> None:
         fresh = self._directory / f"{name}.new"
-        with fresh.open("wb", buffering=0) as file:
+        with fresh.open("wb") as file:  # unbuffered, a full disk could cut the content short without an error
             file.write(content)
+            file.flush()
             if sync:
                 os.fdatasync(file.fileno())
         fresh.replace(self._directory / name)

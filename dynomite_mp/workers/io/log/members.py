@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.errors import TopologyError
 from dynomite_mp.workers.io.log.files import ShardFiles
 
 log = logging.getLogger("dynomite_mp.io")
@@ -42,7 +43,11 @@ def remember(topology: Topology, directory: Path) -> None:
 
 def _rows(directory: Path) -> list[list[Any]]:
     try:
-        rows: list[list[Any]] = json.loads((directory / NAME).read_bytes())
+        stored = json.loads((directory / NAME).read_bytes())
+        return [[rack, host, port, list(tokens)] for rack, host, port, tokens in stored]
     except FileNotFoundError:
         return []
-    return rows
+    except (ValueError, TypeError) as problem:
+        raise TopologyError(
+            f"{directory / NAME} is damaged: {problem}", "remove it, and start this node while the others are running"
+        ) from None

@@ -1,0 +1,181 @@
+"""The segment files of the replication log: what a restart finds after appends, damage, trimming and truncation."""
+
+import errno
+import os
+import resource
+import signal
+
+import pytest
+
+from dynomite_mp.workers.io.log import files
+from dynomite_mp.workers.io.log.files import HEAD, RunningMark, SegmentFiles, ShardFiles
+
+RECORD_BYTES = 100 - HEAD.size
+IN_SEGMENT = 4
+
+
+def record(number):
+    return b"%d" % number + b"." * (RECORD_BYTES - len(str(number)))
+
+
+@pytest.fixture
+def reopen(tmp_path, monkeypatch):
+    """Return a function that opens the records anew, as a restart does. They start with ten, in three segments."""
+    monkeypatch.setattr(files, "SEGMENT_BYTES", 100 * IN_SEGMENT)
+    opened = [SegmentFiles(tmp_path, "entries")]
+    for number in range(1, 11):
+        opened[0].append([record(number)])
+
+    def reopen(**options):
+        opened.pop().close()
+        opened.append(SegmentFiles(tmp_path, "entries", **options))
+        return opened[0]
+
+    yield reopen
+    opened[0].close()
+
+
+def segments(directory):
+    return sorted(directory.glob("entries-*"))
+
+
+def everything(records):
+    found = []
+    while (number := records.first + len(found)) <= records.last:
+        found += records.read(number, 1 << 20)
+    return found
+
+
+def assert_holds(records, first, last):
+    assert (records.first, records.last) == (first, last)
+    assert everything(records) == [record(number) for number in range(first, last + 1)]
+
+
+def assert_goes_on(records, reopen, first, last):
+    assert_holds(records, first, last)
+    records.append([record(last + 1), record(last + 2)])
+    assert_holds(records, first, last + 2)
+    assert_holds(reopen(verifies=True), first, last + 2)
+
+
+def flip_byte(path, at):
+    content = bytearray(path.read_bytes())
+    content[at] ^= 1
+    path.write_bytes(content)
+
+
+def test_a_restart_finds_all_records(reopen, tmp_path):
+    assert len(segments(tmp_path)) == 3
+    assert_goes_on(reopen(), reopen, 1, 10)
+
+
+def test_a_read_gives_at_least_one_record_and_about_the_size_asked_for(reopen):
+    records = reopen()
+    assert records.read(2, 0) == [record(2)]
+    assert records.read(1, 250) == [record(1), record(2)]
+
+
+@pytest.mark.parametrize("lost_bytes", [1, RECORD_BYTES, RECORD_BYTES + 3])
+def test_a_torn_last_record_is_dropped(reopen, tmp_path, lost_bytes):
+    os.truncate(segments(tmp_path)[-1], 200 - lost_bytes)
+    assert_goes_on(reopen(), reopen, 1, 9)
+
+
+def test_zeros_behind_the_last_record_are_dropped(reopen, tmp_path):
+    os.truncate(segments(tmp_path)[-1], 4096)
+    assert_goes_on(reopen(), reopen, 1, 10)
+
+
+def test_the_newest_segment_ends_before_a_damaged_record(reopen, tmp_path):
+    flip_byte(segments(tmp_path)[-1], 50)
+    assert_goes_on(reopen(), reopen, 1, 8)
+
+
+def test_after_a_power_failure_the_log_ends_at_the_first_damage(reopen, tmp_path):
+    flip_byte(segments(tmp_path)[1], 150)
+    assert_goes_on(reopen(verifies=True), reopen, 1, 5)
+
+
+def test_after_a_power_failure_the_log_ends_before_a_missing_segment(reopen, tmp_path):
+    segments(tmp_path)[1].unlink()
+    assert_goes_on(reopen(verifies=True), reopen, 1, 4)
+
+
+def test_damage_in_an_old_segment_costs_the_records_up_to_its_end(reopen, tmp_path, caplog):
+    flip_byte(segments(tmp_path)[1], 150)
+    records = reopen()
+    assert records.read(6, 0) == []
+    assert "is damaged" in caplog.text
+    assert_goes_on(records, reopen, 9, 10)
+
+
+@pytest.mark.parametrize("last", range(11))
+def test_truncation_keeps_the_records_up_to_any_number(reopen, last):
+    records = reopen()
+    records.truncate(last)
+    assert_holds(records, 1, last)
+    assert_goes_on(reopen(), reopen, 1, last)
+
+
+@pytest.mark.parametrize("last", [0, 3, 8, 10, 1000])
+def test_a_reset_removes_all_records_and_keeps_the_numbering(reopen, tmp_path, last):
+    records = reopen()
+    records.reset(last)
+    assert len(segments(tmp_path)) == 1
+    assert_goes_on(records, reopen, last + 1, last)
+    reopen().reset(last)
+    assert_holds(reopen(), last + 1, last)
+
+
+@pytest.mark.parametrize(
+    ("keep_from", "least_bytes", "most_bytes", "first"),
+    [(4, 0, 1000, 1), (5, 0, 1000, 5), (11, 0, 1000, 9), (11, 600, 1000, 5), (1, 0, 999, 5), (1, 1000, 1, 9)],
+)
+def test_trimming_removes_whole_segments_and_never_the_newest(reopen, keep_from, least_bytes, most_bytes, first):
+    records = reopen()
+    records.trim(keep_from, least_bytes, most_bytes)
+    assert_goes_on(records, reopen, first, 10)
+
+
+def test_an_append_that_fails_halfway_leaves_no_record(reopen):
+    records, limits = reopen(), resource.getrlimit(resource.RLIMIT_FSIZE)
+    handler = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (350, limits[1]))
+    try:
+        with pytest.raises(OSError, match=os.strerror(errno.EFBIG)):
+            records.append([record(11), record(12)])
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+        signal.signal(signal.SIGXFSZ, handler)
+    assert_holds(records, 1, 10)
+    assert_goes_on(reopen(), reopen, 1, 10)
+
+
+def test_a_save_that_is_cut_short_fails_and_keeps_the_old_content(tmp_path):
+    shard, limits = ShardFiles(tmp_path), resource.getrlimit(resource.RLIMIT_FSIZE)
+    assert shard.load("ballot") is None
+    shard.save("ballot", b"old", sync=True)
+    handler = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (5, limits[1]))
+    try:
+        with pytest.raises(OSError, match=os.strerror(errno.EFBIG)):
+            shard.save("ballot", b"much longer", sync=True)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+        signal.signal(signal.SIGXFSZ, handler)
+    assert shard.load("ballot") == b"old"
+
+
+def test_only_a_reboot_without_a_stop_counts_as_a_power_failure(tmp_path, monkeypatch):
+    boot_id = tmp_path / "boot_id"
+    monkeypatch.setattr(files, "BOOT_ID", boot_id)
+    boot_id.write_text("first")
+    RunningMark(tmp_path / "log").begin()
+    assert not RunningMark(tmp_path / "log").has_crashed
+    boot_id.write_text("second")
+    mark = RunningMark(tmp_path / "log")
+    assert mark.has_crashed
+    mark.begin()
+    mark.end()
+    boot_id.write_text("third")
+    assert not RunningMark(tmp_path / "log").has_crashed
