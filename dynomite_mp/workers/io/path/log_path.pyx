@@ -96,8 +96,8 @@ cdef class LogPath:
             return REFUSED
         if request.is_write:
             return self.submit(request, p, n)
-        self.reads_seen += 1
-        if self.reads_seen & self.sample_mask == 0:
+        self.reads_seen += 0x9E3779B97F4A7C15ULL    # a step of 1 would skip keys that clients read in a cycle
+        if self.reads_seen >> 32 & self.sample_mask == 0:
             self.service.note_read(self.shard_of(request.token), p[:n])
         if row.id != self.await_id and (request.level != LEVEL_ONE or (
                 self.outbox and (request.is_wide or row.is_planned or request.token in self.outbox))):
