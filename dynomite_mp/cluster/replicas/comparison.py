@@ -302,6 +302,15 @@ def judge(replicas: Mapping[str, KeyState], lacking: Container[str] = ()) -> tup
     return tuple(name for name, state in replicas.items() if not state.equals(winner))
 
 
+def judge_by_majority(replicas: Mapping[str, KeyState]) -> tuple[str, ...]:
+    """Return the replicas that differ from most others. This is for the replication log, where no replica misses a
+    write, so a key that only a minority has was put there from outside. In a tie, a value wins over no value."""
+    kept = {name: state for name, state in replicas.items() if state.expires_ms != EVICTED_MS}
+    states = kept.values()
+    winner = max(states, key=lambda state: (_agreeing(state, states), state.digest != ABSENT), default=KeyState())
+    return tuple(name for name, state in kept.items() if not state.equals(winner))
+
+
 def judge_restless(replicas: Mapping[str, KeyState]) -> tuple[str, ...] | None:
     """The same of a key that is written all the time, by the writes that had time to arrive: values read one after the
     other differ in any case. None where they are not remembered."""

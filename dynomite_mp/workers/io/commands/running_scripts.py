@@ -7,6 +7,7 @@ Invariant: one of the two commands ends whatever runs, also where scripts and fu
 from typing import Final
 
 from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
+from dynomite_mp.proto.redis.framer import frame_requests
 from dynomite_mp.proto.redis.replies import Reply, encode_reply
 from dynomite_mp.proto.redis.script_notes import as_called
 from dynomite_mp.proto.redis.units import words_of
@@ -18,6 +19,7 @@ BUSY_WITH_FUNCTION: Final = (
     b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.\r\n"
 )
 SCRIPTS: Final = (b"eval", b"eval_ro")
+SEARCHED_BYTES: Final = 1 << 20  # of a transaction of the replication log
 
 Running = tuple[list[bytes], int]
 """The FCALL, empty for a script, and for how many milliseconds it is owed."""
@@ -63,8 +65,11 @@ class RunningScripts:
 
     def _own(self) -> list[Running]:
         conversations = self._reach.conversations
-        owed = conversations.unanswered() if conversations.is_store_slow() else []
-        asked = ((words_of(one), owed_ns) for one, _, owed_ns in owed if one.startswith(b"*"))
+        if not conversations.is_store_slow():
+            return []
+        asked = [(words_of(one), owed_ns) for one, _, owed_ns in conversations.unanswered() if one.startswith(b"*")]
+        for payload, owed_ns in conversations.log.unanswered() if conversations.log else ():
+            asked += [(one.args, owed_ns) for one in frame_requests(payload[:SEARCHED_BYTES])[0]]
         return [(as_called(words), owed_ns // 1_000_000) for words, owed_ns in asked if words[0].lower() in SCRIPTS]
 
 

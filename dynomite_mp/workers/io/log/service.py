@@ -40,8 +40,8 @@ LEAVE_S: Final = 1.0
 RELOAD_S: Final = 20.0
 SAMPLED_READS: Final = 16
 LEADER_DIFFERS: Final = (
-    "shard %s: repair finds %d keys that differ at its leader, and a leader's values are never replaced. Restart this "
-    "node, so that another one leads, and run the repair again"
+    "shard %s: repair finds %d keys that differ at its leader, and too few replicas are in sync to outvote it. To "
+    "take the others' values, restart this node, so that another one leads, and run the repair again"
 )
 
 
@@ -71,7 +71,7 @@ class LogService:
         self._nodes: dict[str, int] = {}  # each member's place in the route table
         self._racks: dict[str, int] = {}
         self._addresses: dict[str, str] = {}
-        self._is_resting = self._is_closed = False
+        self._is_resting = self._is_leaving = self._is_closed = False
         self.commands = self._kind.commands
         self.reply = path.log.reply
         self.on_written: Callable[[Sequence[bytes]], None] = lambda _keys: None
@@ -130,6 +130,7 @@ class LogService:
 
     async def leave(self, end_s: float) -> None:
         """Hands over the shards that this node leads."""
+        self._is_leaving = True
         for replica in self.node.replicas.values():
             replica.is_leaving = True
         self._note_order()
@@ -209,6 +210,10 @@ class LogService:
         shard = self.node.shards[self._map.index_of(token)]
         return not key.startswith(RESERVED) and self.node.coordinators[self._indexes[shard.name]].leader == self._me
 
+    def unanswered(self) -> list[tuple[bytes, int]]:
+        """See StoreLink.unanswered; one for each replica."""
+        return [link.unanswered() for link in self._links.values()]
+
     def copies(self, serial: int | None) -> tuple[int, int]:
         """How many racks have every write that this node had acknowledged when it returned `serial`, or has now.
 
@@ -218,10 +223,11 @@ class LogService:
         return serial, min(len(one.in_sync) for one in coordinators) if outboxes.is_confirmed(serial) else 0
 
     async def reload(self, keys: Sequence[bytes]) -> list[bytes]:
-        """Replaces this node's values by the leaders'. Returns the keys for which that has failed, such as those that
-        this node leads."""
+        """Replaces this node's values by the leaders'. Returns the keys for which that has failed."""
         owned, failed = self._by_replica(keys)
         for replica, own in list(owned.items()):
+            if len(replica.status().in_sync) > 2:  # a leader that two others have outvoted
+                await self._step_aside(replica)
             if replica.status().term:
                 failed += owned.pop(replica)
                 log.error(LEADER_DIFFERS, replica.shard.name, len(own))
@@ -231,6 +237,14 @@ class LogService:
         end_s = asyncio.get_running_loop().time() + RELOAD_S
         await self._until(lambda: all(one.has_reloaded(own) for one, own in owned.items()), end_s)
         return failed + [key for one, own in owned.items() if not one.has_reloaded(own) for key in own]
+
+    async def _step_aside(self, replica: Replica) -> None:
+        replica.is_leaving = True
+        self._note_order()
+        end_s = asyncio.get_running_loop().time() + RELOAD_S
+        await self._until(lambda: replica.status().leader not in ("", self._me), end_s)
+        replica.is_leaving = self._is_leaving
+        self._note_order()
 
     def _by_replica(self, keys: Sequence[bytes]) -> tuple[dict[Replica, list[bytes]], list[bytes]]:
         """The keys of each replica at this node, and the others."""

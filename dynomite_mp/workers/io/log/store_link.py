@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import os
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -39,6 +40,7 @@ class StoreLink:
         self._loop = asyncio.get_running_loop()
         self._conn: ExchangeConn | None = None
         self._up_since_s: float | None = None
+        self._unanswered: tuple[bytes, int] | None = None
         self._is_closed = False
         self._connecting: asyncio.Task[None] | None = None
         self._start()
@@ -46,6 +48,13 @@ class StoreLink:
     def exchange(self, exchange: Exchange) -> None:
         assert self._conn is not None
         self._conn.exchange(*exchange)
+        self._unanswered = exchange.payload, time.monotonic_ns()
+
+    def unanswered(self) -> tuple[bytes, int]:
+        """Return the requests of the exchange in flight, and for how many nanoseconds it has waited."""
+        if self._unanswered is None:
+            return b"", 0
+        return self._unanswered[0], time.monotonic_ns() - self._unanswered[1]
 
     def close(self) -> None:
         self._is_closed = True
@@ -76,6 +85,7 @@ class StoreLink:
         conn.exchange(login + self._dialect.ping, 2 if login else 1)
 
     def on_replies(self, replies: list[bytes]) -> None:
+        self._unanswered = None
         if self._up_since_s is not None:
             self._on_replies(replies)
         elif any(map(self._dialect.refusal, replies)):  # it is loading, or refuses the password
@@ -88,6 +98,7 @@ class StoreLink:
     def on_lost(self, _conn: ExchangeConn, error: int) -> None:
         log.debug("the log's connection to the datastore has ended: %s", os.strerror(error) if error else "closed")
         up_since_s, self._up_since_s, self._conn = self._up_since_s, None, None
+        self._unanswered = None
         if up_since_s is not None and not self._is_closed:
             self._on_change(False)
         is_steady = up_since_s is not None and self._loop.time() > up_since_s + STEADY_S

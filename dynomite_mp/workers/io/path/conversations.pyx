@@ -274,6 +274,9 @@ cdef class Conversations:
         for store in self.owners.datastores:
             if store is not None and (<TargetConn>store).has_paused(SLOW_STORE_NS):
                 return True
+        for _, waited_ns in self.log.unanswered() if self.log is not None else ():
+            if waited_ns > SLOW_STORE_NS:
+                return True
         return False
 
     def unanswered(self):

@@ -33,6 +33,7 @@ from dynomite_mp.cluster.replicas.comparison import (
     are_alike,
     are_equal,
     have_settled,
+    judge_by_majority,
     judgement,
     judgement_apart,
     may_be_chance,
@@ -181,7 +182,7 @@ class KeyMending:
         are_apart = await self._are_apart({address for seen in different.values() for address in seen})
         states = await self._states(list(different)) if different else {}
         found = {
-            key: judgement(states[key], self.lacking, is_restless=is_restless or not stood_still(seen, states[key]))
+            key: self._judgement(states[key], is_restless=is_restless or not stood_still(seen, states[key]))
             for key, seen in different.items()
         }
         divergent = {key: judged for key, judged in found.items() if judged.stale}
@@ -193,6 +194,11 @@ class KeyMending:
             key: judgement_apart(self._by_datacenter(states[key]), self.lacking, is_restless=judged.is_restless)
             for key, judged in divergent.items()
         }
+
+    def _judgement(self, states: States, *, is_restless: bool) -> Judgement:
+        if self._trees.has_log:
+            return Judgement(() if is_restless else judge_by_majority(states))
+        return judgement(states, self.lacking, is_restless=is_restless)
 
     async def _are_apart(self, replicas: Collection[str]) -> bool:
         """Whether old writes may be on their way between the datacenters of these replicas. Keys in doubt are compared
@@ -270,7 +276,7 @@ class KeyMending:
             for uncopied in await asyncio.gather(*(self._mend_at(*group, keys) for group, keys in groups.items())):
                 failed.update(uncopied)
         for key, states in (await self._states(list(divergent))).items():
-            left = judgement(states, self.lacking, is_restless=divergent[key].is_restless)
+            left = self._judgement(states, is_restless=divergent[key].is_restless)
             self.found.keys_mended += not left.stale
             self.found.settled += () if left.stale else (key,)
             if left.stale or self._needs_proof:

@@ -126,6 +126,7 @@ class KeyTrees:
         self._known: dict[str, KnownTree] = {}
         self.keys_read = 0
         self.lagging: Callable[[], Iterable[str]] = tuple  # names of datacenters
+        self.has_log = False
 
     def verbs(self) -> dict[str, Callable[..., Awaitable[Any]]]:
         """For the table of a PeerCalls."""

@@ -62,7 +62,7 @@ class Repairs:
         self.tell_settled: Callable[[list[bytes]], None] = lambda _keys: None
         slab = self._slab = context.port.slab
         trees = KeyTrees(lambda: StoreClient(context.datastore, context.dialect), token_of, copies.known, is_whole)
-        trees.lagging = lagging
+        trees.lagging, trees.has_log = lagging, config.has_log
         calls.handlers.update(trees.verbs())
         settings = RepairSettings(config.anti_entropy_interval_ms, config.repair_rate)
         self.rounds = RepairRounds(settings, slab, trees, calls, token_of, self._mend)
