@@ -169,7 +169,7 @@ class Dialect(Protocol):
         """Whether the datastore accepts the choice of any database and stays in database 0, as Kvrocks does."""
 
     def count(self) -> Question[int]:
-        """Of keys, in all databases."""
+        """Count the keys of all databases. If the datastore keeps no count, the result is a lower bound."""
 
     def evicts(self) -> Question[bool]:
         """Whether it drops keys to make room for others."""

@@ -31,6 +31,7 @@ from dynomite_mp.store.question import (
     ElementPage,
     Held,
     Question,
+    Refused,
     Requests,
     Value,
 )
@@ -57,6 +58,10 @@ LACKS_COMMAND: Final = ("ERR unknown command", "NOPERM")
 """An older one, or the user may not use it."""
 NO_SUCH_DATABASE: Final = 2**31 - 1
 LARGEST: Final = "proto-max-bulk-len"
+SAMPLED_KEYS: Final = 4000
+"""How many keys are counted in a datastore that keeps no count. A full sync of so few keys does not use REPLICAOF."""
+NUMERIC_CURSORS: Final = "redis-cursor-compatible"
+TEXT_CURSORS: Final = f"the datastore returns cursors that are not numbers; in Kvrocks, set {NUMERIC_CURSORS} to yes"
 
 
 class Redis:
@@ -113,9 +118,9 @@ class Redis:
         if not number or number >= OLDEST:
             return ""
         # Kvrocks calls itself Redis 4.0, so ask for a command that came with 6.2.
-        (described,) = yield from ask_all([("COMMAND", "INFO", "GETEX")])
+        described, cursors = yield from ask_all([("COMMAND", "INFO", "GETEX"), ("CONFIG", "GET", NUMERIC_CURSORS)])
         if isinstance(described, list) and any(described):
-            return ""
+            return TEXT_CURSORS if cursors == [NUMERIC_CURSORS.encode(), b"no"] else ""
         return f"it is Redis {version}; several racks need Redis {'.'.join(map(str, OLDEST))} or Valkey"
 
     def ignores_databases(self) -> Question[bool]:
@@ -123,7 +128,11 @@ class Redis:
         return not isinstance(reply, hiredis.ReplyError)
 
     def count(self) -> Question[int]:
-        return sum((yield from self.sizes()).values())
+        if total := sum((yield from self.sizes()).values()):
+            return total
+        # Kvrocks reports 0 until it is told to count. A rack that seems empty would never be the source of a full sync.
+        (page,) = yield from ask_all([("SCAN", 0, "COUNT", SAMPLED_KEYS)])
+        return len(visible(page[1])) if isinstance(page, list) else 0
 
     def evicts(self) -> Question[bool]:
         info = yield from ask_info("memory")
@@ -132,6 +141,8 @@ class Redis:
     def page(self, cursor: int, keys: int) -> Question[tuple[int, list[bytes]]]:
         database, inner = divmod(cursor, 1 << CURSOR_BITS)
         after, found = yield from ask_one(*within(database, "SCAN", inner, "COUNT", keys))
+        if not after.isdigit():
+            raise DatastoreUnreachable(TEXT_CURSORS)
         names = [named(database, key) for key in found] if database else visible(found)
         if int(after) == 0:
             others = yield from other_sizes(self._databases)
@@ -158,7 +169,7 @@ class Redis:
 
     def page_as_asked(self, database: int, cursor: int, options: Sequence[bytes]) -> Question[tuple[int, list[bytes]]]:
         after, found = told_of((yield from ask_all([within(database, "SCAN", cursor, *options)])))
-        return int(after), visible(found)
+        return _cursor_for_client(after), visible(found)
 
     def element_page(self, options: Sequence[bytes], *, restarts: bool) -> Question[ElementPage]:
         command, key, cursor, *rest = options
@@ -170,7 +181,7 @@ class Redis:
             if isinstance(reply, hiredis.ReplyError) and fate(f"-{reply}\r\n".encode()) & Fate.OPEN:
                 raise DatastoreUnreachable(str(reply))
         (after, elements), own_mark = told_of([page]), mark_of(told_of([info]))
-        following = int(after) and int(after) << MARK_BITS | own_mark
+        following = _cursor_for_client(after) and int(after) << MARK_BITS | own_mark
         return ElementPage(b"%d" % following, elements, is_start or mark == own_mark)
 
     def any_key(self, database: int) -> Question[bytes | None]:
@@ -235,6 +246,12 @@ class Redis:
         if value.content is None:
             return [request(b"DEL", key)]
         return [request(b"RESTORE", key, max(value.expires_ms, 0), value.content, b"REPLACE", b"ABSTTL")]
+
+
+def _cursor_for_client(cursor: bytes) -> int:
+    if not cursor.isdigit():
+        raise Refused(f"ERR dynomite-mp: {TEXT_CURSORS}")
+    return int(cursor)
 
 
 def _expiries(keys: Sequence[bytes]) -> Asked:

@@ -218,8 +218,9 @@ class AllNodes:
     async def _any_key(self, scope: Scope, _options: Sequence[bytes]) -> bytes | None:
         """Of a node that has many, one comes as often as it would from one datastore."""
         counts = await self._counts(scope)
-        if not any(counts.values()):
-            return None
+        if not any(counts.values()):  # Kvrocks reports 0 although it has keys
+            keys = await asyncio.gather(*(self._ask(node, self._dialect.any_key(scope.database)) for node in counts))
+            return random.choice([key for key in keys if key is not None] or [None])
         (node,) = random.choices(list(counts), list(counts.values()))
         return await self._ask(node, self._dialect.any_key(scope.database))
 

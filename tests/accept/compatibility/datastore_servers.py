@@ -83,6 +83,12 @@ def check(binary, findings):
         node.command("repair", "--conf", str(node.conf_path), timeout_s=120)
         findings.check(holds(lambda: stores[2].call("EXISTS", "h", "z") == 2), "a repair restores two lost keys")
 
+        node.stop()
+        stores[2].call("FLUSHALL")
+        node.start()
+        findings.check(holds(lambda: not unequal(stores)), "an emptied datastore gets a full sync")
+        clients[2] = stack.enter_context(node.connect(30))
+
         for command in element_scans.SCANS:
             element_scans.fill(clients[0], command)
             wait_for(lambda command=command: all(store.call("EXISTS", command) for store in stores))
@@ -101,7 +107,8 @@ def check(binary, findings):
         if databases == "served":
             different = newer_options.differences(cluster.nodes[1], bare, stores, 7)
             findings.check(not different, "\n    ".join([f"newer options: {len(different)} differences", *different]))
-            if managed.identify(find_store_binary()).version[:2] == (7, 0):
+            has_docs = not isinstance(stores[0].call("COMMAND", "DOCS", "GET"), Exception)
+            if has_docs and managed.identify(find_store_binary()).version[:2] == (7, 0):
                 redis_7 = stack.enter_context(BareStore())
                 untried = newer_options.untried(stores[0], stack.enter_context(Resp(redis_7.host, redis_7.port)))
                 findings.check(not untried, f"options in COMMAND DOCS without an example: {untried}")

@@ -48,7 +48,6 @@ XREADGROUP GROUP g second CLAIM 0 STREAMS t 0 ; XREADGROUP GROUP g fourth COUNT 
 XREADGROUP GROUP g second CLAIM 600000 BLOCK 1 STREAMS u > ; XREAD CLAIM 1 STREAMS t 0
 MULTI ; XREADGROUP GROUP g fifth CLAIM 0 STREAMS u > ; EXEC ; XREADGROUP GROUP g late CLAIM 500 BLOCK 9000 STREAMS u >
 EVAL return(redis.call('XREADGROUP','GROUP','g','sixth','COUNT',1,'CLAIM',0,'STREAMS',KEYS[1],'>')[1][2][1][1]) 1 t
-CLIENT NO-TOUCH ON ; CLIENT NO-TOUCH OFF ; CLIENT SETINFO LIB-NAME library ; CLIENT SETINFO LIB-VER 1
 """
 FILTERS = (
     "ID 1, TYPE PRIMARY, USER default, ADDR a:1, LADDR a:1, SKIPME YES, SKIPME NO, MAXAGE 9, NAME a, IDLE 9, FLAGS b, "
@@ -57,6 +56,7 @@ FILTERS = (
 )
 # A node answers these itself, whatever its datastore has. The first filter matches no client.
 OF_THE_NODE = [f"CLIENT {verb} ADDR nowhere:1 {one}" for verb in ("LIST", "KILL") for one in FILTERS.split(", ")]
+OF_THE_NODE += [f"CLIENT {one}" for one in ("NO-TOUCH ON", "NO-TOUCH OFF", "SETINFO LIB-NAME a", "SETINFO LIB-VER 1")]
 
 
 def examples():
@@ -115,7 +115,8 @@ def differences(node, bare, stores, database):
             replies = [client.call(*words) for client in (ours, theirs)]
             if comparable(words, replies[0]) != comparable(words, replies[1]):
                 found.append(f"{' '.join(words)}: {replies[0]!r}, but the bare server says {replies[1]!r}")
-        found += [f"{line}: {reply!r}" for line in OF_THE_NODE if (reply := ours.call(*line.split())) not in (0, b"")]
+        own_replies = {line: ours.call(*line.split()) for line in OF_THE_NODE}
+        found += [f"{line}: {reply!r}" for line, reply in own_replies.items() if reply not in (0, b"", b"OK")]
 
     def unequal():
         keys = set(itertools.chain.from_iterable(store.call("KEYS", "*") for store in stores))

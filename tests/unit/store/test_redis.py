@@ -11,7 +11,7 @@ import pytest
 
 from dynomite_mp.errors import StoreError
 from dynomite_mp.store import joined_values, probe
-from dynomite_mp.store.question import DatastoreLoading, DatastoreUnreachable, Value
+from dynomite_mp.store.question import DatastoreLoading, DatastoreUnreachable, Refused, Value
 from dynomite_mp.store.redis import CHUNK, Redis
 from dynomite_mp.store.redis_asking import MARK
 from dynomite_mp.store.redis_replication import RedisReplication
@@ -382,8 +382,32 @@ def test_one_that_is_too_old_is_named(redis: Redis, version: bytes, getex: objec
     next(question)
     with pytest.raises(StopIteration) as answer:
         question.send([b"# Server\r\nredis_version:" + version + b"\r\nrun_id:0\r\n"])
-        question.send([[getex]])
+        question.send([[getex], []])
     assert answer.value.value == said
+
+
+def answered(question, *rounds):
+    """Return the result of a question that gets these replies."""
+    next(question)
+    with pytest.raises(StopIteration) as answer:
+        for replies in rounds:
+            question.send(replies)
+    return answer.value.value
+
+
+def test_a_datastore_that_keeps_no_count_is_not_taken_for_empty(redis: Redis) -> None:
+    assert answered(redis.count(), [0], [[b"17", [b"a", b"b"]]]) == 2
+
+
+def test_cursors_that_are_not_numbers_name_the_setting(redis: Redis) -> None:
+    setting, info, page = "redis-cursor-compatible", b"redis_version:4.0.0\r\n", [b"_key", [b"key"]]
+    assert setting in answered(redis.shortcoming(), [info], [[[b"getex"]], [setting.encode(), b"no"]])
+    with pytest.raises(DatastoreUnreachable, match=setting):
+        answered(redis.page(0, 1), [page])
+    with pytest.raises(Refused, match=setting):
+        answered(redis.page_as_asked(0, 0, ()), [page])
+    with pytest.raises(Refused, match=setting):
+        answered(redis.element_page([b"HSCAN", b"h", b"0"], restarts=False), [page, info])
 
 
 def test_one_that_makes_room_for_new_keys_evicts(redis: Redis, link: Link) -> None:
