@@ -15,7 +15,7 @@ from dynomite_mp.ipc import counter_table
 from dynomite_mp.workers.admin.routes import ROUTES
 
 ROOT = Path(__file__).parents[2]
-PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("docs/[ir]*/*.md")]
+PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("docs/[cir]*/*.md")]
 
 
 def test_links_and_files_that_are_named_exist():
