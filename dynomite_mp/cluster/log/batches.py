@@ -10,12 +10,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from dynomite_mp.cluster.log.datacenters.arrivals import Arrivals
+from dynomite_mp.cluster.log.datacenters.exchange import Exchange
 from dynomite_mp.cluster.log.history import REPLY_BYTES_KEPT, Merge, Overwrites, StoredReplies
 from dynomite_mp.cluster.log.local_copy import ALL_KEYS, LocalCopy
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job, Work
 from dynomite_mp.proto.log.entries import AT_ONE, AT_QUORUM, RESERVED, RESTATE, Entry, Operation, pack
-from dynomite_mp.proto.log.messages import BLIND, MERGE, VALUES, Request
+from dynomite_mp.proto.log.messages import AT_ANY, BLIND, FAR, MERGE, VALUES, Request
 
 WORKS_MOST: Final = 1024
 BYTES_MOST: Final = 4 << 20
@@ -23,8 +25,8 @@ MERGE_IDLE_ROUNDS: Final = 30
 
 Asked = tuple[str, int, Request]
 """The node that has sent a request, its origin, and the request."""
-Answer = tuple[str, int, bool, int, bytes | None]
-"""That node, the origin, whether the level is DC_ONE, the request's number, and the reply."""
+Answer = tuple[str, int, int, int, bytes | None]
+"""That node, the origin, the level, the request's number, and the reply."""
 
 
 @dataclass(slots=True)
@@ -46,6 +48,9 @@ class Batch:
     size_bytes: int = 0
     entry: Entry | None = None
     messages: list[Sequence[bytes]] = field(default_factory=list)
+    arrivals: Arrivals | None = None
+    last_far: tuple[int, Request] | None = None
+    """The last request of another datacenter, behind its origin."""
 
     def add(self, work: Work, origin: int, number: int, timestamp: int, reply: bytes | None, source: int) -> None:
         self.works.append(work)
@@ -75,7 +80,8 @@ class Batch:
 class Batches:
     """Of one leader, for one term."""
 
-    def __init__(self, around: Surroundings, copy: LocalCopy, term: int) -> None:
+    def __init__(self, around: Surroundings, copy: LocalCopy, term: int, exchange: Exchange | None) -> None:
+        self._exchange = exchange
         self._around = around
         self._copy = copy
         self._term = term
@@ -102,6 +108,8 @@ class Batches:
         writes = [(RESTATE, *write[1:]) for write in values]
         operations: list[Operation] = [(0, 0, batch.started_us, None, writes, AT_QUORUM)] if writes else []
         batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
+        if self._exchange is not None:
+            batch.entry = self._exchange.stamp(batch.entry, copy.origins)
         return batch
 
     def execute(self) -> Job[Batch]:
@@ -123,7 +131,7 @@ class Batches:
             elif number <= batch.origins.get(origin, 0):
                 continue  # it was sent twice
             elif number <= copy.origins.get(origin, 0):
-                reply = b"" if kind == BLIND else (yield from self._stored.find(origin, number, since))
+                reply = b"" if kind in (BLIND, FAR) else (yield from self._stored.find(origin, number, since))
                 batch.answers.append((asked[0], origin, asked[2][2], number, reply))
                 continue
             elif work is not None:
@@ -132,14 +140,16 @@ class Batches:
                 if not self._overwrites.covers(since, timestamp):
                     yield from self._overwrites.extend(since)
                 self._add_blind(batch, origin, asked[2])
+            elif kind == FAR:
+                yield from self._add_far(batch, origin, asked[2])
             else:
                 yield from self._add_merged(batch, origin, asked[2])
             batch.asked.append((asked, first, len(batch.works)))
         yield from self._run(batch)
         return batch
 
-    def _add_command(self, batch: Batch, work: Work, origin: int, number: int, is_one: bool) -> None:
-        batch.add(work, origin, number, batch.started_us, None, AT_ONE if is_one else AT_QUORUM)
+    def _add_command(self, batch: Batch, work: Work, origin: int, number: int, level: int) -> None:
+        batch.add(work, origin, number, batch.started_us, None, AT_ONE if level == AT_ANY else AT_QUORUM)
         if work.is_overwrite:
             for key in work.keys:
                 self._overwrites.newer[key] = batch.started_us, origin, self._copy.log.last + 1
@@ -178,6 +188,15 @@ class Batches:
             self._around.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 
+    def _add_far(self, batch: Batch, origin: int, request: Request) -> Job[None]:
+        assert self._exchange is not None
+        if batch.arrivals is None:
+            batch.arrivals = yield from self._exchange.arrivals(request)
+        for writes, reply, source in (yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)):
+            batch.add(self._executor.prepare_writes(writes), origin, request[0], request[6], reply, source)
+        batch.journal |= dict.fromkeys(batch.arrivals.to_publish)  # so that a restart publishes them too
+        batch.origins[origin], batch.last_far = request[0], (origin, request)
+
     def _run(self, batch: Batch) -> Job[None]:
         copy, host = self._copy, self._around.host
         seq, origins, record = copy.log.last + 1, copy.origins, None
@@ -203,9 +222,15 @@ class Batches:
                 reply = pack([*batch.wanted[request[0]], *failed])
                 operations.append((origin, request[0], 0, reply, (), request[4][0]))
             batch.answers.append((sender, origin, request[2], request[0], reply))
+        if batch.arrivals is not None:
+            refused = [key for work in batch.works for key in work.failed]
+            if notes := (yield from batch.arrivals.finish(executed, refused)):
+                operations.append((0, 0, batch.started_us, None, notes, AT_QUORUM))
         if record:
             keys = list(executed.keys)
             batch.entry = Entry(
                 self._term, seq, copy.commit, operations, keys, executed.present, executed.absent, batch.origins
             )
+            if self._exchange is not None:
+                batch.entry = self._exchange.stamp(batch.entry, origins)
             self._overwrites.note(batch.entry)

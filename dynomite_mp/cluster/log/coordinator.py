@@ -11,13 +11,25 @@ Invariants:
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Any, Final
 
+from dynomite_mp.cluster.log.datacenters.origins import overlaps
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.stream import Pending, Stream
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.entries import Write, pack, unpack
-from dynomite_mp.proto.log.messages import BLIND, READ, WRITE, Replies, Status
+from dynomite_mp.proto.log.messages import (
+    AT_ANY,
+    AT_EVERY_DATACENTER,
+    BLIND,
+    READ,
+    WRITE,
+    FarStatus,
+    Replies,
+    Status,
+    known,
+)
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -48,18 +60,31 @@ class Outboxes:
 
 
 class Coordinator:
-    """`statuses()` gives those of the shard's replicas that are reachable."""
+    """`statuses()` gives those of the shard's replicas that are reachable.
+
+    `stand_ins` are the coordinators of the other datacenters' shards, which have no `outboxes`. They take the requests
+    that this shard cannot serve because its only replica is away, or because it is still empty.
+    """
 
     def __init__(
-        self, around: Surroundings, shard: Shard, outboxes: Outboxes, statuses: Callable[[], dict[str, Status]]
+        self,
+        around: Surroundings,
+        shard: Shard,
+        outboxes: Outboxes | None,
+        statuses: Callable[[], dict[str, Status]],
+        stand_ins: Sequence["Coordinator"] = (),
     ) -> None:
         self._around = around
         self._host = around.host
         self._shard = shard
-        self._outboxes = outboxes
+        self._is_far = outboxes is None
+        self._outboxes = outboxes = outboxes or Outboxes()
+        self._stand_ins = [(one, around.host.keys_in(one._shard)) for one in stand_ins if overlaps(shard, one._shard)]
+        self._is_filling = False
         self._statuses = statuses
-        self._stream = Stream(around, shard.name, around.host.nonce(), self._done)
-        self._outbox = around.host.disk(shard).records("outbox")
+        patience_ms = 2 * around.limits.silence_ms if self._is_far else 0
+        self._stream = Stream(around, shard.name, around.host.nonce(), self._done, patience_ms)
+        self._outbox = None if self._is_far else around.host.disk(shard).records("outbox")
         self._earlier = self._recover()  # streams of earlier processes go first
         self._unlogged: list[Pending] = []
         self._blind: deque[Pending] = deque()  # unconfirmed, oldest first
@@ -98,27 +123,29 @@ class Coordinator:
 
     def _recover(self) -> list[Stream]:
         streams: dict[int, Stream] = {}
+        if self._outbox is None:
+            return []
         number = self._outbox.first
         while number <= self._outbox.last and (records := self._outbox.read(number, 1 << 20)):
             number += len(records)
             for origin, requests in map(unpack, records):
                 stream = streams.setdefault(origin, Stream(self._around, self._shard.name, origin, lambda *_: None))
-                for own, kind, is_one, protocol, payload, since, timestamp in requests:
-                    stream.take(Pending(kind, is_one, protocol, payload, since=since, timestamp=timestamp, number=own))
+                for own, kind, level, protocol, payload, since, timestamp in requests:
+                    stream.take(Pending(kind, level, protocol, payload, since=since, timestamp=timestamp, number=own))
         return list(streams.values())
 
     # ---- requests
 
-    def submit(self, asker: Any, command: bytes, token: int, is_write: bool, is_one: bool, protocol: int) -> None:
+    def submit(self, asker: Any, command: bytes, token: int, is_write: bool, level: int, protocol: int) -> None:
         """`token`: that of its key, or -1 if it has several."""
         around, stream = self._around, self._stream
-        if is_one and token >= 0:
+        if level == AT_ANY and token >= 0:
             if is_write and self._take_blind(asker, command, token):
                 return
             if not is_write and self._answer(asker, command, token, protocol):
                 return
         deadline_ms = around.now_ms + around.limits.timeout_ms
-        pending = Pending(WRITE if is_write else READ, is_one, protocol, command, asker, deadline_ms=deadline_ms)
+        pending = Pending(WRITE if is_write else READ, level, protocol, command, asker, deadline_ms=deadline_ms)
         pending.barrier = self._outboxes.serial if is_write else 0
         stream.unsent.append(pending)
 
@@ -139,7 +166,7 @@ class Coordinator:
             return False
         outboxes = self._outboxes
         outboxes.serial += 1
-        pending = Pending(BLIND, True, 0, writes, asker, token, len(command), since=self._since, timestamp=timestamp)
+        pending = Pending(BLIND, AT_ANY, 0, writes, asker, token, len(command), inf, self._since, timestamp)
         pending.barrier = outboxes.serial
         stream.take(pending)
         outboxes.tokens[token] = pending
@@ -179,7 +206,7 @@ class Coordinator:
         stream, fresh, self._fresh = self._stream, self._fresh, []
         while self._status is not None and self.can_send:
             pending = stream.unsent.popleft()
-            if pending.is_one or self._status.has_quorum:
+            if pending.level == AT_ANY or _can_commit(self._status, pending.level):
                 pending.since = self._since
                 stream.take(pending)
                 fresh.append(pending)
@@ -187,9 +214,23 @@ class Coordinator:
                 self._host.reply(pending.asker, self._host.commands.error("no_majority"))
         stream.send(fresh)
         if self._leaderless_ms is not None and stream.unsent:
+            self._pass_to_stand_ins()
             self._refuse_if_hopeless()
 
+    def _pass_to_stand_ins(self) -> None:
+        is_alone = self._is_filling or len(self._shard.members) == 1
+        if not self._stand_ins or not (is_alone or self._around.limits.reads_far):
+            return
+        unsent, commands = self._stream.unsent, self._host.commands
+        while unsent and (is_alone or unsent[0].kind == READ) and unsent[0].level != AT_EVERY_DATACENTER:
+            keys = commands.keys_of(unsent[0].payload)
+            stand_in = next((one for one, owns in self._stand_ins if one.leader and all(map(owns, keys))), None)
+            if stand_in is None:
+                return
+            stand_in._stream.unsent.append(unsent.popleft())
+
     def _log_outbox(self) -> None:
+        assert self._outbox is not None
         unlogged, self._unlogged = self._unlogged, []
         try:
             self._outbox.append([pack((self._stream.origin, [pending.request() for pending in unlogged]))])
@@ -229,7 +270,9 @@ class Coordinator:
 
     def choose_leader(self) -> None:
         statuses, stream = self._statuses(), self._stream
-        taking = {member: status for member, status in statuses.items() if status.term}
+        filling = [one for one, status in statuses.items() if status.far and known(FarStatus, status.far).is_filling]
+        taking = {member: status for member, status in statuses.items() if status.term and member not in filling}
+        self._is_filling = bool(filling)
         leader = max(taking, key=lambda one: (max(taking[one].term, 0), one == stream.leader), default="")
         unmerged = statuses.get(self._unmerged_at)
         if unmerged is None or not unmerged.unmerged:
@@ -238,6 +281,7 @@ class Coordinator:
             leader = ""  # until that replica has handed over, the leader lacks writes of this node's clients
         self._status = status = taking.get(leader)
         if status is None:
+            self._set_in_sync(() if filling else self.in_sync)
             stream.aim("", 0)
             self._leaderless_ms = self._around.now_ms if self._leaderless_ms is None else self._leaderless_ms
             return
@@ -246,11 +290,11 @@ class Coordinator:
         stream.aim(leader, status.term)
         self._set_in_sync(status.in_sync)
         if status.term < 0:  # an isolated leader must not execute these
-            for pending in [one for one in stream.sent.values() if not one.is_one]:
+            for pending in [one for one in stream.sent.values() if one.level != AT_ANY]:
                 self._give_up(pending)
 
     def _set_in_sync(self, members: Sequence[str]) -> None:
-        if members != self.in_sync:
+        if members != self.in_sync and not self._is_far:
             self.in_sync = members
             self._host.allow_reads(self._shard, members)
 
@@ -268,11 +312,12 @@ class Coordinator:
             self._give_up(pending)
         while stream.unsent and stream.unsent[0].deadline_ms <= now_ms:
             self._refuse(stream.unsent.popleft())
-        if self._outbox.last >= self._outbox.first and not self._earlier:
-            self._trim_outbox()
+        self._trim_outbox()
 
     def _trim_outbox(self) -> None:
         """A record is confirmed when its last request is."""
+        if self._outbox is None or self._outbox.last < self._outbox.first or self._earlier:
+            return
         try:
             if not self._blind:
                 self._outbox.reset(self._outbox.last)
@@ -284,7 +329,8 @@ class Coordinator:
     def _refuse_if_hopeless(self) -> None:
         assert self._leaderless_ms is not None
         waited_ms = self._around.now_ms - self._leaderless_ms
-        if waited_ms > GIVE_UP_SILENCES * self._around.limits.silence_ms and not self._unmerged_at:
+        is_coming = self._unmerged_at or self._is_filling
+        if waited_ms > GIVE_UP_SILENCES * self._around.limits.silence_ms and not is_coming:
             while self._stream.unsent:
                 self._refuse(self._stream.unsent.popleft())
 
@@ -298,9 +344,13 @@ class Coordinator:
 
     def close(self) -> None:
         """Ends every request. Overwrites that no leader has confirmed stay in the outbox, for the next start."""
-        if not self._earlier:
-            self._trim_outbox()
+        self._trim_outbox()
         for pending in [one for one in self._stream.sent.values() if one.kind != BLIND]:
             self._give_up(pending)
         while self._stream.unsent:
             self._refuse(self._stream.unsent.popleft())
+
+
+def _can_commit(leader: Status, level: int) -> bool:
+    reaches_all = level != AT_EVERY_DATACENTER or leader.far is None or known(FarStatus, leader.far).reaches_all
+    return leader.has_quorum and reaches_all

@@ -17,14 +17,15 @@ from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.stream import Pending, Stream
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job
-from dynomite_mp.proto.log.entries import AT_QUORUM, Entry, unpack
-from dynomite_mp.proto.log.messages import MERGE, VALUES, Contents, Replies
+from dynomite_mp.proto.log.entries import AT_QUORUM, FROM_FAR, FROM_FAR_VALUE, Entry, unpack
+from dynomite_mp.proto.log.messages import AT_ANY, MERGE, VALUES, Contents, Replies
 
 log = logging.getLogger("dynomite_mp.io")
 
 REQUESTS_IN_FLIGHT: Final = 1024
 VALUES_IN_FLIGHT: Final = 4
 KEYS_AT_ONCE: Final = 100
+NEVER_EARLY: Final = (AT_QUORUM, FROM_FAR, FROM_FAR_VALUE)  # their senders send them again
 
 
 class HandOver:
@@ -86,10 +87,10 @@ class HandOver:
         fresh = []
         page = next(self._pages, None)
         for entry in page or ():
-            if operations := [one for one in entry.operations if one[5] != AT_QUORUM and one[4]]:
+            if operations := [one for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
                 self._written |= {key: one[2] for one in operations for write in one[4] for key in write[2]}
                 payload = self._source, operations, entry.present
-                fresh.append(Pending(MERGE, True, 0, payload, since=self._fork, number=entry.seq))
+                fresh.append(Pending(MERGE, AT_ANY, 0, payload, since=self._fork, number=entry.seq))
                 self._entries.take(fresh[-1])
         self._entries.send(fresh)
         self._pages = self._pages if page else None
@@ -109,7 +110,7 @@ class HandOver:
         if not (is_wanted or self._has_overflowed):
             writes = datastore.if_absent(writes)
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
-        pending = Pending(VALUES, True, 0, (self._source, writes, timestamps), since=self._fork)
+        pending = Pending(VALUES, AT_ANY, 0, (self._source, writes, timestamps), since=self._fork)
         self._values.take(pending)
         self._values.send([pending])
         self._cursor = cursor

@@ -9,7 +9,7 @@ from typing import Final
 
 from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.proto.log.datastore import Conflicts, Job
-from dynomite_mp.proto.log.entries import EXPECT, NO_DEADLINE, OVERWRITE, RESTATE, Entry, Operation, Write
+from dynomite_mp.proto.log.entries import EXPECT, NO_DEADLINE, OVERWRITE, PUBLISHED, RESTATE, Entry, Operation, Write
 
 REPLY_BYTES_KEPT: Final = 64 << 10
 
@@ -139,7 +139,7 @@ class Merge:
                 for own, last in entry.origins.items():
                     self._restated.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
             for write in writes:
-                for key in write[2]:
+                for key in write[2] if write[0] < PUBLISHED else ():
                     history = self._keys.get(key) or self._keys.setdefault(key, KeyHistory())
                     history.unread.append((timestamp, write, source == self._source))
         for origin, number in entry.origins.items():

@@ -16,12 +16,26 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp.cluster.log.batches import Answer, Batch, Batches
+from dynomite_mp.cluster.log.datacenters.exchange import Exchange
+from dynomite_mp.cluster.log.datacenters.shipper import Shipper
 from dynomite_mp.cluster.log.local_copy import ALL_KEYS, LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import DatastoreTrouble, Job
-from dynomite_mp.proto.log.entries import RESERVED, pack
-from dynomite_mp.proto.log.messages import Ack, Append, Contents, Fetch, Outline, Replies, Requests, Status, Values
+from dynomite_mp.proto.log.entries import RESERVED, RESET, pack
+from dynomite_mp.proto.log.messages import (
+    AT_ANY,
+    AT_EVERY_DATACENTER,
+    Ack,
+    Append,
+    Contents,
+    Fetch,
+    Outline,
+    Replies,
+    Requests,
+    Status,
+    Values,
+)
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -68,7 +82,8 @@ class Leader:
         self._shard = shard
         self._copy = copy
         self.term = term
-        self._batches = Batches(around, copy, term)
+        self.exchange = Exchange(around, shard, copy) if around.far and term > 0 else None
+        self._batches = Batches(around, copy, term, self.exchange)
         self._followers = {
             member: Progress(current_ms=around.now_ms) for member in shard.members if member != around.me
         }
@@ -76,7 +91,7 @@ class Leader:
         self._round = self._confirmed = 0
         self._received: dict[int, int] = {}  # the highest request number of each origin
         self._fetches: dict[str, Fetch] = {}
-        self._waiting: tuple[deque[Unanswered], deque[Unanswered]] = deque(), deque()  # at DC_ONE, at quorum levels
+        self._waiting: list[deque[Unanswered]] = [deque(), deque(), deque()]  # by level
         self._answered = 0  # the last entry whose replies were given
         self._early = 0  # the last entry whose replies were given early
         self._uncommitted: deque[tuple[int, float]] = deque()
@@ -87,7 +102,13 @@ class Leader:
 
     @property
     def is_idle(self) -> bool:
-        return not (self._waiting[0] or self._waiting[1])
+        return not any(self._waiting)
+
+    @property
+    def readable(self) -> tuple[str, ...]:
+        """The replicas that may answer reads by themselves, this one first."""
+        is_empty = self.exchange is not None and (self.exchange.is_filling or not self._first)
+        return () if is_empty else self.in_sync
 
     def lags(self) -> list[tuple[str, int, int]]:
         last, now_ms = self._copy.log.last, self._around.now_ms
@@ -106,6 +127,8 @@ class Leader:
         has_quorum = self.term > 0 and able - syncing >= self._shard.majority
         if has_quorum != self.has_quorum:
             self.has_quorum, self._around.has_news = has_quorum, True
+        if self.exchange is not None and self._first:
+            self.exchange.find_receivers()
         self._drop([member for member in self.in_sync if member not in statuses or not statuses[member].is_open])
         self._answer()
 
@@ -119,16 +142,23 @@ class Leader:
         if self._around.now_ms > self._forget_ms + FORGET_MS:
             self._forget_ms = self._around.now_ms
             self._batches.forget_old()
+            if self.exchange is not None:
+                self.exchange.forget_old()
             self._copy.log.trim(self._keep_from(), self._around.limits.recent_bytes, self._around.limits.log_bytes)
         if self.term > 0 and self._copy.dirty:
             return self._restate()
-        return self._execute() if self._batches.waiting and not self.is_leaving else None
+        if self.is_leaving:
+            return None
+        syncing = [one for one in self.exchange.shippers if one.wants_page] if self.exchange is not None else []
+        return self._sync(syncing[0]) if syncing else self._execute() if self._batches.waiting else None
 
     def _begin(self) -> Job[None]:
         copy = self._copy
         if self.term > 0:
             if not copy.has_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST:
                 yield from self._rebase()
+            if self.exchange is not None:
+                yield from self.exchange.begin()
             yield from self._restate()
             if copy.ballot.unmerged_from:
                 self._early = copy.log.last
@@ -141,11 +171,16 @@ class Leader:
         self._answered = copy.log.last
         for member in self._followers if self.term > 0 else ():
             self.on_follow(member)
+        self._around.has_news = True
+        self._advance()
 
     def _rebase(self) -> Job[None]:
         """Makes the datastore's keys the truth. No log leads to them, so every follower needs a full sync."""
         copy = self._copy
         log.warning("shard %s: the log starts anew from this node's datastore", self._shard.name)
+        if not copy.has_position and self.exchange is not None:  # so the other datacenters send all their keys
+            copy.origins = {one: last for one, last in copy.origins.items() if one < RESET}
+            copy.origins[RESET] = self._around.host.nonce()
         copy.mark_lost(max(copy.contents, Contents.LOST))
         yield from copy.save()
         copy.log.reset([*copy.log.terms, (-self._around.host.nonce(), copy.log.last + 1)], copy.log.last + 1)
@@ -167,6 +202,12 @@ class Leader:
             copy.dirty, copy.contents = {}, Contents.EXACT
             yield from copy.save()
 
+    def _sync(self, shipper: Shipper) -> Job[None]:
+        yield from shipper.read_page()
+        yield from self._restate()  # an empty entry, since no key is dirty
+        if self._batches.waiting:  # clients get a turn behind each page
+            yield from self._execute()
+
     def _execute(self) -> Job[None]:
         jumps = self._around.clock_jumps
         batch = yield from self._batches.execute()
@@ -183,9 +224,11 @@ class Leader:
             copy.origins = copy.origins_with((entry.origins,))
             self._uncommitted.append((entry.seq, now_ms))
             self._around.host.on_written(entry.keys)
+            if self.exchange is not None and batch.last_far is not None:
+                self.exchange.on_merged(*batch.last_far, entry)
         self._round += 1
-        for is_one, waiting in zip((True, False), self._waiting, strict=True):
-            if answers := [answer for answer in batch.answers if answer[2] is is_one]:
+        for level, waiting in enumerate(self._waiting):
+            if answers := [answer for answer in batch.answers if answer[2] == level]:
                 waiting.append(Unanswered(copy.log.last, self._round, now_ms, answers, batch.messages))
                 batch.messages = []
         for member, progress in self._followers.items():
@@ -222,6 +265,11 @@ class Leader:
             copy = self._copy
             outline = Outline(self.term, copy.log.terms, copy.log.first, copy.log.last, number)
             self._around.send(member, self._shard.name, outline)
+
+    def on_far_replies(self, sender: str, shard: str, message: Replies) -> None:
+        if self.exchange is not None:
+            self.exchange.on_replies(sender, shard, message)
+            self._answer()
 
     def on_fetch(self, member: str, fetch: Fetch) -> None:
         self._fetches[member] = fetch
@@ -263,7 +311,10 @@ class Leader:
             progress.in_flight_bytes += size_bytes
 
     def _keep_from(self) -> int:
-        return min(self._copy.commit, *(progress.applied for progress in self._followers.values())) + 1
+        first = min([self._copy.commit, *(progress.applied for progress in self._followers.values())]) + 1
+        if self.exchange is None:  # an isolated leader does not know what other datacenters have
+            return 0 if self._around.far else first
+        return min(first, self.exchange.keep_from)
 
     def tick(self) -> None:
         if self._around.now_ms >= self._beat_ms + self._around.heartbeat_ms:
@@ -271,6 +322,8 @@ class Leader:
             for member, progress in self._followers.items():
                 if progress.next:  # a follower that has lost an Append sees the gap
                     self._send(member, progress, [])
+        if self.exchange is not None:
+            self.exchange.tick()
         self._answer()
 
     # ---- commit
@@ -278,9 +331,9 @@ class Leader:
     def _advance(self) -> None:
         copy = self._copy
         if self.term > 0 and self._first:
-            others = self._shard.majority - 1
-            self._confirmed = sorted((one.round for one in self._followers.values()), reverse=True)[others - 1]
-            held = sorted((one.clean for one in self._followers.values()), reverse=True)[others - 1]
+            followers, majority = self._followers.values(), self._shard.majority
+            self._confirmed = sorted([self._round, *[one.round for one in followers]])[-majority]
+            held = sorted([copy.log.last, *[one.clean for one in followers]])[-majority]
             if held >= self._first and held > copy.commit:  # as in Raft, only by an entry of its own epoch
                 self._commit(held)
         self._answer()
@@ -297,6 +350,8 @@ class Leader:
         if copy.ballot.unmerged_from and seq >= self._early and not self._is_degraded():
             copy.promise(unmerged_from=0, unmerged_origin=0)
             self._around.has_news = True
+        if self.exchange is not None:
+            self.exchange.on_commit()
 
     def _is_degraded(self) -> bool:
         waited_ms = self._around.now_ms - self._uncommitted[0][1] if self._uncommitted else 0
@@ -304,11 +359,13 @@ class Leader:
 
     def _answer(self) -> None:
         copy, now_ms = self._copy, self._around.now_ms
-        for waiting in self._waiting:
+        for level, waiting in enumerate(self._waiting):
             while waiting:
                 first = waiting[0]
                 is_early = first.seq > copy.commit or first.round > self._confirmed
-                if is_early and not (waiting is self._waiting[0] and self._is_degraded()):
+                if is_early and not (level == AT_ANY and self._is_degraded()):
+                    break
+                if level == AT_EVERY_DATACENTER and self.exchange is not None and first.seq > self.exchange.confirmed:
                     break
                 if late := [one for one in self.in_sync[1:] if self._followers[one].clean < first.seq]:
                     first.ready_ms = now_ms if first.ready_ms is None else first.ready_ms
@@ -339,7 +396,7 @@ class Leader:
         for sender, origin, _, number, reply in unanswered.answers:
             by_origin.setdefault((sender, origin), []).append((number, reply))
         for (sender, origin), replies in by_origin.items():
-            message = Replies(self.term, origin, self._copy.commit, self.in_sync, is_early, replies)
+            message = Replies(self.term, origin, self._copy.commit, self.readable, is_early, replies)
             self._around.send(sender, self._shard.name, message)
         if unanswered.messages:
             self._around.host.publish(unanswered.messages)

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from dynomite_mp.cluster.log.entry_log import EntryLog
 from dynomite_mp.cluster.log.ports import Disk
 from dynomite_mp.proto.log.datastore import Datastore, DatastoreTrouble, Job
-from dynomite_mp.proto.log.entries import RESERVED, START, Entry, Position, Write, entry_of, pack, unpack
+from dynomite_mp.proto.log.entries import RESERVED, RESET, START, Entry, Position, Write, entry_of, pack, unpack
 from dynomite_mp.proto.log.messages import Contents
 
 log = logging.getLogger("dynomite_mp.io")
@@ -150,8 +150,9 @@ class LocalCopy:
         for delta in deltas:
             for origin, number in delta.items():
                 origins[origin] = max(number, origins.pop(origin, 0))
-        while len(origins) > self._origins_most:
-            del origins[next(iter(origins))]
+        if len(origins) > self._origins_most:
+            for origin in [one for one in origins if one < RESET][: -self._origins_most]:
+                del origins[origin]
         return origins
 
     def open(self) -> Job[None]:

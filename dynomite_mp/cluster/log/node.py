@@ -6,7 +6,9 @@
 The node has a Coordinator for every shard of its datacenter, and a Replica for each shard that it owns.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from functools import partial
+from types import MappingProxyType
 from typing import Any
 
 from dynomite_mp.cluster.log.coordinator import Coordinator, Outboxes
@@ -15,34 +17,49 @@ from dynomite_mp.cluster.log.ports import Host, Limits
 from dynomite_mp.cluster.log.replica import Replica
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
+from dynomite_mp.proto.log.entries import RESET
 from dynomite_mp.proto.log.messages import Heartbeat, Message, Relay, Replies, Status, Touch, frame_of, opened
 
 
 class LogNode:
-    """`has_crashed`: the machine has failed since the node last ran, so its files may lack their last writes."""
+    """`has_crashed`: the machine has failed since the node last ran, so its files may lack their last writes.
+    `far` has the shards of each other datacenter."""
 
-    def __init__(self, me: str, shards: Sequence[Shard], host: Host, limits: Limits, has_crashed: bool) -> None:
+    def __init__(
+        self,
+        me: str,
+        shards: Sequence[Shard],
+        host: Host,
+        limits: Limits,
+        has_crashed: bool,
+        far: Mapping[str, Sequence[Shard]] = MappingProxyType({}),
+    ) -> None:
         self._me = me
         self._host = host
         self.shards = shards
-        self.peers = Peers(me, sorted({member for shard in shards for member in shard.members}), limits)
-        self._around = around = Surroundings(me, self.peers, host, limits)
+        self.far = far
+        far_shards = [shard for own in far.values() for shard in own]
+        self.peers = Peers(me, sorted({member for shard in (*shards, *far_shards) for member in shard.members}), limits)
+        self._around = around = Surroundings(me, self.peers, host, limits, far)
         self._boot = host.nonce()
         self.replicas = {shard.name: Replica(around, shard, has_crashed) for shard in shards if me in shard.members}
         self.outboxes = Outboxes()
-        self.coordinators = [Coordinator(around, shard, self.outboxes, self._statuses_for(shard)) for shard in shards]
-        self._by_name = {shard.name: one for shard, one in zip(shards, self.coordinators, strict=True)}
+        stand_ins = [Coordinator(around, shard, None, partial(self.statuses, shard)) for shard in far_shards]
+        self.coordinators = [
+            Coordinator(around, shard, self.outboxes, partial(self.statuses, shard), stand_ins) for shard in shards
+        ]
+        self._all = [*self.coordinators, *stand_ins]
+        self._by_name: dict[str, list[Coordinator]] = {}  # shards of two datacenters may have the same name
+        for shard, coordinator in zip((*shards, *far_shards), self._all, strict=True):
+            self._by_name.setdefault(shard.name, []).append(coordinator)
         self._beat_ms = 0.0
         self._has_changed = True  # what this node knows of the others
 
-    def _statuses_for(self, shard: Shard) -> Any:
-        if shard.name in self.replicas:
-            return self.replicas[shard.name].statuses
-        return lambda: {one: status for one in shard.members if (status := self.peers.status_of(one, shard.name))}
-
     def statuses(self, shard: Shard) -> dict[str, Status]:
-        statuses: dict[str, Status] = self._statuses_for(shard)()
-        return statuses
+        """Of the shard's replicas that are reachable."""
+        if self._me in shard.members:
+            return self.replicas[shard.name].statuses()
+        return {one: status for one in shard.members if (status := self.peers.status_of(one, shard.name))}
 
     @property
     def is_busy(self) -> bool:
@@ -84,8 +101,13 @@ class LogNode:
                 self._host.send(message.target, frame_of(self._me, [("", message)]))
 
     def _deliver(self, sender: str, shard: str, message: Message) -> None:
-        if type(message) is Replies and shard in self._by_name:
-            self._by_name[shard].on_replies(sender, message)
+        if type(message) is Replies:
+            if message.origin > RESET:  # to a leader at this node, from another datacenter
+                for one in self.replicas.values():
+                    one.on_far_replies(sender, shard, message)
+                return
+            for coordinator in self._by_name.get(shard, ()):
+                coordinator.on_replies(sender, message)
         if replica := self.replicas.get(shard):
             replica.on_message(sender, message)
 
@@ -98,7 +120,7 @@ class LogNode:
             self._has_changed = True
         for replica in self.replicas.values():
             replica.tick()
-        for coordinator in self.coordinators:
+        for coordinator in self._all:
             coordinator.tick()
 
     def note_read(self, shard: Shard, keys: Sequence[bytes]) -> None:
@@ -109,6 +131,15 @@ class LogNode:
     def clock_skews_us(self) -> dict[str, int]:
         """By how much this node's clock is ahead of each other node's, or 0 if that is within the limit."""
         return self._around.clock_skews_us()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no request waits for a leader that could answer it."""
+        return all(one.is_idle or not one.leader for one in self._all)
+
+    def close(self) -> None:
+        for coordinator in self._all:
+            coordinator.close()
 
     def note_order(self) -> None:
         """To be called after a replica's `is_leaving`, `is_resting` or `is_forced` was changed."""
@@ -122,7 +153,7 @@ class LogNode:
             self._around.has_news = True
         for replica in self.replicas.values():
             replica.reconsider()
-        for coordinator in self.coordinators:
+        for coordinator in self._all:
             coordinator.choose_leader()
 
     def flush(self) -> None:
@@ -132,7 +163,7 @@ class LogNode:
             if self._has_changed or around.has_news:
                 has_news, around.has_news = has_news or around.has_news, False
                 self._reconsider()
-            for coordinator in self.coordinators:
+            for coordinator in self._all:
                 coordinator.flush()
             while around.own:
                 self._deliver(self._me, *around.own.popleft())
@@ -146,7 +177,7 @@ class LogNode:
             self._send_all()
 
     def _can_send_more(self) -> bool:
-        return any(coordinator.can_send for coordinator in self.coordinators)
+        return any(coordinator.can_send for coordinator in self._all)
 
     def _beat(self) -> None:
         """Heartbeats go first in their frames, and also by the direct way while that does not seem to work."""

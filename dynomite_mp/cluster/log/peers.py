@@ -14,13 +14,16 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp.cluster.log.ports import Limits
+from dynomite_mp.cluster.log.shards import datacenter_of
 from dynomite_mp.proto.log.messages import Heartbeat, Status, known
 
 CLOCK_SAMPLES: Final = 8
+FAR_SILENCES: Final = 4  # a lost packet stalls a link between datacenters for several round trips
 
 
 @dataclass(slots=True)
 class Peer:
+    silence_ms: float
     is_linked: bool = False
     has_ended: bool = False
     """Its machine refuses connections, so it is not running on the other side of a partition."""
@@ -40,7 +43,11 @@ class Peers:
     def __init__(self, me: str, members: Iterable[str], limits: Limits) -> None:
         self._me = me
         self._limits = limits
-        self.all = {member: Peer() for member in members if member != me}
+        self.all = {
+            member: Peer(limits.silence_ms * (1 if datacenter_of(member) == datacenter_of(me) else FAR_SILENCES))
+            for member in members
+            if member != me
+        }
         self.routes: dict[str, str] = {}
         """For each node that this one hears and is heard by: the node to which its frames are sent."""
         self.hears: tuple[str, ...] = ()
@@ -74,11 +81,12 @@ class Peers:
 
     def refresh(self, now_ms: float) -> bool:
         """Finds the routes anew. Returns whether there is news for the other nodes."""
-        since_ms = now_ms - self._limits.silence_ms
         before = self.hears, self.hears_directly
-        self.hears = tuple(member for member, peer in self.all.items() if peer.heard_ms > since_ms)
+        self.hears = tuple(member for member, peer in self.all.items() if now_ms < peer.heard_ms + peer.silence_ms)
         self.hears_directly = tuple(
-            member for member, peer in self.all.items() if peer.is_linked and peer.heard_directly_ms > since_ms
+            member
+            for member, peer in self.all.items()
+            if peer.is_linked and now_ms < peer.heard_directly_ms + peer.silence_ms
         )
         routes = {member: self.route_to(member) for member in self.hears if self._me in self.all[member].hears}
         self.routes = {member: route for member, route in routes.items() if route}
@@ -86,10 +94,15 @@ class Peers:
 
     def route_to(self, member: str) -> str:
         """The node itself, another one that reaches it, or nothing."""
-        direct = [one for one in self.hears_directly if self._me in self.all[one].hears_directly]
-        if member in direct:
+        if member in self.hears_directly and self._me in self.all[member].hears_directly:
             return member
-        return next((one for one in direct if member in self.all[one].hears_directly), "")
+        # Two nodes of one datacenter do not go through another datacenter, whose delay would be in every write.
+        near = self._limits.silence_ms if self.all[member].silence_ms == self._limits.silence_ms else math.inf
+        for one in self.hears_directly:
+            peer = self.all[one]
+            if peer.silence_ms <= near and self._me in peer.hears_directly and member in peer.hears_directly:
+                return one
+        return ""
 
     def status_of(self, member: str, shard: str) -> Status | None:
         return self.all[member].statuses.get(shard) if member in self.routes else None

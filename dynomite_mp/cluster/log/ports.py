@@ -18,6 +18,8 @@ class Limits(NamedTuple):
     """The most that a shard keeps for replicas that lag."""
     recent_bytes: int = 16 << 20
     """The least that it keeps, for retried requests."""
+    reads_far: bool = False
+    """Another datacenter answers the reads of a shard that has no leader."""
 
 
 class Records(Protocol):
@@ -64,6 +66,9 @@ class Host(Protocol):
 
     def disk(self, shard: Shard) -> Disk: ...
     def datastore(self, shard: Shard) -> Datastore: ...
+
+    def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:
+        """The test whether a key is of that shard, in any datacenter."""
 
     def exchange(self, shard: Shard, exchange: Exchange) -> None:
         """Sends it on the shard's datastore connection. Replica.on_replies gets the replies."""

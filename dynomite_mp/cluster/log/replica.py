@@ -80,13 +80,14 @@ class Replica:
         )  # fmt: skip
         if not isinstance(role, Leader):
             return status
-        in_sync = role.in_sync if self._is_readable else role.in_sync[1:]
+        in_sync = role.readable if self._is_readable else role.readable[1:]
         return status._replace(
             term=role.term,
             in_sync=in_sync,
             has_quorum=role.has_quorum,
             is_full=copy.datastore.is_full,
             lags=role.lags(),
+            far=role.exchange.status() if role.exchange else None,
         )
 
     @property
@@ -229,6 +230,10 @@ class Replica:
     def on_message(self, sender: str, message: Any) -> None:
         self._guarded(self._on_message, sender, message)
 
+    def on_far_replies(self, sender: str, shard: str, message: messages.Replies) -> None:
+        if isinstance(self.role, Leader):
+            self._guarded(self.role.on_far_replies, sender, shard, message)
+
     def _on_message(self, sender: str, message: Any) -> None:
         role, kind = self.role, type(message)
         if kind is messages.Requests:
@@ -326,8 +331,9 @@ class Replica:
             self._set_leader("")
             self._seek_leader({**statuses, me: self.status()})
         if isinstance(self.role, Leader):
-            self._set_readable(not self._clock_error_us and self.copy.contents is not Contents.UNKNOWN)
             self.role.note_statuses(statuses)
+            is_whole = self.copy.contents is not Contents.UNKNOWN and bool(self.role.readable)
+            self._set_readable(is_whole and not self._clock_error_us)
 
     def _set_can_lead(self) -> None:
         now_ms, limits = self._around.now_ms, self._around.limits

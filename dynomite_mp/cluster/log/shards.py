@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from dynomite_mp.cluster.continuum import continuum_of
-from dynomite_mp.cluster.topology import LARGEST_TOKEN, Datacenter, Node
+from dynomite_mp.cluster.topology import LARGEST_TOKEN, Datacenter, Node, Topology
 
 
 class Shard(NamedTuple):
@@ -28,6 +28,15 @@ class Shard(NamedTuple):
 
 def member_of(node: Node) -> str:
     return f"{node.rack}/{min(node.tokens)}@{node.dc}"
+
+
+def datacenter_of(member: str) -> str:
+    return member.partition("/")[2].partition("@")[2]
+
+
+def has_replicas(topology: Topology) -> bool:
+    """Whether any key is kept by more than one node."""
+    return len(topology.datacenters) > 1 or len(topology.local_dc.racks) > 1
 
 
 def shards_of(datacenter: Datacenter) -> list[Shard]:
@@ -59,9 +68,9 @@ class ShardMap:
         return self.indexes[bisect_left(self.ends, token)]
 
 
-def shard_counts(datacenter: Datacenter) -> dict[Node, int]:
-    """The number of shards of each node. A datacenter with one rack has no log, and no shards."""
-    if len(datacenter.racks) < 2:
+def shard_counts(topology: Topology) -> dict[Node, int]:
+    """The number of shards of each node. A cluster without replicas has no log, and no shards."""
+    if not has_replicas(topology):
         return {}
-    counts = Counter(member for shard in shards_of(datacenter) for member in shard.members)
-    return {node: counts[member_of(node)] for rack in datacenter.racks for node in rack.nodes}
+    counts = Counter(member for dc in topology.datacenters for shard in shards_of(dc) for member in shard.members)
+    return {node: counts[member_of(node)] for node in topology.nodes()}

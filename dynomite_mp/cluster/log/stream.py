@@ -18,7 +18,7 @@ REQUESTS_AT_ONCE: Final = 1024
 @dataclass(slots=True)
 class Pending:
     kind: int
-    is_one: bool
+    level: int
     protocol: int
     payload: Any
     asker: Any = None
@@ -33,14 +33,19 @@ class Pending:
     """The serial number of the last blind overwrite that its node had acknowledged when it came."""
 
     def request(self) -> Request:
-        return self.number, self.kind, self.is_one, self.protocol, self.payload, self.since, self.timestamp
+        return self.number, self.kind, self.level, self.protocol, self.payload, self.since, self.timestamp
 
 
 class Stream:
     """`done(pending, reply)` is called once for each request that is answered; None: the reply is no longer known."""
 
     def __init__(
-        self, around: Surroundings, shard: str, origin: int, done: Callable[[Pending, bytes | None], None]
+        self,
+        around: Surroundings,
+        shard: str,
+        origin: int,
+        done: Callable[[Pending, bytes | None], None],
+        patience_ms: float = 0.0,
     ) -> None:
         self._around = around
         self._shard = shard
@@ -55,6 +60,7 @@ class Stream:
         self._is_due = False  # everything in `sent` is to be sent again
         self._resend_ms = 0.0
         self._patience_ms = 0.0
+        self._first_patience_ms = patience_ms or around.limits.silence_ms / 2
 
     def __len__(self) -> int:
         return len(self.unsent) + len(self.sent)
@@ -71,7 +77,7 @@ class Stream:
 
     def send(self, fresh: list[Pending]) -> None:
         """Sends those, which were just taken, and before them whatever is due again."""
-        if not self.leader:
+        if not self.leader or not (fresh or self._is_due):
             return
         if self._is_due:
             fresh, self._previous, self._is_due = list(self.sent.values()), 0, False
@@ -97,5 +103,5 @@ class Stream:
             self._resend_ms = self._around.now_ms + min(self._patience_ms, self._around.limits.timeout_ms / 2)
 
     def _note_progress(self) -> None:
-        self._patience_ms = self._around.limits.silence_ms / 2
+        self._patience_ms = self._first_patience_ms
         self._resend_ms = self._around.now_ms + self._patience_ms

@@ -1,17 +1,23 @@
 """What the parts of one node's log share: its name, its time, its peers, and the messages of the current turn."""
 
 from collections import deque
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.cluster.log.peers import Peers
 from dynomite_mp.cluster.log.ports import Host, Limits
+from dynomite_mp.cluster.log.shards import Shard, datacenter_of
 from dynomite_mp.proto.log.messages import Message
 
 HEARTBEATS: Final = 5  # in `silence_ms`
 
 
 class Surroundings:
-    def __init__(self, me: str, peers: Peers, host: Host, limits: Limits) -> None:
+    """`far` has the shards of each other datacenter."""
+
+    def __init__(self, me: str, peers: Peers, host: Host, limits: Limits, far: Mapping[str, Sequence[Shard]]) -> None:
+        self.far = far
+        self.datacenter = datacenter_of(me)
         self.me = me
         self.peers = peers
         self.host = host

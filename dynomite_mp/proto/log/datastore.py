@@ -104,6 +104,9 @@ class Conflicts(Protocol):
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         """The writes that merge one of the other side, where the key had `deadline`. None: no rule applies."""
 
+    def label(self, write: Write) -> str:
+        """Concurrent writes with the same label are merged to the same value in any order. Empty: with no other."""
+
     def merge_value(self, timestamp: int) -> bool:
         """Whether the other side's whole value wins; the timestamp is that of its last write."""
 

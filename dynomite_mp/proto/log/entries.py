@@ -25,6 +25,8 @@ RELOAD: Final = 4  # no command: the effect is unknown, so followers reload the 
 REPLAY: Final = 5  # a merge repeats an earlier write on top of an overwrite that arrived late
 RESTATE: Final = 6  # a new leader's value of a key that differed from its log
 CANCELLED: Final = 7  # no command: a merged pop whose element the other side had popped too
+PUBLISHED: Final = 8  # no command: a key's whole value, for the other datacenters
+WANTED: Final = 9  # no command: another datacenter is asked for a key's whole value
 
 Write = tuple[int, int, tuple[bytes, ...], bytes, bytes, int]
 """Kind, database, keys (as in proto.key_names), command, the reply that a follower must get or nothing, and the
@@ -33,6 +35,11 @@ deadline in ms that the command gives its key or 0."""
 # The source of an operation; any other value is the origin of the hand-over that it was merged from
 AT_QUORUM: Final = 0
 AT_ONE: Final = 1
+FROM_FAR: Final = 2  # another datacenter
+FROM_FAR_VALUE: Final = 3  # the same, for whole values
+
+RESET: Final = 1 << 62
+"""Origins from here on are about other datacenters, and are never forgotten. See cluster.log.datacenters.origins."""
 
 Operation = tuple[int, int, int, bytes | None, Sequence[Write], int]
 """Origin and number (the request id), timestamp in microseconds, reply (None: too large to keep), writes, source."""
@@ -59,6 +66,10 @@ class Entry(NamedTuple):
     """Keys that its writes build on and that did not exist. A follower deletes them first."""
     origins: dict[int, int] = {}
     """The highest request number of each origin in this entry."""
+    clock: int = 0
+    """With several datacenters: its time in microseconds, which is later than that of every entry before it."""
+    seen: dict[int, int] = {}
+    """With several datacenters: how far the log has merged each of their logs, this entry included."""
 
 
 def pack(value: Any) -> bytes:

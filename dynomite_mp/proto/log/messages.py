@@ -18,10 +18,19 @@ WRITE: Final = 1
 BLIND: Final = 2  # an overwrite that its coordinator has already acknowledged; the payload is its writes
 MERGE: Final = 3  # one entry of a former leader whose replies did not wait for a majority
 VALUES: Final = 4  # whole values of a former leader
+FAR: Final = 5  # one entry of another datacenter: writes, `present`, `absent`, `seen`, and a Page or None
 
-Request = tuple[int, int, bool, int, Any, int, int]
-"""Number, kind, whether its level is DC_ONE, the client's protocol version, payload, the highest sequence number that
-its sender knew to be committed, and for BLIND its timestamp."""
+# The levels of a request
+AT_MAJORITY: Final = 0
+AT_ANY: Final = 1  # DC_ONE
+AT_EVERY_DATACENTER: Final = 2
+
+Page = tuple[bool, Sequence[Write]]
+"""Of a sync between datacenters: whether it is the last one, and whole values."""
+
+Request = tuple[int, int, int, int, Any, int, int]
+"""Number, kind, level, the client's protocol version, payload, the highest sequence number that
+its sender knew to be committed, and for BLIND and FAR its timestamp."""
 
 
 class Contents(IntEnum):
@@ -32,6 +41,18 @@ class Contents(IntEnum):
     MIXED = 2  # entries were applied on top of that, so no leader ever had this state
     LOST = 3  # the datastore has lost keys, or a full sync has begun
     UNKNOWN = 4  # it has keys and no position; they are never deleted unless they were merged
+
+
+class FarStatus(NamedTuple):
+    """What an elected leader says about the other datacenters."""
+
+    origin: int
+    """Under which they know its log; 0: it is not ready for them."""
+    origins: dict[int, int]
+    """How far it has merged their logs."""
+    is_filling: bool
+    """It has started empty and is getting their keys, so it serves no client."""
+    reaches_all: bool
 
 
 class Status(NamedTuple):
@@ -61,6 +82,8 @@ class Status(NamedTuple):
     """Of a leader: its datastore is out of memory."""
     lags: Sequence[tuple[str, int, int]] = ()
     """Of a leader: each follower, and how many entries and milliseconds it is behind."""
+    far: Sequence[Any] | None = None
+    """A FarStatus."""
 
 
 class Heartbeat(NamedTuple):

@@ -13,6 +13,7 @@ import math
 from dataclasses import replace
 from typing import Any
 
+from dynomite_mp.cluster.log.shards import has_replicas
 from dynomite_mp.cluster.log.surroundings import HEARTBEATS
 from dynomite_mp.cluster.places import place_of
 from dynomite_mp.cluster.route import RouteTable
@@ -318,7 +319,7 @@ class IoWorker(Worker):
         self._hearing.expire()
         # Who is in the cluster is the same for all io workers; the first one says it.
         links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._mesh.links))
-        links = replace(links, replicas=self._log.report())
+        links = self._log.report(links)
         self.slab.post(encode(replace(links, alerts=SECURITY.alerts(), certificates=SECURITY.certificates())))
         self._tell_ready(again=True)
         self.proxies.flush()
@@ -338,6 +339,7 @@ class IoWorker(Worker):
             self.config = replace(self.config, **{key: told(key, value)})
         else:
             self._mesh.take_order(key, str(value))
+            self._log.take_order(key, str(value))
             return
         self._configure(self.config)
 
@@ -506,8 +508,3 @@ class IoWorker(Worker):
             self._desk.on_new_datastore()
         if any(o.is_up for o in self._links) and all(o.is_up or o.is_unsupported for o in self._links):
             self._first_up.set()
-
-
-def has_replicas(topology: Topology) -> bool:
-    """Whether any key is kept by more than one node."""
-    return len(topology.datacenters) > 1 or len(topology.local_dc.racks) > 1

@@ -139,7 +139,7 @@ class ReplicationWorker(Worker):
 
     @property
     def _is_out_of_sync(self) -> bool:
-        return self.config.has_log and bool(self._replicas) and not self._is_in_sync
+        return bool(self._all_nodes.positions) and not self._is_in_sync
 
     def _is_whole(self, identity: bytes) -> bool:
         return not self._is_out_of_sync if self.config.has_log else self.warm_up.is_whole(identity)
@@ -283,7 +283,7 @@ class ReplicationWorker(Worker):
         self._watch_overflow()
         self.hints.tick()
         self._path.tick_queues(now_ms())
-        lags = self._path.lags()
+        lags = {} if self.config.has_log else self._path.lags()  # the io worker reports those of the log
         if lags or self._far_c:
             self._tell_far_c()
         for name, value in self._path.figures().items():
@@ -426,7 +426,7 @@ class ReplicationWorker(Worker):
 
     def _swap(self, topology: Topology) -> None:
         self._all_nodes.swap(topology)
-        self._all_nodes.positions = shard_counts(topology.local_dc) if self.config.has_log else {}
+        self._all_nodes.positions = shard_counts(topology) if self.config.has_log else {}
         self._roll_call.swap(topology)
         self._relay.swap(topology)
         self._mesh.swap(topology)

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 import hiredis
 
 from dynomite_mp.cluster.log.ports import Limits
+from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
 from dynomite_mp.proto.redis import units
 from dynomite_mp.proto.redis.requests import request
 from tests.kit import history, redis_model
@@ -19,6 +20,7 @@ from tests.kit.workloads import KINDS, Workloads
 from .world import World
 
 SETTLE_S = 30
+LEVELS = {"DC_ONE": AT_ANY, "DC_EACH_SAFE_QUORUM": AT_EVERY_DATACENTER}
 DEADLINE_TOLERANCE_MS = 5000  # of a transaction, whose relative expiry the datastore resolves after a pause
 
 
@@ -65,7 +67,7 @@ def send(machine, asked, level, done):
         else:
             done(outcome_of(asked, parsed(reply)), parsed(reply))
 
-    machine.ask(command, keys, is_write, level == "DC_ONE", Asker(answered))
+    machine.ask(command, keys, is_write, LEVELS.get(level, AT_MAJORITY), Asker(answered))
 
 
 def ask(machine, *words, level="DC_ONE"):
@@ -77,8 +79,8 @@ def ask(machine, *words, level="DC_ONE"):
     return replies[0]
 
 
-def started(seed=0, racks=3, nodes_per_rack=1, limits=None):
-    world = World(seed, racks, nodes_per_rack, limits)
+def started(seed=0, racks=3, nodes_per_rack=1, limits=None, **others):
+    world = World(seed, racks, nodes_per_rack, limits, **others)
     world.start()
     settle(world)
     return world

@@ -8,15 +8,17 @@ import copy
 import heapq
 import itertools
 from collections import Counter, deque
+from dataclasses import replace
 from random import Random
 
 from dynomite_mp.cluster.log.node import LogNode
 from dynomite_mp.cluster.log.ports import Limits
-from dynomite_mp.cluster.log.shards import ShardMap, member_of, shards_of
+from dynomite_mp.cluster.log.shards import ShardMap, datacenter_of, member_of, shards_of
 from dynomite_mp.cluster.token import hash_key, tagged
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.proto.log.datastore import StoreOptions
 from dynomite_mp.proto.log.entries import RESERVED
+from dynomite_mp.proto.log.messages import AT_ANY
 from dynomite_mp.proto.redis.log.store import RedisStore
 from dynomite_mp.proto.redis.log.writes import RedisCommands
 from dynomite_mp.proto.redis.units import words_of
@@ -73,7 +75,9 @@ class MemoryDisk:
 
 
 class World:
-    def __init__(self, seed, racks, nodes_per_rack=1, limits=None):
+    """`far` has the racks and the nodes per rack of each further datacenter. `shards` are those of all of them."""
+
+    def __init__(self, seed, racks, nodes_per_rack=1, limits=None, far=(), delay_ms=80):
         self.rng = Random(seed)
         self.now_us = 0
         self.limits = limits or Limits()
@@ -81,14 +85,18 @@ class World:
         self.cut = set()  # (sender, target)
         self._events = []
         self._order = itertools.count()
-        step = 2**32 // nodes_per_rack
+        self.delay_us = delay_ms * 1000
+        sizes = {f"dc{number}": size for number, size in enumerate([(racks, nodes_per_rack), *far], 1)}
         nodes = [
-            Node("dc", f"r{rack}", f"r{rack}n{place}", 1, (place * step,), is_local=rack == place == 0)
-            for rack in range(racks)
-            for place in range(nodes_per_rack)
+            Node(dc, f"r{rack}", f"{dc}r{rack}n{place}", 1, (place * (2**32 // per_rack),))
+            for dc, (count, per_rack) in sizes.items()
+            for rack in range(count)
+            for place in range(per_rack)
         ]
-        self.shards = shards_of(Topology.build(nodes).local_dc)
-        self._map = ShardMap(self.shards)
+        topology = Topology.build([replace(nodes[0], is_local=True), *nodes[1:]])
+        self.shards_by_datacenter = {dc.name: shards_of(dc) for dc in topology.datacenters}
+        self.shards = [shard for shards in self.shards_by_datacenter.values() for shard in shards]
+        self._maps = {dc: ShardMap(shards) for dc, shards in self.shards_by_datacenter.items()}
         self.machines = {member_of(node): Machine(self, member_of(node)) for node in nodes}
         self._arrivals = {}
 
@@ -111,8 +119,11 @@ class World:
     def token_of(self, key):
         return hash_key("murmur", tagged(key, "{}"))
 
-    def shard_index(self, key):
-        return self._map.index_of(self.token_of(key))
+    def shard_index(self, key, datacenter="dc1"):
+        return self._maps[datacenter].index_of(self.token_of(key))
+
+    def keys_in(self, shard):
+        return lambda key: any(first <= self.token_of(key) <= last for first, last in shard.ranges)
 
     def latency_us(self):
         return self.rng.choice((50, 100, 100, 200, 200, 400, 3000))
@@ -120,7 +131,8 @@ class World:
     def carry(self, sender, target, call, *arguments):
         """In order between two nodes, as on a connection."""
         if (sender, target) not in self.cut:
-            arrival_us = max(self._arrivals.get((sender, target), 0), self.now_us + self.latency_us())
+            delay_us = self.latency_us() + self.delay_us * (datacenter_of(sender) != datacenter_of(target))
+            arrival_us = max(self._arrivals.get((sender, target), 0), self.now_us + delay_us)
             self._arrivals[sender, target] = arrival_us
             self.at(arrival_us - self.now_us, call, *arguments)
 
@@ -139,11 +151,11 @@ class World:
 
     def contents(self, shard):
         """What each replica's datastore holds of the shard, with the deadlines."""
-        index, found = self.shards.index(shard), {}
+        owns, found = self.keys_in(shard), {}
         for member in shard.members:
             keys = self.machines[member].store.keys
             keys.now_ms = (UNIX_START_US + self.now_us) // 1000
-            own = [key for key in list(keys.values) if not key.startswith(RESERVED) and self.shard_index(key) == index]
+            own = [key for key in list(keys.values) if not key.startswith(RESERVED) and owns(key)]
             found[member] = {key: (keys.get(key), keys.expiries.get(key)) for key in own if keys.get(key) is not None}
         return found
 
@@ -153,6 +165,9 @@ class World:
             if leader is None:
                 return False
             last = leader.node.replicas[shard.name].copy.log.last
+            exchange = leader.node.replicas[shard.name].role.exchange
+            if exchange and (exchange.confirmed < last or any(one.is_syncing(2**64) for one in exchange.shippers)):
+                return False
             for machine in map(self.machines.get, shard.members):
                 own = machine.node and machine.node.replicas[shard.name].copy
                 if not own or own.clean != last or own.commit != last or own.dirty or own.ballot.unmerged_from:
@@ -170,6 +185,7 @@ class Machine:
     def __init__(self, world, member):
         self.world = world
         self.member = member
+        self.datacenter = datacenter_of(member)
         self.store = Store()
         self.disks = {}
         self.node = None
@@ -191,7 +207,8 @@ class Machine:
         world = self.world
         self._life += 1
         self.allowed, self.readable, self._flushes = {}, {}, False
-        self.node = LogNode(self.member, world.shards, self, world.limits, self.has_crashed)
+        far = dict(world.shards_by_datacenter)
+        self.node = LogNode(self.member, far.pop(self.datacenter), self, world.limits, self.has_crashed, far)
         self.has_crashed = False
         self._connect_store()
         self._tick(self._life)
@@ -292,27 +309,27 @@ class Machine:
 
     # ---- clients
 
-    def ask(self, command, keys, is_write, is_one, asker):
+    def ask(self, command, keys, is_write, level, asker):
         """What the request path does: a read at DC_ONE goes to a datastore directly if it may. `asker` gets the reply,
         or None if this node dies first."""
         if self.node is None:
             self.world.at(1000, asker, False)
             return
         self.askers.add(asker)
-        self.happen(self._life, self._route, command, keys, is_write, is_one, asker)
+        self.happen(self._life, self._route, command, keys, is_write, level, asker)
 
-    def _route(self, command, keys, is_write, is_one, asker, may_read=True):
+    def _route(self, command, keys, is_write, level, asker, may_read=True):
         world = self.world
-        index, token = world.shard_index(keys[0]), world.token_of(keys[0])
-        shard = world.shards[index]
+        index, token = world.shard_index(keys[0], self.datacenter), world.token_of(keys[0])
+        shard = self.node.shards[index]
         near = [one for one in self.allowed.get(shard.name, ()) if one.split("/")[0] == self.member.split("/")[0]]
-        if may_read and is_one and not is_write and near and token not in self.node.outboxes.tokens:
-            again = self._life, self._route, command, keys, is_write, is_one, asker, False
+        if may_read and level == AT_ANY and not is_write and near and token not in self.node.outboxes.tokens:
+            again = self._life, self._route, command, keys, is_write, level, asker, False
             world.carry(self.member, near[0], world.machines[near[0]]._read, self, shard, command, asker, again)
             world.at(world.limits.silence_ms * 1000, self._read_again, asker, again)
         else:
             asker.is_direct = False
-            self.node.coordinators[index].submit(asker, command, token, is_write, is_one, 2)
+            self.node.coordinators[index].submit(asker, command, token, is_write, level, 2)
 
     def _read_again(self, asker, again):
         if asker in self.askers and asker.is_direct:
@@ -345,8 +362,10 @@ class Machine:
         return self.disks.setdefault(shard.name, MemoryDisk())
 
     def datastore(self, shard):
-        index = self.world.shards.index(shard)
-        return RedisStore(shard.name, lambda key: self.world.shard_index(key) == index, StoreOptions())
+        return RedisStore(shard.name, self.keys_in(shard), StoreOptions())
+
+    def keys_in(self, shard):
+        return self.world.keys_in(shard)
 
     def exchange(self, shard, exchange):
         if connection := self._connections.get(shard):

@@ -89,6 +89,7 @@ class KeyConflicts:
 
     def __init__(self) -> None:
         self._last = self._overwritten = self._expiry_set = NEVER
+        self._deadline = 0  # that the last overwrite or change of the expiry has set
         self._writes: list[Timed] = []  # since the last overwrite, by timestamp
         self._families: set[str] = set()
         self._assigned: dict[bytes, tuple[int, bool]] = {}  # field: when, and whether HSETNX created it
@@ -103,6 +104,7 @@ class KeyConflicts:
             return
         self._last = max(self._last, timestamp)
         if kind == OVERWRITE:
+            self._deadline = write[5] if timestamp >= self._overwritten else self._deadline
             self._overwritten = max(self._overwritten, timestamp)
             self._writes, self._families, self._assigned, self._added = [], set(), {}, {}
             return
@@ -110,6 +112,7 @@ class KeyConflicts:
         found = parsed(write)
         family, action = found.meaning[:2]
         if action == "expire":
+            self._deadline = write[5] if timestamp >= self._expiry_set else self._deadline
             self._expiry_set = max(self._expiry_set, timestamp)
         elif kind != CREATE or found.meaning is not OTHER:
             self._families.add(family)
@@ -122,6 +125,14 @@ class KeyConflicts:
             self._popped.update(popped(write, found))
         elif action == "push":
             self._popped.subtract(found.fields)
+
+    def label(self, write: Write) -> str:
+        if write[0] == OVERWRITE:
+            return "overwrite"
+        found = parsed(write)
+        family, action = found.meaning[:2]
+        is_plain = write[0] == MODIFY and len(found.head) == 2 and action in ("commute", "assign", "add")
+        return f"{family} {action}" if is_plain else ""
 
     def merge_value(self, timestamp: int) -> bool:
         return timestamp > self._last
@@ -142,7 +153,10 @@ class KeyConflicts:
         if kind == CREATE and found.meaning is OTHER:
             return self._created(timestamp, write)
         if action == "expire":
-            return [] if self._expiry_set > timestamp else [write]
+            is_gone = 0 < self._deadline <= now_ms and not 0 < write[5] <= now_ms  # a renewal brings the key back
+            return [] if self._expiry_set > timestamp else None if is_gone else [write]
+        if timestamp < self._deadline * 1000 <= now_ms * 1000:
+            return []  # it would have expired with the key
         if self._families - {family} or (self._families and found.meaning is OTHER):
             return None
         if action == "pop":

@@ -80,7 +80,7 @@ class Reach:
         self.has_one_owner = max(sizes) == 1
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.hearing.place = place_of(topology.local)
-        self.positions = shard_counts(topology.local_dc).get(topology.local, 0) if self.config.has_log else 0
+        self.positions = shard_counts(topology).get(topology.local, 0) if self.config.has_log else 0
 
     def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
         """With that client's protocol and levels."""

@@ -1,4 +1,4 @@
-"""The nodes of the datacenter, remembered across restarts.
+"""The nodes of the cluster, remembered across restarts.
 
 A node that starts under gossip knows only its seeds at first. If it computed a majority from them, it could lead a
 shard alone while the other racks have a leader too. So a node that was once a member stays one.
@@ -22,18 +22,17 @@ def with_remembered(topology: Topology, directory: Path) -> Topology:
     """Adds the remembered nodes whose address and tokens no node of `topology` has taken."""
     nodes = list(topology.nodes())
     addresses = {(node.host, node.port) for node in nodes}
-    tokens = {(node.rack, token) for node in nodes if node.dc == topology.local.dc for token in node.tokens}
+    tokens = {(node.dc, node.rack, token) for node in nodes for token in node.tokens}
     missing = [
-        Node(topology.local.dc, rack, host, port, tuple(own))
-        for rack, host, port, own in _rows(directory)
-        if (host, port) not in addresses and tokens.isdisjoint((rack, token) for token in own)
+        Node(dc, rack, host, port, tuple(own))
+        for dc, rack, host, port, own in _rows(directory)
+        if (host, port) not in addresses and tokens.isdisjoint((dc, rack, token) for token in own)
     ]
     return Topology.build([*nodes, *missing], topology.version) if missing else topology
 
 
 def remember(topology: Topology, directory: Path) -> None:
-    nodes = (node for rack in topology.local_dc.racks for node in rack.nodes)
-    rows = [[node.rack, node.host, node.port, list(node.tokens)] for node in nodes]
+    rows = [[node.dc, node.rack, node.host, node.port, list(node.tokens)] for node in topology.nodes()]
     if rows != _rows(directory):
         try:
             ShardFiles(directory).save(NAME, json.dumps(rows).encode(), sync=True)

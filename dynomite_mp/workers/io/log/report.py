@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping
 
+from dynomite_mp.cluster.log.leader import Leader
 from dynomite_mp.cluster.log.node import LogNode
-from dynomite_mp.ipc.bulletin import ReplicaRow
+from dynomite_mp.ipc.bulletin import LagRow, ReplicaRow
 from dynomite_mp.proto.log.messages import Contents, Status
 
 
@@ -24,6 +25,18 @@ def replica_rows(node: LogNode, me: str, addresses: Mapping[str, str]) -> tuple[
             role = _role(member, status, leader)
             epoch = status.epoch if status else 0
             rows.append(ReplicaRow(shard.name, addresses[member], role, epoch, *lags.get(member, (0, 0)), trouble))
+    return tuple(rows)
+
+
+def lag_rows(node: LogNode) -> tuple[LagRow, ...]:
+    """For each other datacenter, what the shards that this node leads have still to send it."""
+    exchanges = (one.role.exchange for one in node.replicas.values() if isinstance(one.role, Leader))
+    shippers = [shipper for exchange in exchanges if exchange is not None for shipper in exchange.shippers]
+    rows = []
+    for name in node.far:
+        own = [shipper for shipper in shippers if shipper.far.datacenter == name]
+        entries, sizes, ages = zip((0, 0, 0), *(shipper.lag() for shipper in own), strict=True)
+        rows.append(LagRow(name, sum(entries), sum(sizes), max(ages), sum(shipper.sent for shipper in own)))
     return tuple(rows)
 
 

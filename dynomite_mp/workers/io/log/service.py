@@ -47,7 +47,8 @@ LEADER_DIFFERS: Final = (
 
 def limits_of(config: Config) -> Limits:
     skew_ms = min(config.max_clock_skew_ms, SKEW_MS_MOST)
-    return Limits(config.peer_silence_ms, config.timeout, skew_ms, config.hint_log_bytes_max)
+    limits = Limits(config.peer_silence_ms, config.timeout, skew_ms, config.hint_log_bytes_max)
+    return limits._replace(reads_far=config.read_other_datacenters)
 
 
 class LogService:
@@ -68,7 +69,7 @@ class LogService:
         self._files: dict[str, ShardFiles] = {}
         self._links: dict[str, StoreLink] = {}
         self._readable: dict[str, bool] = {}
-        self._nodes: dict[str, int] = {}  # each member's place in the route table
+        self._peers: dict[str, PeerLink] = {}
         self._racks: dict[str, int] = {}
         self._addresses: dict[str, str] = {}
         self._is_resting = self._is_leaving = self._is_closed = False
@@ -86,7 +87,8 @@ class LogService:
         self._map = ShardMap(shards)
         self._indexes = {shard.name: index for index, shard in enumerate(shards)}
         self._me = member_of(topology.local)
-        self.node = LogNode(self._me, shards, self, limits_of(self._context.config), self._mark.has_crashed)
+        limits = limits_of(self._context.config)
+        self.node = LogNode(self._me, shards, self, limits, self._mark.has_crashed, _far_shards(topology))
         self._mark.begin()
         submits = [coordinator.submit for coordinator in self.node.coordinators]
         self._log_path.connect(self, self._map.ends, self._map.indexes, submits, self.node.outboxes.tokens)
@@ -100,7 +102,6 @@ class LogService:
 
     def _note_members(self, topology: Topology) -> None:
         nodes = [(place, node) for place, rack in enumerate(topology.local_dc.racks) for node in rack.nodes]
-        self._nodes = {member_of(node): index for index, (_, node) in enumerate(nodes)}
         self._racks = {member_of(node): rack for rack, node in nodes}
         self._addresses = {member_of(node): node.address for _, node in nodes}
         if self._context.config.enable_gossip:
@@ -108,7 +109,7 @@ class LogService:
 
     def swap(self, topology: Topology, links: Sequence[PeerLink]) -> None:
         """Takes a new topology into use. The replicas start anew from their files if a shard has changed."""
-        if shards_of(topology.local_dc) != list(self.node.shards):
+        if (shards_of(topology.local_dc), _far_shards(topology)) != (self.node.shards, self.node.far):
             log.warning("the racks or tokens have changed; the replicas of this node start anew")
             self._close()
             self._begin(topology)
@@ -116,12 +117,12 @@ class LogService:
         self._note_members(topology)
         for coordinator, shard in zip(self.node.coordinators, self.node.shards, strict=True):
             self.allow_reads(shard, coordinator.in_sync)
+        self._peers = {member_of(link.node): link for link in links if link.index == 0}
         for link in links:
             self.on_link(link)
 
     def _close(self) -> None:
-        for coordinator in self.node.coordinators:
-            coordinator.close()
+        self.node.close()
         for link in self._links.values():
             link.close()
         for files in self._files.values():
@@ -139,7 +140,7 @@ class LogService:
 
     async def close(self, end_s: float) -> None:
         end_s = min(end_s, asyncio.get_running_loop().time() + LEAVE_S)
-        await self._until(lambda: all(one.is_idle or not one.leader for one in self.node.coordinators), end_s)
+        await self._until(lambda: self.node.is_idle, end_s)
         self._is_closed = True
         self._close()
         self._mark.end()
@@ -262,6 +263,9 @@ class LogService:
         self._log_path.sample_mask = SAMPLED_READS - 1 if evicts else 2**64 - 1
         self._context.port.slab.set_gauge("log_outbox_writes", sum(one.outbox_writes for one in self.node.coordinators))
         self._on_readable(all(self._readable.values()))
+        for member, link in self._peers.items():
+            if link.is_up and member not in self.node.peers.hears_directly:
+                link.hurry()  # after a partition, TCP would wait for minutes before it sends again
         return replica_rows(self.node, self._me, self._addresses)
 
     # ---- cluster.log.ports.Host
@@ -282,17 +286,21 @@ class LogService:
 
     def datastore(self, shard: Shard) -> Datastore:
         config, store = self._context.config, self._context.datastore
-        in_ranges = KeysIn(config.hash, config.hash_tag, shard.ranges)
         user, password = (store.user, store.password) if store else (None, None)
         secret = secrets.token_hex(16).encode()
         options = StoreOptions(config.databases, config.stray_script_keys, user, password, secret)
-        return self._kind.datastore(shard.name, lambda key: in_ranges(key) and _has_owner(config, key), options)
+        return self._kind.datastore(shard.name, self.keys_in(shard), options)
+
+    def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:
+        config = self._context.config
+        in_ranges = KeysIn(config.hash, config.hash_tag, shard.ranges)
+        return lambda key: in_ranges(key) and _has_owner(config, key)
 
     def exchange(self, shard: Shard, exchange: Exchange) -> None:
         self._links[shard.name].exchange(exchange)
 
     def send(self, member: str, frame: bytes) -> None:
-        self._log_path.send(self._nodes[member], log_request(frame, self._part_bytes))
+        self._log_path.send(self._peers[member].conn, log_request(frame, self._part_bytes))
 
     def allow_reads(self, shard: Shard, members: Sequence[str]) -> None:
         racks = sum(1 << self._racks[member] for member in members if self._racks.get(member, 64) < 64)
@@ -313,6 +321,10 @@ class LogService:
 
     def count(self, name: str, amount: int = 1) -> None:
         self._context.port.slab.count(name, amount)
+
+
+def _far_shards(topology: Topology) -> dict[str, list[Shard]]:
+    return {dc.name: shards_of(dc) for dc in topology.datacenters[1:]}
 
 
 def _has_owner(config: Config, key: bytes) -> bool:

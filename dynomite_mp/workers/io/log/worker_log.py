@@ -1,21 +1,25 @@
 """What every io worker does about the replication log, whether or not it runs one.
 
-The log starts when the datacenter has replicas, which under gossip may be long after the node has started. Only the
+The log starts when the cluster has replicas, which under gossip may be long after the node has started. Only the
 first io worker runs it; the others pass their requests to that one.
 """
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
+from dynomite_mp.cluster.log.shards import has_replicas
 from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.enums import NodeState
-from dynomite_mp.ipc.bulletin import ReplicaRow
+from dynomite_mp.ipc.bulletin import Bulletin
 from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.io.log.far_mesh import FarMesh
 from dynomite_mp.workers.io.log.files import log_directory
 from dynomite_mp.workers.io.log.leaving import forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
+from dynomite_mp.workers.io.log.report import lag_rows
 from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
@@ -34,6 +38,7 @@ class WorkerLog:
         self._on_start = on_start
         self._directory = log_directory(context.data_dir)
         self._service: LogService | None = None
+        self._far: FarMesh | None = None
         self._state = NodeState.NORMAL
         self._is_in_sync = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -45,15 +50,17 @@ class WorkerLog:
 
     def swap(self, path: RequestPath, topology: Topology, links: Sequence[PeerLink]) -> None:
         """To be called when the data path has the route table of that topology."""
-        if self._service is None and self._context.config.has_log and len(topology.local_dc.racks) > 1:
+        if self._service is None and self._context.config.has_log and has_replicas(topology):
             if self._context.index:
                 leave_log_to_first_worker(path)
                 return
             self._service = LogService(self._context, path, topology, self._on_readable)
+            self._far = FarMesh(path, self._context.config, self.on_link)
             self._service.set_state(self._state)
             self._on_start(self._service)
-        if self._service is not None:
-            self._service.swap(topology, links)
+        if self._service is not None and self._far is not None:
+            self._far.swap(topology)
+            self._service.swap(topology, [*links, *self._far.links])
 
     async def start(self) -> None:
         if self._context.index == 0 and self._service is None and self._directory.exists():
@@ -66,6 +73,8 @@ class WorkerLog:
     async def close(self, end_s: float) -> None:
         if self._service is not None:
             await self._service.close(end_s)
+        if self._far is not None:
+            self._far.close()
 
     def tick(self) -> None:
         """To be called while nothing is in flight; otherwise the data path does it."""
@@ -81,6 +90,11 @@ class WorkerLog:
         if self._service is not None:
             self._service.set_state(state)
 
+    def take_order(self, key: str, value: str) -> None:
+        """An order about a single peer."""
+        if self._far is not None:
+            self._far.take_order(key, value)
+
     def force_election(self) -> None:
         if self._service is not None:
             self._service.force_election()
@@ -93,12 +107,12 @@ class WorkerLog:
 
         self._spawn(reload())
 
-    def report(self) -> tuple[ReplicaRow, ...]:
-        """To be called once a second."""
+    def report(self, bulletin: Bulletin) -> Bulletin:
+        """Adds the log's rows. To be called once a second."""
         if self._service is None:
-            return ()
+            return bulletin
         self._replication.log_state(self._is_in_sync)  # that process may have been restarted
-        return self._service.rows()
+        return replace(bulletin, replicas=self._service.rows(), datacenters=lag_rows(self._service.node))
 
     def _on_readable(self, is_readable: bool) -> None:
         if is_readable != self._is_in_sync:

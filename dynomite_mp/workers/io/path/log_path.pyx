@@ -31,8 +31,13 @@ from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport SLOT_PROBE, Request, Slot, request_release
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
+from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
+
 cdef enum:
     DIRECT_RACKS_MOST = 64
+
+# By the levels of cluster.route.
+cdef tuple LOG_LEVELS = (AT_ANY, AT_MAJORITY, AT_MAJORITY, AT_EVERY_DATACENTER)
 
 
 cdef class LogPath:
@@ -149,7 +154,7 @@ cdef class LogPath:
         self.is_due = True
         self.submits[self.shard_of(request.token)](
             asker, p[:n], -1 if request.is_wide else <int64_t>request.token, request.is_write != 0,
-            request.level == LEVEL_ONE, 2 + request.group)
+            LOG_LEVELS[request.level], 2 + request.group)
         if not self.path.in_turn:
             self.path.want_turn()
         return TAKEN
@@ -166,12 +171,11 @@ cdef class LogPath:
 
     # ---- frames
 
-    def send(self, int node, bytes request):
+    def send(self, PeerOutConn conn, bytes request):
         """Best effort: a frame is dropped if the connection is down or over its budget."""
         cdef char[DNODE_HEADER_MOST + EXTENSION_MOST] head
-        cdef PeerOutConn conn = self.owners.peer(node, 0)
         cdef Slot* slot
-        if conn is None or buf_len(&conn.outbuf) > self.owners.peer_bytes:
+        if conn is None or not conn.is_up or buf_len(&conn.outbuf) > self.owners.peer_bytes:
             return
         slot = conn.enqueue_frame(head, DNODE_REQ, b"d", 1, request, len(request))
         if slot == NULL:

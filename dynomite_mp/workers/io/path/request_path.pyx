@@ -295,6 +295,8 @@ cdef class RequestPath(DataPath):
         """Who was cut off lacks what others wrote, from when it reaches the first of them: reads do not wait to be told
         so."""
         cdef bint is_peer = not isinstance(target, DatastoreConn)
+        if is_peer and not (<PeerOutConn>target).same_dc:
+            return 0                                # it carries only frames of the replication log
         cdef bint is_back = is_peer and self.leads.comes_back(<TargetConn>target)
         self.fanout.target_changed(target)
         if is_peer:

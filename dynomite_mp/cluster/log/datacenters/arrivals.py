@@ -1,0 +1,215 @@
+"""How a leader merges the entries of another datacenter, so that all datacenters end with the same values.
+
+Each write is merged by the datastore's rules (Conflicts). Concurrent writes with the same label give the same result
+in any order, and that is the end of it. Any others may leave the datacenters with different values. So the datacenter
+with the latest of those writes is asked for its whole value:
+
+    a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
+    a write builds on a key that is missing here      WANTED as needed, to its sender
+    WANTED arrives                                    PUBLISHED: the whole value, to all datacenters
+    PUBLISHED arrives and has seen all writes here    it replaces the key
+    PUBLISHED has not seen them                       it is ignored, or if it is needed they are repeated on top of it
+    a write arrives that has not seen PUBLISHED       WANTED, to its sender
+
+WANTED and PUBLISHED are writes in the log, so a change of leader loses neither.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, field
+
+from dynomite_mp.cluster.log.datacenters.origins import Sync, place_of
+from dynomite_mp.cluster.log.datacenters.shipper import by_first_key, published
+from dynomite_mp.cluster.log.datacenters.window import KeyWindow, Seen, Window
+from dynomite_mp.cluster.log.local_copy import LocalCopy
+from dynomite_mp.proto.log.datastore import Executed, Job
+from dynomite_mp.proto.log.entries import (
+    EXPECT,
+    FROM_FAR,
+    FROM_FAR_VALUE,
+    MODIFY,
+    OVERWRITE,
+    PUBLISHED,
+    REPLAY,
+    WANTED,
+    Write,
+    pack,
+    unpack,
+)
+
+Merged = tuple[Sequence[Write], bytes, int]
+"""The writes of one operation in this shard's log, what it keeps as its reply, and its source."""
+
+
+@dataclass(slots=True)
+class Arrived:
+    """One entry of another datacenter."""
+
+    origin: int
+    number: int
+    clock: int
+    seen: Seen
+    present: dict[bytes, int]
+    absent: Collection[bytes]
+
+
+@dataclass(slots=True)
+class Arrivals:
+    """The entries of one origin that one transaction merges. `own` is this shard's origin."""
+
+    copy: LocalCopy
+    window: Window
+    own: int
+    now_ms: int
+    is_filling: bool
+    count: Callable[[str], None]
+    to_publish: dict[bytes, tuple[bool, bool]] = field(default_factory=dict)
+    """Whether each key is needed, and whether in its portable form."""
+    _to_want: dict[bytes, tuple[int, bool, bool]] = field(default_factory=dict)
+    """The same, behind the place that is asked."""
+    _expected: dict[bytes, bool | None] = field(default_factory=dict)
+    """Whether each key existed at the sender; None: that says nothing about this datacenter."""
+    _values: dict[bytes, bool] = field(default_factory=dict)
+    """The keys whose whole values were written, and whether only if they were absent."""
+    _sender: Arrived | None = None
+
+    def merge(self, entry: Arrived, writes: Sequence[Write]) -> list[Merged]:
+        self._sender = entry
+        merged: list[Write] = []
+        values: list[Merged] = []
+        for write in (part for whole in writes for part in self.copy.datastore.by_key(whole)):
+            key = write[2][0]
+            if write[0] == PUBLISHED:
+                values += self._take_value(entry, key, *unpack(write[4]))
+            elif write[0] == WANTED:
+                self._take_wish(entry, key, *unpack(write[4]))
+            else:
+                merged += self._merge_write(entry, write)
+        return [(merged, b"", FROM_FAR), *values] if merged else values
+
+    def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
+        self._sender = entry
+        taken: list[Write] = []
+        for key, own in by_first_key(writes).items():
+            window = self.window.keys.get(key)
+            if window is not None and (any(window.unseen(entry.origin, entry.seen)) or self._has_later(entry, window)):
+                if sync is not Sync.ADDS:
+                    self._want(entry, key, place_of(entry.origin), is_needed=True)
+            else:
+                taken += own if sync is Sync.REPLACES else self.copy.datastore.if_absent(own)
+                self._values[key], self._expected[key] = sync is not Sync.REPLACES, None
+        return [(taken, pack(entry.seen), FROM_FAR_VALUE)] if taken else []
+
+    # ---- writes of clients
+
+    def _merge_write(self, entry: Arrived, write: Write) -> list[Write]:
+        kind, key, new = write[0], write[2][0], self.copy.datastore.conflicts
+        window = self.window.keys.get(key)
+        value = window.value if window is not None else None
+        if window is not None and window.contains.get(entry.origin, 0) >= entry.number:
+            return []  # a third datacenter's value had it already
+        deadline = write[5] if kind == EXPECT else entry.present.get(key, 0)
+        deadline = deadline if 0 < deadline <= self.now_ms else 0
+        rival, is_concurrent = None, False
+        if window is None:
+            conflicts = new()
+        else:
+            label = "" if kind == EXPECT else new().label(write)
+            concurrent = window.concurrent(entry.origin, entry.seen, label, new)
+            conflicts, is_concurrent = concurrent.conflicts, bool(concurrent.latest)
+            rivals = (one for other, one in concurrent.latest.items() if other != label or not label)
+            rival = None if kind == EXPECT else max(rivals, default=None)
+        merged = None if kind == REPLAY else conflicts.merge(entry.clock, write, deadline, self.now_ms)
+        if merged is None and len(write[2]) > 1 and write[3] and not any(map(self.window.keys.get, write[2])):
+            merged = [write]
+        for one in write[2]:
+            is_known = not is_concurrent and merged is not None and (one in entry.present or one in entry.absent)
+            self._expected.setdefault(one, one in entry.present if is_known else None)
+            if merged is None and (rival is None or len(write[2]) > 1):
+                self._want(entry, one, place_of(entry.origin), is_needed=True)
+        if value is not None and value.origin == self.own and value.number > entry.seen.get(self.own, 0):
+            self._want(entry, key, place_of(entry.origin), is_needed=False)
+        elif rival is not None and (latest := max(rival, (entry.clock, entry.origin))[1]) != self.own:
+            self._want(entry, key, place_of(latest), is_needed=False)
+        return merged or []
+
+    # ---- whole values
+
+    def _want(self, entry: Arrived, key: bytes, place: int, *, is_needed: bool, is_portable: bool = False) -> None:
+        window = self.window.keys.get(key)
+        number, was_needed = window.wanted if window is not None else (0, False)
+        is_asked = number > entry.seen.get(self.own, 0) and was_needed >= is_needed and place == place_of(entry.origin)
+        if is_portable or not is_asked:
+            _, needed, portable = self._to_want.get(key, (0, False, False))
+            self._to_want[key] = place, needed or is_needed, portable or is_portable
+
+    def _take_wish(self, entry: Arrived, key: bytes, place: int, is_needed: bool, is_portable: bool) -> None:
+        window = self.window.keys.get(key)
+        lacks = window is not None and window.wanted[1] and window.wanted[0] > entry.seen.get(self.own, 0)
+        if place != place_of(self.own):
+            return
+        if self.is_filling:  # its value may be only a part
+            self._want(entry, key, place_of(entry.origin), is_needed=True)
+        elif is_needed or not (lacks or self._to_want.get(key, (0, False))[1]):
+            needed, portable = self.to_publish.get(key, (False, False))
+            self.to_publish[key] = needed or is_needed, portable or is_portable
+
+    def _has_later(self, entry: Arrived, window: KeyWindow) -> bool:
+        """Of two concurrent whole values, the later one wins."""
+        value = window.value
+        if value is None or value.origin == entry.origin:
+            return False
+        return value.number > entry.seen.get(value.origin, 0) and value.clock > entry.clock
+
+    def _take_value(
+        self, entry: Arrived, key: bytes, is_needed: bool, writes: Sequence[Write], contains: Seen
+    ) -> list[Merged]:
+        window = self.window.keys.get(key) or KeyWindow()
+        seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
+        unseen = [item.write for item in window.unseen(entry.origin, seen)]
+        if self._has_later(entry, window) or (unseen and not is_needed):
+            return []
+        if any(write[0] == OVERWRITE for write in unseen):
+            return []
+        self._values[key], self._expected[key] = False, None
+        new = self.copy.datastore.conflicts
+        again = (one for write in unseen for one in new().merge(0, write, 0, self.now_ms) or ())
+        value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
+        return [([*value, *((REPLAY, *write[1:]) for write in again)], pack(seen), FROM_FAR_VALUE)]
+
+    # ---- after the transaction
+
+    def finish(self, executed: Executed, failed: Sequence[bytes]) -> Job[list[Write]]:
+        """Returns the writes that tell the other datacenters which whole values are wanted, and those that were."""
+        datastore, entry = self.copy.datastore, self._sender
+        assert entry is not None
+        sender, absent = place_of(entry.origin), set(executed.absent)
+        for key, has_existed in self._expected.items():
+            if has_existed and key in absent:
+                self._want(entry, key, sender, is_needed=True)
+            elif has_existed is False and key in executed.present and not self.is_filling:
+                self.to_publish.setdefault(key, (True, False))
+        kept = yield from datastore.values([key for key in failed if self._values.get(key)], False, self.now_ms)
+        existing = {write[2][0] for write in datastore.if_absent(kept)}
+        for key in failed:
+            if key not in existing and not self._is_refused_again(key):
+                self._want(entry, key, sender, is_needed=True, is_portable=key in self._values)
+        writes: list[Write] = []
+        for is_portable in (False, True):
+            keys = [key for key, (_, portable) in self.to_publish.items() if portable is is_portable]
+            values = by_first_key((yield from datastore.values(keys, is_portable, self.now_ms)))
+            for key, own in values.items():
+                contains = (self.window.keys.get(key) or KeyWindow()).contains
+                writes.append(published(key, own, self.to_publish[key][0], contains))
+        for key, wish in self._to_want.items():
+            self.count("log_merge_conflicts")
+            writes.append((WANTED, 0, (key,), b"", pack(wish), 0))
+        return writes
+
+    def _is_refused_again(self, key: bytes) -> bool:
+        """The datastore refuses the value in its portable form too, so asking again would never end."""
+        window = self.window.keys.get(key)
+        wishes = [item.write for item in window.items if item.write[0] == WANTED] if window is not None else []
+        if key in self._values and wishes and unpack(wishes[-1][4])[2]:
+            self.count("log_incomplete_merges")
+            return True
+        return False

@@ -1,0 +1,177 @@
+"""The recent writes of a shard's log that another datacenter may not have seen, by key.
+
+Each entry that arrives says how far its shard had merged every log. A write in the window that lies beyond that is
+concurrent with the entry. The window is read from the log, so any new leader has it.
+"""
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final, NamedTuple
+
+from dynomite_mp.cluster.log.datacenters.origins import number_of
+from dynomite_mp.cluster.log.local_copy import LocalCopy
+from dynomite_mp.proto.log.datastore import Conflicts, Job
+from dynomite_mp.proto.log.entries import (
+    CANCELLED,
+    EXPECT,
+    FROM_FAR,
+    FROM_FAR_VALUE,
+    PUBLISHED,
+    REPLAY,
+    RESTATE,
+    WANTED,
+    Entry,
+    Write,
+    unpack,
+)
+
+Seen = Mapping[int, int]
+"""The highest merged number of each origin."""
+
+WRITES_READ_PER_USE: Final = 64
+
+
+class Item(NamedTuple):
+    origin: int
+    number: int
+    clock: int
+    write: Write
+    label: str | None
+    """See Conflicts.label. None: it is no write of a client."""
+
+    def is_unseen(self, origin: int, seen: Seen) -> bool:
+        return self.origin != origin and self.number > seen.get(self.origin, 0)
+
+
+class Value(NamedTuple):
+    """A whole value that this shard has sent or taken."""
+
+    origin: int
+    number: int
+    clock: int
+
+
+@dataclass(slots=True)
+class Concurrent:
+    """What the merge rules know of the writes that are concurrent with one origin's entries."""
+
+    seen: Seen | None
+    conflicts: Conflicts
+    latest: dict[str, tuple[int, int]] = field(default_factory=dict)
+    """By label: the clock and the origin of the latest one."""
+    read: int = 0
+    uses: int = 0
+
+
+@dataclass(slots=True)
+class KeyWindow:
+    items: deque[Item] = field(default_factory=deque)
+    labels: Counter[str] = field(default_factory=Counter)
+    by_origin: dict[int, Concurrent] = field(default_factory=dict)
+    value: Value | None = None
+    contains: Seen = field(default_factory=dict)
+    """What the last value that was taken had seen. That can be more of a third datacenter than has arrived here."""
+    wanted: tuple[int, bool] = (0, False)
+    """The number of the entry that last asked for the whole value, and whether this shard lacked the key."""
+
+    def note_value(self, value: Value) -> None:
+        """The answer to an earlier wish may lose to this value, so that wish no longer counts."""
+        self.value, self.wanted = value, (0, False)
+
+    def concurrent(self, origin: int, seen: Seen, label: str, new: Callable[[], Conflicts]) -> Concurrent:
+        """A write that the origin has seen is older than its entry, so counting it as concurrent costs at most a
+        whole value. That is used to keep the work for a hot key linear."""
+        wanted = None if label and self.labels.keys() <= {label} else seen
+        found = self.by_origin.get(origin)
+        if found is None or (found.seen != wanted and (found.uses + 1) * WRITES_READ_PER_USE > len(self.items)):
+            found = self.by_origin[origin] = Concurrent(wanted, new())
+        for item in reversed(list(islice(reversed(self.items), len(self.items) - found.read))):
+            if item.write[0] == CANCELLED:
+                found.conflicts.note(item.clock, item.write, item.origin == origin)
+            elif item.label is not None and item.is_unseen(origin, found.seen or {}):
+                found.conflicts.note(item.clock, item.write, False)
+                found.latest[item.label] = max((item.clock, item.origin), found.latest.get(item.label, (0, 0)))
+        found.read, found.uses = len(self.items), found.uses + 1
+        return found
+
+    def unseen(self, origin: int, seen: Seen) -> Iterator[Item]:
+        return (item for item in self.items if item.label is not None and item.is_unseen(origin, seen))
+
+
+class Window:
+    """`has_third`: there are more than two datacenters, so merged writes can be concurrent with later ones too."""
+
+    def __init__(self, copy: LocalCopy, has_third: bool) -> None:
+        self._copy = copy
+        self._has_third = has_third
+        self._label = copy.datastore.conflicts().label
+        self.keys: dict[bytes, KeyWindow] = {}
+        self._order: deque[tuple[int, int, int, bytes]] = deque()  # sequence number, origin, number and key of each
+        self._since = self._until = copy.log.last  # the entries behind `_since` up to `_until` have been read
+
+    @property
+    def first(self) -> int | None:
+        """The oldest entry that it holds."""
+        return self._order[0][0] if self._order else None
+
+    def read(self, origin: int, since: int) -> Job[None]:
+        """Afterwards it has every entry behind `since`. `origin` is this shard's."""
+        if since < self._since or since > self._until:
+            self.keys, self._order, self._since, self._until = {}, deque(), since, since
+        for at, page in enumerate(self._copy.log.pages(self._until)):
+            if at:
+                yield from self._copy.datastore.pause()
+            for entry in page:
+                self.note(origin, entry)
+        self._until = self._copy.log.last
+
+    def note(self, own: int, entry: Entry) -> None:
+        number = number_of(self._copy.log, entry.seq)
+        for origin, far_number, clock, reply, writes, source in entry.operations:
+            for write in writes:
+                for key in write[2]:
+                    if source not in (FROM_FAR, FROM_FAR_VALUE):
+                        self._note_own(entry, key, Item(own, number, entry.clock, write, self._label_of(write)))
+                    elif source == FROM_FAR_VALUE and self._has_third and write[0] != REPLAY:
+                        window = self._add(entry.seq, key, Item(origin, far_number, clock, write, None))
+                        window.note_value(Value(origin, far_number, clock))
+                        window.contains = unpack(reply or b"")
+                    elif source == FROM_FAR and (self._has_third or write[0] == CANCELLED):
+                        self._add(entry.seq, key, Item(origin, far_number, clock, write, self._label_of(write)))
+        self._until = entry.seq
+
+    def _label_of(self, write: Write) -> str | None:
+        return None if write[0] in (EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED) else self._label(write)
+
+    def _note_own(self, entry: Entry, key: bytes, item: Item) -> None:
+        kind = item.write[0]
+        window = self._add(entry.seq, key, item._replace(label="") if kind == REPLAY else item)
+        if kind in (PUBLISHED, RESTATE):
+            window.note_value(Value(item.origin, item.number, item.clock))
+        elif kind == WANTED:
+            window.wanted = item.number, unpack(item.write[4])[1]
+
+    def _add(self, seq: int, key: bytes, item: Item) -> KeyWindow:
+        window = self.keys.get(key) or self.keys.setdefault(key, KeyWindow())
+        window.items.append(item)
+        if item.label is not None:
+            window.labels[item.label] += 1
+        self._order.append((seq, item.origin, item.number, key))
+        return window
+
+    def forget(self, is_seen: Callable[[int, int], bool]) -> None:
+        """Drops the oldest writes for as long as every other datacenter has seen that number of that origin."""
+        order, known = self._order, (0, 0)
+        while order and (order[0][1:3] == known or is_seen(*order[0][1:3])):
+            _, origin, number, key = order.popleft()
+            known, window = (origin, number), self.keys[key]
+            label = window.items.popleft().label
+            window.by_origin.clear()
+            if label is not None:
+                window.labels[label] -= 1
+                if not window.labels[label]:
+                    del window.labels[label]
+            if not window.items:
+                del self.keys[key]

@@ -1,0 +1,86 @@
+"""The replication log between two datacenters with different tokens, on real processes."""
+
+import contextlib
+
+import pytest
+
+from tests.kit.cluster import is_normal, rest, running_cluster
+from tests.kit.nodes import wait_for
+
+LAYOUT = {"dc1": {"r1": "o", "r2": "o", "r3": "o"}, "dc2": {"r1": "oo"}}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster(LAYOUT, replication="log") as running:
+        yield running
+
+
+def lag_rows(node):
+    return [row for row in node.status()["datacenters"] if not row["is_local"]]
+
+
+@contextlib.contextmanager
+def partitioned(cluster):
+    def order(verb):
+        for node in cluster.nodes:
+            for other in cluster.nodes:
+                if other.conf["datacenter"] != node.conf["datacenter"]:
+                    assert "OK" in rest(node, f"/peer/{verb}/{other.host}")
+
+    order("down")
+    wait_for(lambda: not any(row["nodes_connected"] for node in cluster.nodes for row in lag_rows(node)), 10)
+    try:
+        yield
+    finally:
+        order("up")
+
+
+def test_writes_of_every_type_reach_the_other_datacenter(cluster):
+    for number, node in enumerate(cluster.nodes):
+        with node.connect() as client:
+            for words in (
+                ("SET", f"s{number}", "v", "EX", 600), ("INCR", f"n{number}"),
+                ("MSET", f"a{number}", 1, f"b{number}", 2),
+                ("RPUSH", f"l{number}", 1, 2, 3), ("LPOP", f"l{number}"), ("SADD", f"t{number}", 1, 2, 3),
+                ("SPOP", f"t{number}"), ("ZADD", f"z{number}", 1, "m"), ("XADD", f"x{number}", "*", "f", "v"),
+                ("HSET", f"h{number}", "f", "v"), ("EXPIRE", f"h{number}", 600), ("DEL", f"a{number}"),
+                ("EVAL", "return redis.call('INCRBY', KEYS[1], 5)", 1, f"n{number}"),
+                ("SELECT", 3), ("SET", f"k{number}", "v"), ("RENAME", f"k{number}", f"r{number}"),
+            ):  # fmt: skip
+                assert not isinstance(client.call(*words), Exception), words
+    wait_for(lambda: all(node.call("GET", f"n{at}") == b"6" for at in range(5) for node in cluster.nodes), 10)
+    cluster.wait_equal()
+    cluster.wait_equal(database=3)
+
+
+def test_both_sides_of_a_partition_are_merged_and_the_lag_is_shown(cluster):
+    near, far = cluster.nodes[0], cluster.nodes[-1]
+    near.call("RPUSH", "jobs", "a", "b")
+    wait_for(lambda: far.call("LLEN", "jobs") == 2, 10, "the jobs")
+    with partitioned(cluster):
+        for node, name in ((near, "near"), (far, "far")):
+            assert (node.call("INCR", "count"), node.call("LPOP", "jobs")) == (1, b"a")
+            node.call("RPUSH", "jobs", name)
+            node.call("SET", "last", name)
+            node.call("ZADD", "scores", len(name), "both", 1, name)
+            node.call("APPEND", "text", name)
+        wait_for(lambda: any(row["waiting"] for node in cluster.nodes[:3] for row in lag_rows(node)), 10, "a lag")
+    wait_for(lambda: near.call("GET", "count") == far.call("GET", "count") == b"2", 20, "both increments")
+    cluster.wait_equal()
+    assert sorted(near.call("LRANGE", "jobs", 0, -1)) == [b"b", b"far", b"near"]
+    assert (near.call("GET", "last"), near.call("GET", "text")) == (b"far", b"far")
+    assert (near.call("ZCARD", "scores"), near.call("ZSCORE", "scores", "both")) == (3, b"3")
+
+
+def test_the_other_datacenter_stands_in_for_a_node_and_fills_it_when_it_returns_empty(cluster):
+    asked, absent = cluster.nodes[-2:]
+    key = cluster.key_of(absent, "absent")
+    assert asked.call("INCR", key) == 1
+    wait_for(lambda: cluster.nodes[0].call("GET", key) == b"1", 10, "the first increment")
+    absent.stop()
+    assert (asked.call("INCR", key), asked.call("GET", key)) == (2, b"2")
+    absent.start()
+    wait_for(lambda: is_normal(absent), 30, "the node to be filled")
+    assert asked.call("INCR", key) == 3
+    cluster.wait_equal()

@@ -1,0 +1,180 @@
+"""The replication log between datacenters that are 80 ms apart, in the simulator."""
+
+import pytest
+
+from dynomite_mp.cluster.log.datacenters import shipper
+from dynomite_mp.cluster.log.ports import Limits
+from tests.kit.operations import Error
+from tests.sim.log.datacenters import FarPlan, FarRun, datacenter_of, far_differences, settle_all
+from tests.sim.log.runs import FAULTS, ask, partition, started
+from tests.sim.log.world import UNIX_START_US, World
+
+PLANS = {
+    "two of three racks": FarPlan(((3, 1), (3, 1)), rounds=2, think_ms=150),
+    "different tokens": FarPlan(((1, 2), (1, 3)), level="DC_ONE", rounds=2, think_ms=150),
+    "three": FarPlan(((1, 1), (1, 1), (1, 1))),
+}
+
+
+def datacenters(count=2, racks=1, limits=None):
+    world = started(0, racks, 1, limits, far=[(racks, 1)] * (count - 1))
+    settle_all(world)
+    return world, *(next(one for one in world.machines.values() if one.datacenter == dc) for dc in world._maps)
+
+
+def cut_off(world, machine):
+    return partition(world, datacenter_of(world, machine))
+
+
+def settled(world):
+    settle_all(world)
+    assert far_differences(world) == []
+
+
+@pytest.mark.parametrize("name", PLANS)
+def test_random_writes_and_faults_leave_all_datacenters_equal(name):
+    run = FarRun(PLANS[name], 1).go()
+    assert len(run.history) > 50
+    assert run.problems == [], run.events
+
+
+@pytest.mark.parametrize(
+    ("before", "earlier", "later", "read", "expected"),
+    [
+        ([], ["SET k a"], ["SET k b"], "GET k", b"b"),
+        (["SET k a"], ["SET k b"], ["DEL k"], "GET k", None),
+        (["SET k 10"], ["INCR k", "INCR k"], ["INCRBY k 5"], "GET k", b"17"),
+        (["SET k 10"], ["SET k 100"], ["INCR k"], "GET k", b"101"),
+        (["SET k 10"], ["INCR k"], ["SET k 100"], "GET k", b"100"),
+        ([], ["SET k 0 NX", "INCRBY k 5"], ["SET k 0 NX", "INCR k"], "GET k", b"6"),
+        ([], ["HSET k f a g a"], ["HSET k f b"], "HGETALL k", [b"f", b"b", b"g", b"a"]),
+        (["RPUSH k 1 2 3"], ["LPOP k"], ["LPOP k"], "LRANGE k 0 -1", [b"2", b"3"]),
+        (["RPUSH k 1"], ["RPUSH k a"], ["RPUSH k b"], "LLEN k", 3),
+        (["SET k x"], ["APPEND k a"], ["APPEND k b"], "GET k", b"xb"),
+        ([], ["RPUSH k a"], ["HSET k f b"], "HGETALL k", [b"f", b"b"]),
+        (["SET k v PX 60000"], ["PEXPIRE k 500000"], ["PERSIST k"], "PTTL k", -1),
+        (["HSET k f a", "PEXPIRE k 2000"], [], ["PEXPIRE k 600000"], "HGETALL k", [b"f", b"a"]),
+        (["SET k 1 PX 2000"], ["INCR k"], [], "GET k", None),
+    ],
+)
+def test_writes_on_both_sides_of_a_partition_are_merged_by_the_rules(before, earlier, later, read, expected):
+    for flipped in (False, True):
+        world, *sides = datacenters()
+        first, second = reversed(sides) if flipped else sides
+        for command in before:
+            ask(first, *command.split())
+        world.run(0.3)
+        heal = cut_off(world, first)
+        for machine, commands in ((first, earlier), (second, later)):
+            for command in commands:
+                assert not isinstance(ask(machine, *command.split()), Error)
+            world.run(0.1)
+        world.run(3)
+        heal()
+        settled(world)
+        assert [ask(machine, *read.split()) for machine in sides] == [expected, expected]
+
+
+def test_writes_that_commute_send_no_whole_value():
+    world, one, other = datacenters()
+    for number in range(20):
+        for machine in (one, other):
+            ask(machine, "INCR", "n")
+            ask(machine, "HSET", "h", number % 3, machine.datacenter)
+            ask(machine, "SET", "s", machine.datacenter)
+    settled(world)
+    assert (ask(one, "GET", "n"), world.counts["log_merge_conflicts"]) == (b"40", 0)
+
+
+def test_a_write_for_every_datacenter_is_there_when_it_is_acknowledged():
+    world, one, other = datacenters(racks=3)
+    assert ask(one, "INCR", "n", level="DC_EACH_SAFE_QUORUM") == 1
+    holders = [machine for machine in world.machines.values() if machine.store.keys.get(b"n") == b"1"]
+    assert sum(machine.datacenter == other.datacenter for machine in holders) >= 2
+    heal = cut_off(world, one)
+    world.run(3)
+    assert "nothing was executed" in ask(one, "INCR", "n", level="DC_EACH_SAFE_QUORUM").text
+    assert ask(one, "INCR", "n", level="DC_QUORUM") == 2
+    heal()
+    settled(world)
+
+
+def test_a_local_write_does_not_wait_for_another_datacenter():
+    world, one, _ = datacenters(racks=3)
+    before_us = world.now_us
+    assert ask(one, "INCR", "n", level="DC_QUORUM") == 1
+    assert world.now_us - before_us < world.delay_us
+
+
+def test_another_datacenter_stands_in_for_the_absent_node_of_a_single_rack():
+    world = started(0, 1, 2, far=[(1, 1)])
+    asked, absent, _ = world.machines.values()
+    key = next(key for key in map(str, range(99)) if world.shard_index(key.encode()) == 1)
+    assert absent.member in world.shards[1].members
+    assert ask(asked, "INCR", key) == 1
+    settled(world)
+    restart = FAULTS["kill"](world, absent)
+    world.run(0.1)
+    assert (ask(asked, "INCR", key), ask(asked, "GET", key)) == (2, b"2")
+    restart()
+    settled(world)
+    assert ask(asked, "GET", key) == b"2"
+
+
+@pytest.mark.parametrize("fault", ["store_empty", "new_machine"])
+def test_a_single_rack_that_has_lost_its_data_is_filled_and_serves_no_miss(fault):
+    world, one, other = datacenters()
+    for number in range(200):
+        ask((one, other)[number % 2], "INCR", f"k{number}")
+    settled(world)
+    FAULTS[fault](world, one)()
+    assert [ask(one, "INCR", f"k{number}") for number in range(0, 200, 25)] == [2] * 8
+    settled(world)
+    assert [ask(one, "GET", key) for key in ("k0", "k1", "k199")] == [b"2", b"1", b"1"]
+
+
+def test_datacenters_that_have_keys_when_they_first_meet_keep_all_of_them():
+    world = World(0, 1, far=[(1, 1)])
+    for machine in world.machines.values():
+        for number in range(50):
+            machine.store.execute([b"SET", f"{machine.datacenter}:{number}".encode(), b"v"], UNIX_START_US // 1000)
+    world.start()
+    settled(world)
+    assert {len(contents) for shard in world.shards for contents in world.contents(shard).values()} == {100}
+
+
+def test_a_log_that_overflows_sends_whole_keys_and_reports_it():
+    world, one, other = datacenters(limits=Limits(log_bytes=2000, recent_bytes=500))
+    ask(one, "SET", "k0", "old")
+    settled(world)
+    heal = cut_off(world, one)
+    for number in range(100):
+        ask(one, "SET", f"k{number}", "new")
+    ask(other, "SET", "other", "kept")
+    world.run(3)
+    heal()
+    settled(world)
+    assert [ask(other, "GET", key) for key in ("k0", "k99", "other")] == [b"new", b"new", b"kept"]
+    assert world.counts["log_incomplete_merges"]
+
+
+def test_the_log_is_trimmed_although_only_one_datacenter_writes(monkeypatch):
+    monkeypatch.setattr(shipper, "QUIET_ENTRIES", 20)
+    world, one, other = datacenters(limits=Limits(recent_bytes=500))
+    for _ in range(100):
+        ask(one, "INCR", "n")
+    settled(world)
+    world.run(2)
+    logs = [replica.copy.log for machine in (one, other) for replica in machine.node.replicas.values()]
+    assert [log.last - log.first < 40 for log in logs] == [True, True]
+    assert world.counts["log_incomplete_merges"] == 0
+
+
+def test_a_third_datacenter_relays_between_two_that_cannot_reach_each_other():
+    world, one, _, three = datacenters(3)
+    partition(world, [one.member], [three.member])
+    world.run(3)
+    ask(one, "INCR", "n")
+    ask(three, "INCR", "n")
+    settled(world)
+    assert ask(three, "GET", "n") == b"2"
