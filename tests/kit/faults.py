@@ -11,6 +11,7 @@ its own address and clients use another one, so clients still reach every node. 
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import functools
 import itertools
@@ -18,6 +19,7 @@ import os
 import random
 import shutil
 import signal
+import socket
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -345,6 +347,25 @@ def refuse_writes(
     return Strike(text, functools.partial(tell, end))
 
 
+@functools.cache
+def _reserved_socket() -> socket.socket:
+    reserved = socket.socket()
+    atexit.register(reserved.close)
+    reserved.bind(("127.0.0.1", 0))
+    return reserved
+
+
+def replica_of_nothing() -> Words:
+    """Returns a REPLICAOF that makes a datastore read-only and leaves its keys. This process holds the port and does
+    not listen, so the datastore cannot reach a server that it would sync from."""
+    return ("REPLICAOF", *_reserved_socket().getsockname())
+
+
+def make_read_only(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    end = ("REPLICAOF", "NO", "ONE")
+    return refuse_writes(stage, victim, rng, text="datastore is read-only", begin=replica_of_nothing(), end=end)
+
+
 def upgrade(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     """A restart in order, with the next newer datastore if there is one."""
     strike = terminate_node(stage, victim, rng)
@@ -433,12 +454,7 @@ FAULTS: dict[str, Fault] = {
     "clock-jump": jump_clock,
     "fill-disks": fill_disks,
     "full": functools.partial(refuse_writes, text="datastore is full", begin=(*MAXMEMORY, 1), end=(*MAXMEMORY, 0)),
-    "read-only": functools.partial(
-        refuse_writes,
-        text="datastore is read-only",
-        begin=("REPLICAOF", "127.0.0.1", 1),
-        end=("REPLICAOF", "NO", "ONE"),
-    ),
+    "read-only": make_read_only,
     "upgrade": upgrade,
 }
 PARTITIONS = frozenset(name for name in FAULTS if name.startswith("partition"))

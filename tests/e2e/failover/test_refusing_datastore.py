@@ -14,6 +14,7 @@ from dynomite_mp.proto.dnode.frames import ExtensionFields, pack_extension
 from dynomite_mp.proto.dnode.header import EXTENSION_LEAD
 from tests.kit.calls import address_of, with_calls
 from tests.kit.cluster import Cluster, lead_first, many, running_cluster
+from tests.kit.faults import replica_of_nothing
 from tests.kit.nodes import Node, Resp, wait_for
 
 KEYS = 50
@@ -21,7 +22,7 @@ COUNT = "return redis.call('incr', KEYS[1])"
 REFUSALS = {
     "OOM": (("CONFIG", "SET", "maxmemory", 1), ("CONFIG", "SET", "maxmemory", 0)),
     "NOREPLICAS": (("CONFIG", "SET", "min-replicas-to-write", 3), ("CONFIG", "SET", "min-replicas-to-write", 0)),
-    "READONLY": (("REPLICAOF", "127.0.0.1", 1), ("REPLICAOF", "NO", "ONE")),
+    "READONLY": (replica_of_nothing(), ("REPLICAOF", "NO", "ONE")),
 }
 
 
