@@ -13,6 +13,8 @@ from dynomite_mp.proto.redis.requests import request
 
 ACK_S: Final = 0.2
 RECONNECT_S: Final = 1.0
+VALKEY_VERSION: Final = "9.0.0"
+"""The newest RDB format that we read. Without it, Valkey sends an older one, and fails at an expiring hash field."""
 TEMPORARY: Final = (b"-LOADING", b"-NOMASTERLINK", b"-BUSY", b"-ERR BGSAVE failed")
 
 
@@ -49,7 +51,8 @@ class Replica:
 
     def _psync(self, options: list[tuple[str, str, int]]) -> list[bytes]:
         # With `eof` the server writes no file. Older servers refuse options that they lack, which does no harm.
-        self.connection.pipeline([("REPLCONF", "capa", "eof", "capa", "psync2"), *options])
+        capabilities = "REPLCONF", "capa", "eof", "capa", "psync2"
+        self.connection.pipeline([capabilities, ("REPLCONF", "version", VALKEY_VERSION), *options])
         self.connection.send(request("PSYNC", self.replication_id, self.offset + 1))
         line = self._line()
         if line.startswith(b"-"):

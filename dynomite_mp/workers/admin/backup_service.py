@@ -15,7 +15,8 @@ from typing import Any
 
 from dynomite_mp.cluster.topology import Node
 from dynomite_mp.cluster.view import ClusterView
-from dynomite_mp.config.values import Address
+from dynomite_mp.config.reading import Config
+from dynomite_mp.config.values import Address, ClientAuth
 from dynomite_mp.enums import ClusterMode, DataStore
 from dynomite_mp.figures.health import node_state
 from dynomite_mp.figures.node import NodeFigures
@@ -80,6 +81,14 @@ class _Relay(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._is_writable.set()
+
+
+def has_open_client_port(config: Config) -> bool:
+    """Return whether a local process can connect as a client without a certificate or file permissions."""
+    listeners = [config.listen] if config.has_plain_listener else []
+    if config.tls_listen and config.tls_client_auth is not ClientAuth.REQUIRED:
+        listeners.append(config.tls_listen)
+    return any(address.path is None for address in listeners)
 
 
 def _id_of(node: Node) -> str:

@@ -138,13 +138,19 @@ def login_of(headers: Mapping[str, str]) -> tuple[bytes, bytes]:
 
 
 def refusal_of(
-    route: Route, local: bool, headers: Mapping[str, str], admin_token: str | None, users: Callable[[], Users]
+    route: Route,
+    local: bool,
+    headers: Mapping[str, str],
+    admin_token: str | None,
+    users: Callable[[], Users],
+    has_open_client_port: bool = False,
 ) -> Answer | None:
     """Who may change anything may read, too; others go by the users of the clients' port."""
     why = refusal_of_mutation(local, headers, admin_token)
     if route.is_for_backups:  # being on this machine gives no access to the keys
         has_token = refusal_of_mutation(False, headers, admin_token) is None
-        if has_token or (not is_foreign_page(headers) and may_back_up(users(), *login_of(headers), is_local=not why)):
+        is_client = not why and has_open_client_port  # the caller could read the keys at that port too
+        if has_token or (not is_foreign_page(headers) and may_back_up(users(), *login_of(headers), is_local=is_client)):
             return None
         sentence = "send the admin_token, or name and password of a user who may run PSYNC and read all keys\n"
         return Answer.text(sentence, HTTPStatus.FORBIDDEN)
@@ -217,8 +223,10 @@ class HttpServer:
         limit: int,
         life_s: float,
         users: Callable[[], Users] = unguarded,
+        has_open_client_port: bool = False,
     ) -> None:
         self._users = users
+        self._has_open_client_port = has_open_client_port
         self._service = service
         self._admin_token = admin_token
         self._answered = answered
@@ -261,7 +269,8 @@ class HttpServer:
             return found
         route, words = found
         try:
-            if refusal := refusal_of(route, is_local(transport), headers_of(request), self._admin_token, self._users):
+            access = self._admin_token, self._users, self._has_open_client_port
+            if refusal := refusal_of(route, is_local(transport), headers_of(request), *access):
                 return refusal
             if route.is_audited:
                 caller = transport.get_extra_info("peername") or ("this host",)

@@ -22,7 +22,7 @@ from dynomite_mp.ipc.proxies import SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.node import user_file
 from dynomite_mp.workers.admin import http_server as admin_http
-from dynomite_mp.workers.admin.backup_service import BackupService
+from dynomite_mp.workers.admin.backup_service import BackupService, has_open_client_port
 from dynomite_mp.workers.admin.http_server import HttpServer
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource
@@ -98,6 +98,7 @@ class AdminWorker(Worker):
             admin_http.MAX_CONNECTIONS,
             admin_http.CONNECTION_LIFE_S,
             lambda: user_file.in_force(self.config),
+            has_open_client_port(self.config),
         )
         loop = asyncio.get_running_loop()
         for sock in self.context.sockets:

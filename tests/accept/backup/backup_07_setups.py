@@ -19,7 +19,7 @@ from tests.kit import tls
 from tests.kit.certificates import Authority
 from tests.kit.cluster import running_cluster
 from tests.kit.load.disk_store import Engines, lacks
-from tests.kit.nodes import STATS_PORT, wait_for
+from tests.kit.nodes import CLIENT_PORT, STATS_PORT, AddressBlock, Nodes, wait_for
 from tests.kit.one_node import Findings
 from tests.kit.transfers import Command, Writer, at, fails, succeeds, tool, url_of, use_server
 
@@ -79,6 +79,18 @@ def tls_on_every_port(directory: Path) -> None:
             url = f"rediss://{source.host}:{tls.STORE_PORT}"
             result = succeeds("import", url, "--until-idle", 0, "--replace", "--verify", *certificates, *access)
             assert result["compared"] == 1
+
+
+def clients_with_certificates(directory: Path) -> None:
+    ca = Authority(directory)
+    with AddressBlock.acquire() as block, contextlib.ExitStack() as stack:
+        stack.callback((nodes := Nodes(block, directory)).destroy)
+        node = nodes.make(tls_client_auth="required", admin_token="a token")
+        node.conf |= tls.issue(node, ca) | {"tls_listen": node.conf.pop("listen")}
+        node.start()
+        assert "403" in fails("backup", "create", directory / "b", *at(node))
+        with tls.client_of(node, ca, ca.issue("client"), CLIENT_PORT) as link:
+            round_trip(directory, link, "--conf", node.conf_path)
 
 
 def users_and_the_admin_token(directory: Path) -> None:
@@ -189,7 +201,7 @@ def following(binary: str, directory: Path) -> None:
         expected = content(link)
         assert not kit.differences(expected, content(stack.enter_context(node.connect(60))))
         if managed.identify(binary).version >= (8,):
-            assert "not written" in fails("export", directory / "dump.rdb", *at(node))
+            assert "not written" in (error := fails("export", directory / "dump.rdb", *at(node))), error
         succeeds("export", directory / "dump.rdb", "--native", *at(node))
         with kit.server(binary, "--dir", str(directory)) as store, kit.connect(store) as loaded:
             assert not kit.differences(expected, content(loaded))
@@ -198,8 +210,8 @@ def following(binary: str, directory: Path) -> None:
 def main(argv: Sequence[str]) -> int:
     findings = Findings()
     simple = (
-        tls_on_every_port, users_and_the_admin_token, two_datacenters, slots_and_hash_tags, the_replication_log,
-        nodes_that_fail,
+        tls_on_every_port, clients_with_certificates, users_and_the_admin_token, two_datacenters, slots_and_hash_tags,
+        the_replication_log, nodes_that_fail,
     )  # fmt: skip
     checks = {check.__name__.replace("_", " "): check for check in simple}
     checks |= {f"following {managed.identify(binary).label}": partial(following, binary) for binary in kit.servers()}

@@ -5,7 +5,11 @@ import random
 import pytest
 
 from dynomite_mp.backup import values
+from dynomite_mp.backup.connection import Connection
 from dynomite_mp.backup.rdb_file import RdbWriter, read_batches
+from dynomite_mp.backup.replica import Replica
+from dynomite_mp.config.values import Address
+from dynomite_mp.node.connections import Destination
 from dynomite_mp.proto.redis.plain_values import plain_value
 from dynomite_mp.proto.redis.snapshot import RdbReader
 from dynomite_mp.store import managed
@@ -57,6 +61,15 @@ def test_any_split_of_the_file_gives_the_same_keys(source):
     assert [(e.database, e.key, e.dump) for e in entries] == [(e.database, e.key, e.dump) for e in entries_of(data)]
     assert {(entry.database, entry.key) for entry in entries} == content.keys()
     assert reader.libraries == ([kit.LIBRARY] if managed.identify(binary).version >= (7,) else [])
+
+
+@pytest.mark.parametrize("binary", SERVERS, ids=label)
+def test_a_snapshot_has_the_newer_types(binary):
+    with kit.server(binary) as store, kit.connect(store) as link:
+        kit.add_newer_types(link)
+        with Connection.open("the server", Destination(Address(store.host, store.port))) as connection:
+            (replica := Replica(connection)).start(wants_stream=False)
+            assert sorted(entry.key for entry in entries_of(b"".join(replica.snapshot()))) == kit.keys_of(link)
 
 
 def test_the_writer_makes_a_file_that_the_server_loads(source, tmp_path):

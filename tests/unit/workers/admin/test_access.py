@@ -117,12 +117,13 @@ def test_reading_the_datastore_needs_the_right_to_read_all_keys() -> None:
     route = next(route for route in admin_http.ROUTES if route.path == "/backup/datastore")
     login, token = {"authorization": "Basic OnB3"}, {"authorization": f"Bearer {TOKEN}"}  # :pw
 
-    def is_allowed(local: bool, headers: dict[str, str], user: User) -> bool:
-        return admin_http.refusal_of(route, local, headers, TOKEN, {b"default": user}.copy) is None
+    def is_allowed(local: bool, headers: dict[str, str], user: User, is_open: bool = True) -> bool:
+        return admin_http.refusal_of(route, local, headers, TOKEN, {b"default": user}.copy, is_open) is None
 
     guarded, unguarded = default_user("pw"), default_user(None)
     assert is_allowed(False, login, guarded) and is_allowed(False, token, guarded) and is_allowed(True, {}, unguarded)
     assert not is_allowed(True, {}, guarded) and not is_allowed(False, {}, unguarded)
+    assert not is_allowed(True, {}, unguarded, is_open=False)
     assert not is_allowed(True, {"x-forwarded-for": "10.0.0.9"}, unguarded)
     assert not is_allowed(True, login, replace(guarded, commands=guarded.commands - {"psync"}))
     assert not is_allowed(True, login, replace(guarded, readable={}))
