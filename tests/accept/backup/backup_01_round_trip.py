@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.accept.backup import data_sets
+from tests.kit import rdb_values as kit
 from tests.kit.cluster import Cluster, running_cluster, target
 from tests.kit.nodes import wait_for
 from tests.kit.one_node import Findings
@@ -16,6 +17,7 @@ from tests.kit.transfers import Command, Writer, at
 TOPIC = "backup"
 TITLE = "1: 1,000,000 keys go from 3 racks x 2 nodes, one of them killed, to 2 racks x 3 nodes and to RocksDB"
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
+ROCKSDB = {"datastore_engine": "rocksdb", "datastore_persistence": "aof_everysec"}
 GROWTH_BYTES = 10 << 20
 LOAD_PER_SECOND = 2000
 
@@ -75,11 +77,12 @@ def main(argv: Sequence[str]) -> int:
     with tempfile.TemporaryDirectory() as folder:
         location = Path(folder)
         with running_cluster({"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}}, **QUORUM) as cluster:
-            with cluster.nodes[0].connect(60) as link:
-                data_sets.fill(link, 0, count // 4)
+            with kit.server() as store, kit.connect(store) as original, cluster.nodes[0].connect(60) as link:
+                data_sets.fill(original, 0, count)
+                expected = data_sets.digests(original, count)
+                data_sets.copy(original, link, 0, count // 4)
                 _, small = back_up(cluster, location, "small", findings, kills=False)
-                data_sets.fill(link, count // 4, count)
-                expected = data_sets.digests(link, count)
+                data_sets.copy(original, link, count // 4, count)
             total, large = back_up(cluster, location, "large", findings, kills=True)
         check_memory("backup create", small, large, findings)
         with running_cluster({"dc1": {"r1": "ooo", "r2": "ooo"}}) as cluster:
@@ -87,7 +90,7 @@ def main(argv: Sequence[str]) -> int:
             small, large = (restore(cluster, location, name, findings) for name in ("small", "large"))
             check_memory("restore", small, large, findings)
             check_keys(cluster, expected, total, findings)
-        with running_cluster({"dc1": {"r1": "o"}}, datastore_engine="rocksdb", datastore_persistence=None) as cluster:
+        with running_cluster({"dc1": {"r1": "o"}}, **ROCKSDB) as cluster:
             print("RocksDB:")
             restore(cluster, location, "large", findings)
             check_keys(cluster, expected, total, findings)

@@ -21,7 +21,7 @@ from tests.kit.cluster import running_cluster
 from tests.kit.load.disk_store import Engines, lacks
 from tests.kit.nodes import CLIENT_PORT, STATS_PORT, AddressBlock, Nodes, wait_for
 from tests.kit.one_node import Findings
-from tests.kit.transfers import Command, Writer, at, fails, succeeds, tool, url_of, use_server
+from tests.kit.transfers import Command, Writer, at, fails, redis_cluster, succeeds, tool, url_of, use_server
 
 TOPIC = "backup"
 TITLE = "7: other engines, servers, datacenters, TLS, users, and nodes that fail"
@@ -183,6 +183,26 @@ def nodes_that_fail(directory: Path) -> None:
             assert content(link) == expected
 
 
+def a_failover_of_the_source(directory: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        first, second = stack.enter_context(redis_cluster(2))
+        heir = stack.enter_context(kit.server(None, "--cluster-enabled", "yes", "--cluster-announce-ip", first.host))
+        node = stack.enter_context(running_cluster(ONE_NODE)).nodes[0]
+        old, new = (stack.enter_context(kit.connect(store)) for store in (second, heir))
+        new.call("CLUSTER", "MEET", second.host, second.port)
+        wait_for(lambda: new.call("CLUSTER", "REPLICATE", old.call("CLUSTER", "MYID")) == b"OK", 30, "the handshake")
+        wait_for(lambda: b"master_link_status:up" in new.call("INFO", "replication"), 30, "the replica")
+        arguments = "import", url_of(first), "--verify", *at(node)
+        with Command(*arguments) as importer:
+            importer.wait_for("following")
+            kit.run(old, [("INCR", "a")] * 5)
+            assert old.call("WAIT", 1, 30_000) == 1 and new.call("CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
+            assert "have changed" in importer.result()["error"]
+        kit.run(new, [("INCR", "a")] * 2)
+        result = wait_for(lambda: (it := tool(*arguments, "--until-idle", 0))["ok"] and it, 30, "the new primary")
+        assert result["resumed"] and node.call("GET", "a") == b"7"
+
+
 def following(binary: str, directory: Path) -> None:
     """Import a replica of this server into a cluster of the same server, and export it again."""
     with contextlib.ExitStack() as stack:
@@ -211,7 +231,7 @@ def main(argv: Sequence[str]) -> int:
     findings = Findings()
     simple = (
         tls_on_every_port, clients_with_certificates, users_and_the_admin_token, two_datacenters, slots_and_hash_tags,
-        the_replication_log, nodes_that_fail,
+        the_replication_log, nodes_that_fail, a_failover_of_the_source,
     )  # fmt: skip
     checks = {check.__name__.replace("_", " "): check for check in simple}
     checks |= {f"following {managed.identify(binary).label}": partial(following, binary) for binary in kit.servers()}

@@ -5,11 +5,15 @@ import hashlib
 import random
 from collections.abc import Iterator, Sequence
 
+import hiredis
+
 from tests.kit import rdb_values as kit
+from tests.kit.cluster import READ_WHOLE, canonical
 from tests.kit.nodes import Node, Resp
 
 PREFIX = b"many:"
 STEP = 2000
+TYPES = dict(enumerate((b"hash", b"list", b"set", b"zset", b"stream")))  # by the last digit of a key's number
 
 
 def key_count(argv: Sequence[str], title: str, default: int) -> int:
@@ -33,17 +37,41 @@ def commands_of(number: int) -> Iterator[tuple]:
         yield "PEXPIREAT", key, kit.FAR_MS + number
 
 
+def pipeline(link: Resp, commands: Sequence[tuple]) -> list:
+    link.send_raw(b"".join(map(hiredis.pack_command, commands)))
+    return [link.reply() for _ in commands]
+
+
+def steps(first: int, end: int) -> Iterator[range]:
+    return (range(start, min(start + STEP, end)) for start in range(first, end, STEP))
+
+
 def fill(link: Resp, first: int, end: int) -> None:
-    for start in range(first, end, STEP):
-        kit.run(link, [words for number in range(start, min(start + STEP, end)) for words in commands_of(number)])
+    for numbers in steps(first, end):
+        replies = pipeline(link, [words for number in numbers for words in commands_of(number)])
+        assert not [reply for reply in replies if isinstance(reply, Exception)]
+
+
+def copy(source: Resp, target: Resp, first: int, end: int) -> None:
+    """Copy keys that `fill` has written. For a cluster this is faster, because RESTORE needs no leader."""
+    for numbers in steps(first, end):
+        keys = [PREFIX + b"%d" % number for number in numbers]
+        found = pipeline(source, [(command, key) for key in keys for command in ("PEXPIRETIME", "DUMP")])
+        rows = zip(keys, found[::2], found[1::2], strict=True)
+        replies = pipeline(target, [("RESTORE", key, max(ms, 0), dump, "REPLACE", "ABSTTL") for key, ms, dump in rows])
+        assert set(replies) == {b"OK"}
 
 
 def digests(link: Resp, count: int) -> list[bytes]:
-    """Return a digest of the type, value and expiry of each key."""
+    """Return a digest of the value and expiry of each key. A key of another type gives an error, which differs."""
     found = []
-    for start in range(0, count, STEP):
-        values = kit.values_of(link, [PREFIX + b"%d" % number for number in range(start, min(start + STEP, count))])
-        found += [hashlib.sha1(repr(value).encode()).digest() for value in values.values()]
+    for numbers in steps(0, count):
+        reads = [(PREFIX + b"%d" % number, READ_WHOLE[TYPES.get(number % 10, b"string")]) for number in numbers]
+        values = pipeline(link, [(read[0], key, *read[1:]) for key, read in reads])
+        expiries = pipeline(link, [("PEXPIRETIME", key) for key, _ in reads])
+        for number, value, expiry in zip(numbers, values, expiries, strict=True):
+            kind = TYPES.get(number % 10) if isinstance(value, list) else None
+            found.append(hashlib.sha1(repr((canonical(kind, value), expiry)).encode()).digest())
     return found
 
 
