@@ -170,7 +170,7 @@ def _power_failure(world, machine):
         if world.rng.random() < 0.7:
             machine.store.keys = keys
         for name, disk in machine.disks.items():
-            if world.rng.random() < 0.7:
+            if world.rng.random() < 0.7 and "entries" in disk.logs:
                 disk.logs["entries"], disk.files = disks[name].logs["entries"], disks[name].files | disk.synced
         machine.has_crashed = machine.is_store_up = True
 

@@ -41,6 +41,7 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.unit_commands import words_in
 
 PAUSE_EVERY: Final = 4096  # commands
+KEY_BYTES_MOST: Final = 65536
 WATCHES_MOST: Final = 65536
 WATCH_MS: Final = 600_000  # the client's node may have gone without a word
 EXPIRY_MARGIN_MS: Final = 50  # a watched key that expires this soon may expire before the transaction runs
@@ -310,7 +311,7 @@ class RedisExecutor:
             if _is_noted(words):
                 replies[at] = calls.note_script(words[1], replies[at], work.protocol)
             else:
-                calls.note(words, replies[at], plan.probed)
+                calls.note(words, replies[at], plan.probed, plan.rules[at])
             if at % PAUSE_EVERY == PAUSE_EVERY - 1:
                 yield from self._transactions.pause()
         work.reply = array_of(replies) if _is_transaction(plan) else replies[0]
@@ -402,12 +403,13 @@ class Calls:
         self.database = selected
         return reply
 
-    def note(self, words: Words, reply: bytes, declared: Sequence[bytes]) -> None:
+    def note(self, words: Words, reply: bytes, declared: Sequence[bytes], rules: bytes = b"") -> None:
         row = row_of(words)
         if row is None or (row.resp3_shape == "script" and row.access == "write"):
             # Its effect is unknown: followers run it too, and then reload the keys that were declared.
             if row is not None or not is_error(reply):
-                self.writes.append((MODIFY, self.database, (), request(*words), b"", 0))
+                command = script_rights.closed(rules, request(*words)) if rules else request(*words)
+                self.writes.append((MODIFY, self.database, (), command, b"", 0))
                 self.writes.append((RELOAD, self.database, tuple(declared), b"", b"", 0))
         elif is_error(reply):
             return
@@ -417,7 +419,13 @@ class Calls:
             self.database = int(words[1])
         elif row.access == "write":
             asked = request(*words)
-            if (command := absolute(asked, self._entry.started_ms)) is not asked:
+            try:
+                command = absolute(asked, self._entry.started_ms)
+            except ValueError:  # a script has made a value that is larger than max_value_bytes
+                keys = keys_of(row, words, request(*(word[:KEY_BYTES_MOST] for word in words)), self.database)
+                self.writes.append((RELOAD, self.database, keys, b"", b"", 0))
+                return
+            if command is not asked:
                 words = words_in(command)
             self.writes += writes_of(self.database, row_of(words) or row, words, command, reply)
 
