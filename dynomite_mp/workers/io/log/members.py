@@ -43,7 +43,7 @@ def remember(topology: Topology, directory: Path) -> None:
 def _rows(directory: Path) -> list[list[Any]]:
     try:
         stored = json.loads((directory / NAME).read_bytes())
-        return [[rack, host, port, list(tokens)] for rack, host, port, tokens in stored]
+        return [[dc, rack, host, port, list(tokens)] for dc, rack, host, port, tokens in stored]
     except FileNotFoundError:
         return []
     except (ValueError, TypeError) as problem:

@@ -25,14 +25,16 @@ def test_a_new_node_remembers_nothing(tmp_path):
     assert known(tmp_path, LOCAL) == {("one", "r1", (0,))}
 
 
-def test_a_node_that_knows_only_itself_gets_the_nodes_of_its_datacenter(directory):
-    assert known(directory, LOCAL) == {("one", "r1", (0,)), ("two", "r2", (0, 7)), ("three", "r3", (0,))}
+def test_a_node_that_knows_only_itself_gets_all_nodes(directory):
+    assert known(directory, LOCAL) == {
+        ("one", "r1", (0,)), ("two", "r2", (0, 7)), ("three", "r3", (0,)), ("remote", "r1", (0,)),
+    }  # fmt: skip
 
 
 def test_a_node_that_has_taken_a_token_or_an_address_replaces_the_remembered_one(directory):
     replacement, moved = Node("dc1", "r2", "new", 8101, (7,)), Node("dc1", "r4", "three", 8101, (5,))
     assert known(directory, LOCAL, replacement, moved) == {
-        ("one", "r1", (0,)), ("new", "r2", (7,)), ("three", "r4", (5,)),
+        ("one", "r1", (0,)), ("new", "r2", (7,)), ("three", "r4", (5,)), ("remote", "r1", (0,)),
     }  # fmt: skip
 
 
