@@ -32,8 +32,10 @@ ALL_KEYS: Final = RESERVED + b"*"
 ORIGINS: Final = RESERVED + b"origins"
 """Among dirty keys: `origins` may name requests that the log does not have."""
 DIRTY_KEYS_STORED: Final = 1000
-REPLAY_BYTES: Final = 64 << 20
 PAGE_KEYS: Final = 1000
+
+Dirty = dict[bytes, int]
+"""The first entry that each key does not reflect, lowest first."""
 
 
 class Record(NamedTuple):
@@ -82,7 +84,7 @@ class LocalCopy:
         stored = disk.load("ballot")
         self.ballot = Ballot(*_fields_of(stored, "the ballot file")[1:]) if stored else Ballot()
         self.contents = Contents.LOST
-        self.dirty: dict[bytes, int] = {}  # the first entry that each key does not reflect, lowest first
+        self.dirty: Dirty = {}
         self.origins: dict[int, int] = {}  # the highest request number of each; the most recent origin last
         newest = self.log.read(self.log.last, 0)
         self.commit = entry_of(newest[0]).commit if newest else 0
@@ -137,9 +139,11 @@ class LocalCopy:
 
     # ---- the record
 
-    def record(self, term: int, seq: int, journal: Sequence[bytes], origins: dict[int, int]) -> bytes:
+    def record(
+        self, term: int, seq: int, journal: Sequence[bytes], origins: dict[int, int], dirty: Dirty | None = None
+    ) -> bytes:
         """For a transaction that takes the datastore from the end of the log to `seq`."""
-        fields = term, seq, min(seq, self.log.last), journal, self.contents, _stored(self.dirty), origins
+        fields = term, seq, min(seq, self.log.last), journal, self.contents, _stored(dirty or self.dirty), origins
         return pack((FORMAT, self.ballot.log_id, *fields))
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
@@ -207,36 +211,43 @@ class LocalCopy:
     def _replay(self, seq: int) -> Job[None]:
         """The datastore has lost its last writes, or was restored from an older copy."""
         log.warning("shard %s: the datastore is at entry %d of %d; replaying the log", self.name, seq, self.log.last)
-        packed = self.log.read(seq + 1, REPLAY_BYTES)
-        if len(packed) < self.log.last - seq and self.ballot.unmerged_from:
-            self.mark_lost()  # the log stays, because it has entries that no other replica has
-            return
         self.promise(floor=max(self.ballot.floor, self.log.position_at(self.log.last)))
-        self.commit = min(self.commit, seq)
-        if seq + 1 < self.log.first:
+        for page in self.log.pages(seq):
+            if page[0].seq != seq + 1:
+                break
+            # The log has these entries, so the journal does not cover a kill before the result is checked.
+            keys = (key for entry in page for key in entry.keys if key not in self.dirty)
+            unchecked = dict(sorted((self.dirty | dict.fromkeys(keys, seq + 1)).items(), key=lambda item: item[1]))
+            self.origins = yield from self._execute(page, unchecked)
+            seq = page[-1].seq
+            yield from self.datastore.save(self.record(page[-1].term, seq, (), self.origins))
+        if seq < self.log.last and self.ballot.unmerged_from:
+            self.mark_lost()  # the log stays, because it has entries that no other replica has
+        elif seq < self.log.last:
             self.log.reset(self.log.terms, seq)
-            return
-        self.log.truncate(seq)
-        for at in range(0, len(packed), PAGE_KEYS):
-            yield from self.apply([entry_of(one) for one in packed[at : at + PAGE_KEYS]], packed[at : at + PAGE_KEYS])
 
     # ---- a follower's changes
 
     def apply(self, entries: Sequence[Entry], packed: Sequence[bytes]) -> Job[None]:
+        origins = yield from self._execute(entries, self.dirty)
+        self.log.append(entries, packed)
+        self.origins = origins
+
+    def _execute(self, entries: Sequence[Entry], stored_dirty: Dirty) -> Job[dict[int, int]]:
+        """Applies entries to the datastore, and returns the origins that include theirs."""
         if self.contents is Contents.AHEAD:
             self.contents = Contents.MIXED
         journal = [key for entry in entries for key in entry.keys]
         origins = self.origins_with(entry.origins for entry in entries)
         term, seq = entries[-1][:2]
-        record = self.record(term, seq, journal, origins)
+        record = self.record(term, seq, journal, origins, stored_dirty)
         applied = yield from self.datastore.apply(entries, self.dirty, record, self.contents is Contents.LOST)
         if not applied.dirty.keys() <= self.dirty.keys():
             self.refusal = applied.refusal
             for key, since in sorted(applied.dirty.items(), key=lambda item: item[1]):
                 self.mark_dirty((key,), since)
             yield from self.datastore.save(self.record(term, seq, journal, origins), applied.partial)
-        self.log.append(entries, packed)
-        self.origins = origins
+        return origins
 
     def put(self, writes: Sequence[Write], origins: dict[int, int]) -> Job[Collection[bytes]]:
         """Takes values that the leader had at the end of this log. Returns the keys that the datastore has refused."""
