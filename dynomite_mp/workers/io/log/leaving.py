@@ -1,15 +1,17 @@
-"""A node that has run the replication log, and now runs without it.
+"""A node that stops being a replica of a shard, because the shards have changed or it runs without the log.
 
-Its datastore is about to get writes that no log has. A stored position would then be wrong if the log is switched on
-again, so the positions are deleted first, and then the log's files.
+Its datastore is about to get writes that the shard's log does not have. The stored position would then be wrong if the
+shard came back, and until then DBSIZE would count it. So the position is deleted first, and then the replica's files.
 """
 
 import asyncio
 import logging
 import shutil
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.cluster.log.node import LogNode
 from dynomite_mp.store.log_stores import LOG_STORES
 from dynomite_mp.store.question import DatastoreUnreachable
 from dynomite_mp.workers.base import WorkerContext
@@ -18,20 +20,36 @@ from dynomite_mp.workers.links.store_stream import replies_to
 log = logging.getLogger("dynomite_mp.io")
 
 AGAIN_S: Final = 0.05
+REPLICA_FILES: Final = ("ballot", "terms", "entries-*")
 
 
 async def forget_log(context: WorkerContext, directory: Path) -> None:
-    """Tries until the datastore answers."""
-    shards = [shard.name for shard in directory.iterdir() if shard.is_dir()]
-    deletion = LOG_STORES[context.config.data_store].commands.forget(shards) if shards else b""
-    while deletion and context.datastore is not None:
+    await _delete_positions(context, lambda: [shard.name for shard in directory.iterdir() if shard.is_dir()])
+    shutil.rmtree(directory)
+    log.warning("this node no longer runs the replication log; its stored positions and log files are deleted")
+
+
+async def forget_former_shards(context: WorkerContext, directory: Path, node: Callable[[], LogNode]) -> None:
+    """`node()` has the current shards, which may change again meanwhile. The outboxes stay."""
+
+    def former() -> set[str]:
+        return {path.parent.name for path in directory.glob("*/entries-*")} - node().replicas.keys()
+
+    for shard in set(await _delete_positions(context, former)) & former():
+        log.info("shard %s: this node is no longer a replica; its stored position and log are deleted", shard)
+        for path in [path for pattern in REPLICA_FILES for path in (directory / shard).glob(pattern)]:
+            path.unlink(missing_ok=True)
+
+
+async def _delete_positions(context: WorkerContext, shards: Callable[[], Collection[str]]) -> Collection[str]:
+    """Tries until the datastore answers. Returns the shards whose positions are gone."""
+    while (names := shards()) and context.datastore is not None:
+        deletion = LOG_STORES[context.config.data_store].commands.forget(list(names))
         try:
             async for replies in replies_to(deletion, context.datastore, context.dialect):
                 if replies:
-                    deletion = b""
-                    break
+                    return names
         except (OSError, DatastoreUnreachable) as problem:
             log.debug("the stored positions cannot be deleted yet: %s", problem)
             await asyncio.sleep(AGAIN_S)
-    shutil.rmtree(directory)
-    log.warning("this node no longer runs the replication log; its stored positions and log files are deleted")
+    return names
