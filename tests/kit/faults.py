@@ -194,7 +194,8 @@ class HintDisks:
 
 
 def hint_folder(node: Node) -> Path:
-    return Path(str(node.conf["data_dir"])) / "hints"
+    """Return where the node keeps the writes that other nodes have missed."""
+    return Path(str(node.conf["data_dir"])) / ("log" if node.has_log else "hints")
 
 
 Fault = Callable[[Stage, Node, random.Random], Strike]

@@ -456,7 +456,7 @@ class Nodes:
                 for place, factory in enumerate(classes):
                     token = str(2**32 // len(classes) * place)
                     made.append(self.make(factory=factory, datacenter=datacenter, rack=rack, tokens=token, **conf))
-        can_run_log = len(layout) == 1 and all("replication" in node.conf for node in made)
+        can_run_log = all("replication" in node.conf for node in made)
         for node in made:
             node.conf["dyn_seeds"] = [seed_line(other) for other in made if other is not node]
             if not can_run_log and "replication" not in conf:

@@ -18,7 +18,7 @@ from tests.kit import faults
 from tests.kit.cluster import LAYOUTS, Cluster, figures, lead_first, many, rack_of, targets
 from tests.kit.faults import FAULTS, OFFSET_MS_MOST, Stage, Strike
 from tests.kit.load.full_load import KEYS, PREFIX, FullLoad, Tally
-from tests.kit.nodes import Node, wait_for
+from tests.kit.nodes import REPLICATION, Node, wait_for
 from tests.kit.replica_values import Difference, differing
 
 EQUAL_S = 5.0
@@ -28,6 +28,7 @@ IDLE_S = 0.3  # without a write
 STEADY_S = LIMITS[Role.IO].steady_ms / 1000
 BEFORE_S = (0.5, 2.0)  # of load, at least and at most
 AFTER_S = 1.0
+LOG_OFFSET_MS_MOST = 450  # with the replication log, a node whose clock is a second off does not lead
 WHOLE_MOST = 1000  # keys; to read more takes so long that others would have been mended meanwhile
 VALUE_OF = {b"count": (b"GET",), b"list": (b"LLEN",), b"zset": (b"ZSCORE", b"member")}
 
@@ -266,12 +267,15 @@ def count(node: Node) -> int:
 
 
 def running_stage(layout: str, disks_wanted: bool, **conf: Any) -> contextlib.AbstractContextManager[Stage]:
-    return faults.running_stage(LAYOUTS[layout], hint_disks=disks_wanted, restart_offset_ms=OFFSET_MS_MOST, **conf)
+    offset_ms = LOG_OFFSET_MS_MOST if conf.get("replication", REPLICATION) == "log" else OFFSET_MS_MOST
+    return faults.running_stage(LAYOUTS[layout], hint_disks=disks_wanted, restart_offset_ms=offset_ms, **conf)
 
 
 def victim_of(stage: Stage, name: str, asked: Sequence[Node], rng: random.Random) -> Node:
     nodes = stage.cluster.nodes
     wanted = CASES[name].victim
+    if wanted == "lead" and nodes[0].has_log:
+        return stage.cluster.leader_of(b"%d" % rng.randrange(KEYS))
     if wanted == "lead" and len(stage.cluster.racks) == len(nodes):
         here = [node for node in nodes if node.conf["datacenter"] == nodes[0].conf["datacenter"]]
         return lead_first(here)[0]

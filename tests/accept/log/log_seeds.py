@@ -1,0 +1,79 @@
+"""Runs the replication log's simulator over many seeds. Every run must be clean, and every mutant must be caught.
+
+    make accept TOPIC=log_seeds ARGS="--only two-racks --seeds 50"
+    make accept TOPIC=log_seeds ARGS="--only quorum --first 17 --seeds 1"       one run again, with its faults
+"""
+
+import argparse
+import logging
+import traceback
+from collections.abc import Sequence
+from concurrent.futures import ProcessPoolExecutor
+
+from dynomite_mp.cluster.log.ports import Limits
+from tests.kit.one_node import Findings
+from tests.sim.log.mutants import MUTANTS
+from tests.sim.log.runs import FAULTS, Plan, Run
+
+TOPIC = "log_seeds"
+TITLE = "simulated clusters with the replication log keep the contract, and every mutant is caught"
+WITHOUT_CLOCK = tuple(name for name in FAULTS if name != "clock")
+SHORT_LOG = Limits(log_bytes=20_000, recent_bytes=5_000)
+PLANS = {
+    # name: (plan, seeds)
+    "quorum": (Plan(nodes_per_rack=2, clients_per_node=1), 1000),
+    "one": (Plan(level="DC_ONE", overlap=1, faults=WITHOUT_CLOCK), 100),
+    "two-racks": (Plan(racks=2, overlap=1, faults=WITHOUT_CLOCK), 100),  # of two clocks, neither is known to be wrong
+    "five-racks": (Plan(racks=5, overlap=3, clients_per_node=1), 100),
+    "short-log": (Plan(limits=SHORT_LOG), 100),
+}
+MUTANT_PLANS = {
+    "without fencing": Plan(faults=("pause", "partition", "one_way", "partial"), think_ms=15),
+    "without the stored position": Plan(),
+}
+MUTANT_SEEDS = 200
+SHOWN = 3
+
+
+def problems_of(plan: Plan, seed: int) -> list[str]:
+    logging.disable(logging.CRITICAL)
+    run = Run(plan, seed)
+    try:
+        run.go()
+    except Exception:  # an invariant of the product, or replicas that do not recover
+        run.problems.append(traceback.format_exc(-3))
+    return [*run.problems[:SHOWN], f"faults: {run.events}"] if run.problems else []
+
+
+def first_catch(name: str) -> str:
+    """Only a wrong history or wrong data counts. A mutant that merely crashes proves nothing about the checker."""
+    with MUTANTS[name]():
+        for seed in range(MUTANT_SEEDS):
+            found = problems_of(MUTANT_PLANS[name], seed)
+            if found and not found[0].startswith("Traceback"):
+                return f"seed {seed}: {found[0].splitlines()[0][:100]}"
+    return ""
+
+
+def main(argv: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
+    parser.add_argument("--only", choices=[*PLANS, "mutants"], nargs="+", default=[*PLANS, "mutants"])
+    parser.add_argument("--seeds", type=int, help="of each plan; default: 1,000 at DC_QUORUM and 100 of the others")
+    parser.add_argument("--short", action="store_const", dest="seeds", const=10)
+    parser.add_argument("--first", type=int, default=0)
+    parser.add_argument("--jobs", type=int, default=2)
+    options = parser.parse_args(list(argv))
+    findings = Findings()
+    with ProcessPoolExecutor(options.jobs) as pool:
+        for name in (name for name in PLANS if name in options.only):
+            plan, count = PLANS[name]
+            seeds = range(options.first, options.first + (options.seeds or count))
+            runs = zip(seeds, pool.map(problems_of, [plan] * len(seeds), seeds), strict=True)
+            failed = {seed: problems for seed, problems in runs if problems}
+            findings.check(not failed, f"{name}: {len(failed)} of {len(seeds)} seeds fail {list(failed) or ''}")
+            for seed in list(failed)[:SHOWN]:
+                print(f"seed {seed}", *failed[seed], sep="\n", flush=True)
+        if "mutants" in options.only:
+            for name, caught in zip(MUTANTS, pool.map(first_catch, MUTANTS), strict=True):
+                findings.check(caught, f"mutant {name}: {caught or f'not caught in {MUTANT_SEEDS} seeds'}")
+    return findings.code

@@ -1,0 +1,75 @@
+"""How a cluster comes to run the replication log, and how it stops running it."""
+
+from pathlib import Path
+
+import pytest
+
+from dynomite_mp.proto.log.entries import RESERVED
+from tests.e2e.log.stage import PATIENT, at_level, is_error, stored, wait_role
+from tests.kit.cluster import Cluster, is_normal, many
+from tests.kit.nodes import seed_line, wait_for
+
+GOSSIP = {"replication": "log", "enable_gossip": True, "datacenter": "dc1", "tokens": "0", **PATIENT}
+
+
+def test_racks_that_join_a_lone_node_by_gossip_get_its_keys(nodes):
+    first = nodes.start(rack="r1", **GOSSIP)
+    with first.connect() as client:
+        many(client, [(b"RPUSH", b"k%d" % number, b"a") for number in range(100)])
+    members = [first]
+    for length, rack in enumerate(("r2", "r3"), 1):
+        node = nodes.start(rack=rack, dyn_seeds=[seed_line(first)], **GOSSIP)
+        members.append(node)
+        wait_role(node, "follower")
+        assert node.call("RPUSH", "k0", "b") == length + 1
+        Cluster(members).wait_equal()
+        assert Cluster(members).keys_held() == 100 * len(members)
+
+
+@pytest.mark.slow
+def test_a_node_that_joins_by_gossip_neither_serves_nor_keeps_keys_before_it_knows_its_cluster(nodes):
+    first = nodes.start(rack="r1", **GOSSIP)
+    assert first.call("INCR", "n") == 1
+    node = nodes.start(rack="r2", dyn_seeds=[seed_line(first)], **GOSSIP)
+    with node.connect(30) as client:
+        assert client.call("GET", "n") == b"1"
+        assert client.call("INCR", "n") == 2
+    Cluster([first, node]).wait_equal()
+
+
+@pytest.mark.slow
+def test_a_gossip_node_that_restarts_alone_does_not_take_itself_for_a_majority(nodes):
+    first = nodes.start(rack="r1", **GOSSIP)
+    others = [nodes.start(rack=rack, dyn_seeds=[seed_line(first)], **GOSSIP) for rack in ("r2", "r3")]
+    cluster = Cluster([first, *others])
+    wait_for(lambda: all(len(node.status()["replicas"]) == 3 for node in cluster.nodes), 30, "three replicas")
+    cluster.wait_leading()
+    assert first.call("INCR", "n") == 1
+    for node in cluster.nodes:
+        node.stop()
+    first.start()
+    with at_level(first, "DC_QUORUM") as client:
+        assert is_error(client.call("INCR", "n"), "nothing was executed")
+        for node in others:
+            node.start()
+        cluster.wait_leading()
+        assert client.call("INCR", "n") == 2
+
+
+@pytest.mark.slow
+def test_a_cluster_goes_from_fanout_to_the_log_and_back_and_keeps_its_keys(nodes):
+    cluster = Cluster(nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, **PATIENT))
+    for number, replication in enumerate(("fanout", "log", "fanout", "log"), 1):
+        for node in cluster.nodes:
+            node.conf["replication"] = replication
+        cluster.start()
+        cluster.wait_leading()
+        node = cluster.nodes[number % 3]
+        assert (node.call("INCR", "n"), node.call("RPUSH", f"list{number}", "a")) == (number, 1)
+        cluster.wait_equal()
+        assert cluster.keys_held() == 3 * (1 + number) and all(map(is_normal, cluster.nodes))
+        for node in cluster.nodes:
+            has_position = any(key.startswith(RESERVED) for key in stored(node, "KEYS", "*"))
+            assert has_position == (Path(node.conf["data_dir"]) / "log").exists() == node.has_log
+        for node in cluster.nodes:
+            node.stop()

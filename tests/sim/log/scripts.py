@@ -1,0 +1,29 @@
+"""What scripted tests of the replication log ask of a simulated datacenter with one shard."""
+
+from .runs import send
+from .world import UNIX_START_US
+
+
+def leader_first(world):
+    leader = world.leader_of(world.shards[0])
+    return [leader, *(machine for machine in world.machines.values() if machine is not leader)]
+
+
+def replica_of(machine):
+    (replica,) = machine.node.replicas.values()
+    return replica
+
+
+def stored(machine, key):
+    """Return the key's value in the machine's own datastore."""
+    machine.store.keys.now_ms = (UNIX_START_US + machine.world.now_us) // 1000
+    return machine.store.keys.get(key.encode())
+
+
+def timed(machine, *words, level="DC_ONE"):
+    """Return the reply and the virtual seconds that it took."""
+    world, began_us, found = machine.world, machine.world.now_us, []
+    asked = tuple(str(word).encode() for word in words)
+    send(machine, asked, level, lambda _, reply: found.append((reply, (world.now_us - began_us) / 1e6)))
+    assert world.run(10, lambda: found), f"no reply to {words}"
+    return found[0]
