@@ -166,6 +166,7 @@ class PeerLink:
             self.lead.reset()
         self._backoff_ms = BACKOFF_FIRST_MS
         if self.conn is not None:
+            self._is_answered &= self.is_up
             self.conn.close()
         elif self._timer is not None:
             self._timer.cancel()
@@ -211,6 +212,7 @@ class PeerLink:
     def _give_up(self, conn: PeerOutConn) -> None:
         """The node has not said in time who it is."""
         if self.conn is conn and not self.is_up:
+            self._is_answered = False  # a paused node accepts connections too, so this is not a refusal
             conn.close()
 
     def _retry(self, why: str) -> None:
@@ -340,7 +342,7 @@ class PeerLink:
             SECURITY.count(f"refused_{self._refusal.kind}")
             return f"{REFUSED}{self._refusal}"
         if tls is not None and not tls.is_open and self._is_answered:
-            return f"{REFUSED}no TLS handshake; is peer_tls off there?"
+            return f"{REFUSED}it ended the TLS handshake; is peer_tls off there?"
         return os.strerror(error) if error else "closed by the peer" if self._is_answered else "no answer"
 
     # ---- when credentials change

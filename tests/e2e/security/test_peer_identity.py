@@ -73,6 +73,10 @@ def test_only_a_certificate_of_a_node_opens_the_peer_port(nodes, tmp_path):
         node.logged(reason)
     assert b"-REFUSED plain text" in ask_as_peer(Resp(node.host, PEER_PORT))
     assert node.call("GET", "k") == b"v"
+    reload(node, peer_tls="off")
+    reports(node, "it uses TLS, but peer_tls is off here")
+    reports(stranger, "it ended the TLS handshake; is peer_tls off there?")
+    reload(node, peer_tls="require")
     reload(stranger, **issue(stranger, ca), peer_tls_name=PEER_NAME)
     stranger.logged("is connected (dynomite-mp, TLS)")
 
