@@ -96,6 +96,11 @@ test: build $(VENV)/.test-installed $(OLDEST_REDIS_PY)/.installed $(VENV)/.serve
 accept: build $(VENV)/.test-installed $(VENV)/.servers ## measure what is promised; TOPIC="a b" picks some, ARGS are passed on
 	$(PY) -m tests.accept $(TOPIC) $(if $(ARGS),-- $(ARGS))
 
+.PHONY: model
+model: $(VENV)/.venv-made ## check the model of the replication log with Spin, which is installed when root; ARGS picks some
+	.ci/servers spin gcc
+	$(PY) -m tests.models.replication $(ARGS)
+
 .PHONY: check
 check: build $(VENV)/.test-installed $(VENV)/.lint-installed ## linters, types, stubs against compiled modules, tree rules
 	$(PY) -m ruff check .
