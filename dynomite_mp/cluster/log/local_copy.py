@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from dynomite_mp.cluster.log.entry_log import EntryLog
 from dynomite_mp.cluster.log.ports import Disk
-from dynomite_mp.proto.log.datastore import Datastore, DatastoreTrouble, Job
+from dynomite_mp.proto.log.datastore import Datastore, DatastoreTrouble, InterruptedRecord, Job
 from dynomite_mp.proto.log.entries import RESERVED, RESET, START, Entry, Position, Write, entry_of, pack, unpack
 from dynomite_mp.proto.log.messages import Contents
 
@@ -171,6 +171,9 @@ class LocalCopy:
             self.promise(log_id=record.log_id or self.ballot.log_id)
             if self.has_position:
                 yield from self._meet_log(record)
+                if isinstance(stored, InterruptedRecord) and ORIGINS in self.dirty:
+                    # `origins` may name requests that were never executed, so this state must not lead.
+                    self.contents = max(self.contents, Contents.MIXED)
             else:
                 self.mark_lost(self.contents)
         self.commit = min(self.commit, self.log.last)

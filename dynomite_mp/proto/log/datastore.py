@@ -30,6 +30,12 @@ class StoreOptions(NamedTuple):
     password: str | None = None
     secret: bytes = b""
     """The password of the temporary user that runs a script with its client's rights."""
+    is_only_shard: bool = False
+    """The datastore holds no other shard, so it can be flushed as a whole."""
+
+
+class InterruptedRecord(bytes):
+    """A record whose writes may have been executed only in part, by a datastore without transactions."""
 
 
 class DatastoreTrouble(StoreError):

@@ -288,7 +288,7 @@ class LogService:
         config, store = self._context.config, self._context.datastore
         user, password = (store.user, store.password) if store else (None, None)
         secret = secrets.token_hex(16).encode()
-        options = StoreOptions(config.databases, config.stray_script_keys, user, password, secret)
+        options = StoreOptions(config.databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
         return self._kind.datastore(shard.name, self.keys_in(shard), options)
 
     def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:
