@@ -191,8 +191,8 @@ dyn_o_mite:
   #replicate_empty_tags: false
 
   # How writes reach the other racks. fanout: the coordinator sends each write to every rack, and keeps hints for
-  # racks that miss it. log: each shard has an elected leader and one ordered log. log needs a Redis-compatible
-  # datastore. All nodes must have the same value.
+  # racks that miss it. log: each shard has an elected leader and one ordered log. All nodes must have the same
+  # value.
   #replication: fanout
 
   # How many replicas must answer a read: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or DC_EACH_SAFE_QUORUM.

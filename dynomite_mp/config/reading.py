@@ -491,10 +491,8 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
 def check_memcache(config: Config, given: Mapping[str, Given], reading: Reading) -> None:
     """What would look as if it protected, or would make replicas differ."""
     why = dict.fromkeys(("requirepass", "aclfile", "datastore_password"), "memcached's text protocol has no login")
-    if config.secure_server_option in (SecureServerOption.RACK, SecureServerOption.ALL):
+    if config.secure_server_option in (SecureServerOption.RACK, SecureServerOption.ALL) and not config.has_log:
         why["secure_server_option"] = "keys have no lead behind encrypted links; use datacenter"
-    if config.has_log:
-        why["replication"] = "the log needs transactions, which memcached lacks; use fanout"
     for key in sorted(why.keys() & given.keys()):
         reading.directive(given[key], key, "does not go with data_store: memcache", why[key])
 

@@ -291,8 +291,8 @@ class Config:
     replication: Replication = setting(
         "consistency", read.choice(Replication), "fanout",
         "How writes reach the other racks. fanout: the coordinator sends each write to every rack, and keeps hints"
-        " for racks that miss it. log: each shard has an elected leader and one ordered log. log needs a"
-        " Redis-compatible datastore. All nodes must have the same value.")
+        " for racks that miss it. log: each shard has an elected leader and one ordered log. All nodes must have"
+        " the same value.")
     read_consistency: Consistency = c_setting(
         "consistency", read.starts_with(CONSISTENCIES, ignore_case=True), "DC_ONE",
         "How many replicas must answer a read: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or DC_EACH_SAFE_QUORUM.",

@@ -5,6 +5,8 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.enums import DataStore
 from dynomite_mp.proto.log.datastore import Commands, Datastore, StoreOptions
+from dynomite_mp.proto.memcache.log.store import MemcacheStore
+from dynomite_mp.proto.memcache.log.writes import MemcacheCommands
 from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMANDS
 from dynomite_mp.proto.redis.log.store import RedisStore
 from dynomite_mp.proto.redis.log.writes import RedisCommands
@@ -15,9 +17,10 @@ class LogStore(NamedTuple):
     datastore: Callable[[str, Callable[[bytes], bool], StoreOptions], Datastore]
     """Of a shard's name, and of the test whether a key is the shard's."""
     await_id: int
-    """The command by which a blocked client asks a replica to report the next write of a key."""
+    """The command by which a blocked client asks a replica to report the next write of a key; 0: none."""
 
 
 LOG_STORES: Final[Mapping[DataStore, LogStore]] = {
     DataStore.REDIS: LogStore(RedisCommands(), RedisStore, COMMANDS.index(COMMAND_BY_NAME["dyno:await"]) + 1),
+    DataStore.MEMCACHE: LogStore(MemcacheCommands(), MemcacheStore, 0),
 }

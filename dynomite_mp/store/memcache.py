@@ -15,6 +15,7 @@ from typing import Any, Final, Self
 from urllib.parse import unquote_to_bytes
 
 from dynomite_mp.errors import ProtocolError
+from dynomite_mp.proto.log.entries import RESERVED
 from dynomite_mp.proto.memcache import items
 from dynomite_mp.proto.memcache.forms import text_of
 from dynomite_mp.proto.memcache.replies import reply_size
@@ -133,7 +134,8 @@ class Memcache:
         listing, found = self._lists[number], list[bytes]()
         while len(found) < keys and at < len(listing):
             end = listing.index(b" ", at)
-            found.append(unquote_to_bytes(bytes(listing[at:end])))
+            if not (key := unquote_to_bytes(bytes(listing[at:end]))).startswith(RESERVED):
+                found.append(key)
             at = end + 1
         if at < len(listing):
             return number << OFFSET_BITS | at, found

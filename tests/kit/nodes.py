@@ -202,7 +202,7 @@ class Node:
             "runtime_dir": str(self.runtime_dir),
             **conf,
         }
-        if REPLICATION and conf.get("data_store") not in ("memcache", 1):
+        if REPLICATION:
             self.conf.setdefault("replication", REPLICATION)
         self.environ = {"PYTHONPATH": str(REPO), **(environ or {})}
         self.log_path = directory / "node.log"

@@ -10,8 +10,8 @@ from dynomite_mp.proto.buffer cimport (
     Buf, buf_append, buf_free, buf_init, buf_len, buf_produce, buf_ptr, buf_reserve, buf_tail,
 )
 from dynomite_mp.proto.command_lookup cimport (
-    CONFLICT_ORDERED, CONFLICT_OVERWRITE, KEYS_NONE, LOCAL_PING, OF_MEMCACHE, SPLIT_NONE, CommandRow, arity_fits,
-    command_lookup, command_row, subcommand_lookup,
+    CONFLICT_ORDERED, CONFLICT_OVERWRITE, EFFECT_EXPIRE_AT, KEYS_NONE, LOCAL_PING, OF_MEMCACHE, SPLIT_NONE, CommandRow,
+    arity_fits, command_lookup, command_row, subcommand_lookup,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.proto.memcache.words cimport WORD_ROOM, next_word, number_in, write_count, write_digits, write_word
@@ -185,5 +185,26 @@ def text_of(bytes request):
     try:
         write_text(request, &scan, &out)
         return buf_ptr(&out)[:buf_len(&out)]
+    finally:
+        buf_free(&out)
+
+
+def absolute_request(bytes asked, int64_t now_ms):
+    cdef RequestScan scan
+    cdef const CommandRow* row
+    cdef Buf out
+    cdef int made
+    request_scan_reset(&scan)
+    row = own_row(asked, &scan, NULL) if next_request(asked, len(asked), &scan) == FRAME_OK and scan.argc else NULL
+    if row == NULL:
+        raise ProtocolError("no request for memcached")
+    if scan.argc < 3 or row.effect != EFFECT_EXPIRE_AT:
+        return asked
+    buf_init(&out)
+    try:
+        made = with_absolute_expiry(row, asked, &scan, now_ms, &out)
+        if made == EXPIRY_NO_MEMORY:
+            raise MemoryError
+        return buf_ptr(&out)[:buf_len(&out)] if made == EXPIRY_ABSOLUTE else asked
     finally:
         buf_free(&out)

@@ -7,11 +7,12 @@ behind a number. In the end every replica has what the bare one has.
 from __future__ import annotations
 
 import argparse
+import itertools
 from collections.abc import Sequence
 
 from tests.kit.cluster import running_cluster
 from tests.kit.one_node import Findings
-from tests.kit.scenarios.memcached_commands import run, run_binary
+from tests.kit.scenarios.memcached_commands import add_replication_option, run, run_binary
 
 TOPIC = "memcached"
 TITLE = "1: replies are those of a bare memcached"
@@ -23,10 +24,12 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--short", action="store_true", help="2,000 commands")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--io-workers", type=int, default=1)
+    add_replication_option(parser)
     options, findings = parser.parse_args(argv), Findings()
     count = 2000 if options.short else 50_000
-    for name, layout in LAYOUTS.items():
-        with running_cluster(layout, data_store="memcache", io_workers=options.io_workers) as cluster:
+    for replication, size in itertools.product(options.replication, LAYOUTS):
+        name, conf = f"{replication}, {size}", {"replication": replication, "io_workers": options.io_workers}
+        with running_cluster(LAYOUTS[size], data_store="memcache", **conf) as cluster:
             for kind, compare in (("commands", run), ("packets", run_binary)):
                 problems = compare(cluster, count, options.seed)
                 findings.check(not problems, f"{name}: {count} {kind}, {'; '.join(problems) or 'all replies equal'}")

@@ -37,6 +37,7 @@ from tests.kit.freezing import freeze
 from tests.kit.load.memcache_client import BareMemcached, Text
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import Findings
+from tests.kit.scenarios.memcached_commands import add_replication_option
 
 TOPIC = "memcached"
 TITLE = "2: no error, no wrong value and no miss while parts fail"
@@ -214,7 +215,15 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--minutes", type=float, default=0.0)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--only", default="", help="of the faults at random, those whose names begin so")
+    add_replication_option(parser)
     options, findings = parser.parse_args(argv), Findings()
+    for replication in options.replication:
+        print(f"replication: {replication}")
+        run(options, replication, findings)
+    return findings.code
+
+
+def run(options: argparse.Namespace, replication: str, findings: Findings) -> None:
     rng, end_s = random.Random(options.seed), time.monotonic() + options.minutes * 60
 
     def at_random() -> Iterator[tuple[Fault, Node]]:
@@ -224,7 +233,7 @@ def main(argv: Sequence[str]) -> int:
             fault = rng.choice(faults)
             yield fault, rng.choice(cluster.nodes[fault not in OF_STORES :])
 
-    with cluster_with_stores(LAYOUT) as (cluster, stores):
+    with cluster_with_stores(LAYOUT, replication=replication) as (cluster, stores):
         asked, owner, replica = cluster.nodes[:3]
         plan = [(kill_node, owner), (kill_memcached, owner), (kill_node, replica), (kill_memcached, replica)]
         plan += [(kill_both, replica)]
@@ -241,4 +250,3 @@ def main(argv: Sequence[str]) -> int:
                 client.is_over = True
                 client.join()
         findings.check(not any("Traceback" in node.log() for node in cluster.nodes), "no defect in the nodes' logs")
-    return findings.code

@@ -18,6 +18,7 @@ from tests.accept.compatibility.programs import LAYOUTS
 from tests.kit.cluster import running_cluster
 from tests.kit.nodes import CLIENT_PORT
 from tests.kit.one_node import Findings
+from tests.kit.scenarios.memcached_commands import add_replication_option
 
 TOPIC = "memcached"
 TITLE = "4: pymemcache, pylibmc, aiomcache, Django, Flask-Caching, npm's memcached, memjs and memcaslap work"
@@ -56,10 +57,12 @@ def slap(host: str, seconds: int, protocol: str) -> tuple[bool, str]:
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="memcached_04_clients", description=TITLE)
     parser.add_argument("--short", action="store_true", help="50 rounds, and 3 s of memcaslap")
+    add_replication_option(parser)
     options, findings = parser.parse_args(argv), Findings()
     install()
-    for layout in ("1", "3x2"):
-        with running_cluster(LAYOUTS[layout], data_store="memcache", memcached_memory_bytes=512 << 20) as cluster:
+    for size, replication in [("1", options.replication[0]), *(("3x2", one) for one in options.replication)]:
+        layout, conf = f"{replication}, {size}", {"replication": replication, "memcached_memory_bytes": 512 << 20}
+        with running_cluster(LAYOUTS[size], data_store="memcache", **conf) as cluster:
             host = cluster.nodes[-1].host
             for name in (*IN_PYTHON, "pylibmc_binary", "npm", "memjs"):
                 is_good, line = run(name, host, 50 if options.short else 1000)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import os
 import random
 import signal
@@ -22,6 +23,7 @@ from tests.kit.cluster import Cluster, is_normal
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
 from tests.kit.one_node import Findings
+from tests.kit.scenarios.memcached_commands import add_replication_option
 
 TOPIC = "memcached"
 TITLE = "5: counts, locks and races through all nodes at once"
@@ -134,12 +136,13 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--layout", choices=LAYOUTS, nargs="+", default=list(LAYOUTS))
     parser.add_argument("--seconds", type=float, default=60.0, help="with faults")
     parser.add_argument("--seed", type=int, default=1)
+    add_replication_option(parser)
     options, findings = parser.parse_args(argv), Findings()
-    for name in options.layout:
-        with cluster_with_stores(LAYOUTS[name]) as (cluster, stores):
+    for replication, name in itertools.product(options.replication, options.layout):
+        with cluster_with_stores(LAYOUTS[name], replication=replication) as (cluster, stores):
             for seconds, rng in [(3 if options.short else 10, None), (options.seconds, random.Random(options.seed))]:
                 if not (rng and options.short):
                     is_good, line = run(cluster, stores, seconds, rng)
-                    findings.check(is_good, f"{name}: {line}")
+                    findings.check(is_good, f"{replication}, {name}: {line}")
             findings.check(not any("Traceback" in node.log() for node in cluster.nodes), "no defect in the nodes' logs")
     return findings.code

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import itertools
 import random
@@ -15,6 +16,7 @@ from tests.kit.load.memcache_packets import KEYS as BINARY_KEYS
 from tests.kit.load.memcache_packets import Packet, Packets, random_packet
 from tests.kit.nodes import Node, wait_for
 
+REPLICATIONS = ("fanout", "log")
 VALUE = re.compile(rb"VALUE (\S[^ ]*) (\d+) (\d+)(?: (\d+))?\r\n")
 NUMBERS = re.compile(rb"(?<= [ct])[1-9]\d*\b")
 
@@ -49,8 +51,27 @@ class Side:
         return b" ".join((*parts, NUMBERS.sub(b"#", line) + end + data))
 
 
+def add_replication_option(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--replication", nargs="+", choices=REPLICATIONS, default=REPLICATIONS)
+
+
 def store_of(node: Node) -> Text:
     return Text(node.runtime_dir / "datastore.sock")
+
+
+def leader_of(cluster: Cluster, key: bytes) -> Node:
+    """Return the elected leader of the key's shard in the replication log."""
+    owners = {str(node.conf["dyn_listen"]): node for node in cluster.owners(key, "dc1")}
+
+    def found() -> Node | None:
+        rows = next(iter(owners.values())).status()["replicas"]
+        shards = {row["shard"] for row in rows} - {row["shard"] for row in rows if row["address"] not in owners}
+        return next(
+            (owners[row["address"]] for row in rows if row["shard"] in shards and row["role"] == "leader"), None
+        )
+
+    leader: Node = wait_for(found, 30, "a leader")
+    return leader
 
 
 def run(cluster: Cluster, count: int, seed: int) -> list[str]:

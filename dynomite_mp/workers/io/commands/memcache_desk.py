@@ -2,7 +2,7 @@
 
 It stands where desk does for Redis. A datastore empties itself at once, but one that is away does not hear of it, and
 writes that are on their way would come behind it. So where that may be, flush_all first deletes key by key: these are
-writes like others, which nobody misses.
+writes like others, which nobody misses. With the replication log, flush_all is an entry in the log of every shard.
 """
 
 import asyncio
@@ -16,8 +16,12 @@ from typing import Any, Final
 
 from dynomite_mp import __version__
 from dynomite_mp.config.reading import Config
-from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
+from dynomite_mp.enums import Consistency
+from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_DATACENTER, OWN_NODE
+from dynomite_mp.proto.log.messages import AT_MAJORITY
 from dynomite_mp.proto.memcache.cas_ids import MARKS, CasIds
+from dynomite_mp.proto.memcache.log.transactions import ITEMS_PER_SHARD
+from dynomite_mp.proto.memcache.log.writes import FLUSH
 from dynomite_mp.proto.redis.replies import elements_of, error_line, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
@@ -46,7 +50,16 @@ class MemcacheDesk:
         self._ids = path.forms.ids = CasIds(_mark())
         self._replicas = ReplicaCount(reach)  # it says who lags
         self._flushes: dict[int, asyncio.Future[bytes]] = {}
-        hearing.handlers |= {"flush": self._flush_here, "count_clients": lambda: path.clients}
+        self._serials: dict[int, int] = {}  # for each flush, the last overwrite that this node had acknowledged
+        self._service: LogService | None = None
+        self._log_path = path.log
+        hearing.handlers |= {
+            "flush": self._flush_here,
+            "flush_shards": self._flush_shards,
+            "flush_far_shards": self._flush_far_shards,
+            "is_logged": self._is_logged,
+            "count_clients": lambda: path.clients,
+        }
         self._handlers: Handlers = {
             "mc:say": lambda _, words: words[1],
             "mc:echoing": lambda session, words: Later(self._with_key(session, words[1:])),
@@ -58,6 +71,7 @@ class MemcacheDesk:
         path.conversations.desk = self
 
     def serve_log(self, service: LogService) -> None:
+        self._service = service
         self.reach.hearing.handlers["copies"] = service.copies
 
     def attend(self, session: Session, _command_id: int, words: list[bytes]) -> Verdict:
@@ -73,8 +87,9 @@ class MemcacheDesk:
         self._ids.mark = _mark()
 
     def tick(self) -> None:
-        for number in list(self._flushes)[:-FLUSHES_KEPT]:
-            del self._flushes[number]
+        for kept in (self._flushes, self._serials):
+            for number in list(kept)[:-FLUSHES_KEPT]:
+                del kept[number]
 
     def on_slow_store(self) -> None:
         """Nothing keeps memcached busy for long."""
@@ -100,6 +115,8 @@ class MemcacheDesk:
         config = self.reach.config
         own = {"version": __version__, "datacenter": config.datacenter, "rack": config.rack, "nodes": self.reach.nodes}
         lines = "".join(f"STAT dynomite_{name} {value}\r\n" for name, value in own.items()).encode()
+        hidden = ITEMS_PER_SHARD * self.reach.positions
+        reply = re.sub(rb"(?<=STAT curr_items )\d+", lambda found: b"%d" % max(int(found[0]) - hidden, 0), reply)
         return re.sub(rb"(?<=STAT curr_connections )\d+", b"%d" % clients, reply).removesuffix(END) + lines + END
 
     # ---- flush_all
@@ -109,6 +126,8 @@ class MemcacheDesk:
         audit.write(session, "flush_all", [b"flush_all", b"%d" % delay_s])
         if reach.is_alone:
             return await reach.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
+        if reach.conversations.is_logged and not delay_s:
+            return await self._flush_by_log(session)
         is_by_key = not (delay_s or await self._have_all_writes())
         if is_by_key and (refusal := await self._delete_each(session)):
             return refusal
@@ -122,6 +141,64 @@ class MemcacheDesk:
         if said.count(OK) == reach.nodes or is_by_key:
             return OK
         return error_line("not_everywhere")
+
+    async def _flush_by_log(self, session: Session) -> bytes:
+        """Flush every shard at its leader, behind the overwrites that reachable nodes have acknowledged.
+
+        A flush cannot be merged into another log. So where one may follow, the items are deleted one by one.
+        """
+        reach, number = self.reach, secrets.randbits(63)
+        end_s = reach.loop.time() + FLUSH_S
+        while not all(await reach.hearing.ask(OWN_DATACENTER, "is_logged", number)) and reach.loop.time() < end_s:
+            await asyncio.sleep(LOOK_S)
+        if len(reach.near) < reach.nodes:
+            if refusal := await self._delete_each(session):
+                return refusal
+            until_s = time.time() + FLUSH_S  # other datacenters may hold items that this one has evicted
+            asked = ALL_NODES, "flush_far_shards", number, reach.config.datacenter, until_s
+            while not all(await reach.hearing.ask(*asked)) and time.time() < until_s:
+                await asyncio.sleep(LOOK_S)
+        while (said := await reach.hearing.ask(OWN_NODE, "flush_shards", number)) == [b""]:
+            await asyncio.sleep(LOOK_S)
+        if said == [error_line("no_majority")] and session.write_consistency is Consistency.DC_ONE:
+            return await self._delete_each(session) or OK
+        return said[0] if said else error_line("call_lost")
+
+    def _is_logged(self, number: int) -> bool | None:
+        """Whether the leaders have the overwrites that this node had acknowledged when it first heard of that flush."""
+        if self._service is None:
+            return None
+        outboxes = self._service.node.outboxes
+        return outboxes.is_confirmed(self._serials.setdefault(number, outboxes.serial))
+
+    def _flush_far_shards(self, number: int, datacenter: str, until_s: float) -> bytes | None:
+        """Flush the shards that this node leads, for a client in another datacenter who is still waiting."""
+        is_wanted = datacenter != self.reach.config.datacenter and time.time() < until_s
+        return self._flush_shards(number, only_led=True) if is_wanted else None
+
+    def _flush_shards(self, number: int, *, only_led: bool = False) -> bytes | None:
+        """Start that flush if it is new. Return nothing until every shard has answered, then OK or an error."""
+        if self._service is None:
+            return None
+        if number not in self._flushes:
+            node, replies = self._service.node, list[bytes]()
+            led = {name for name, replica in node.replicas.items() if replica.status().term}
+            shards = zip(node.shards, node.coordinators, strict=True)
+            coordinators = [one for shard, one in shards if not only_led or shard.name in led]
+            if not coordinators:
+                return None
+            done = self._flushes[number] = self.reach.loop.create_future()
+
+            def note(reply: bytes) -> None:
+                replies.append(reply)
+                if len(replies) == len(coordinators):
+                    done.set_result(next((one for one in replies if one != OK), OK))
+
+            node.read_clock()
+            for coordinator in coordinators:
+                coordinator.submit(note, FLUSH, -1, is_write=True, level=AT_MAJORITY, protocol=0)
+            self._log_path.wake()
+        return self._flushes[number].result() if self._flushes[number].done() else b""
 
     async def _have_all_writes(self) -> bool:
         """All nodes; what is on its way to another datacenter, no io worker knows."""

@@ -87,6 +87,7 @@ class LogService:
         self._map = ShardMap(shards)
         self._indexes = {shard.name: index for index, shard in enumerate(shards)}
         self._me = member_of(topology.local)
+        self._has_one_shard = sum(self._me in shard.members for shard in shards) == 1
         limits = limits_of(self._context.config)
         self.node = LogNode(self._me, shards, self, limits, self._mark.has_crashed, _far_shards(topology))
         self._mark.begin()

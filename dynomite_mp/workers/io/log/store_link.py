@@ -8,8 +8,10 @@ from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.proto.log.datastore import Exchange
+from dynomite_mp.proto.memcache.log.keyspace import KeyPage
 from dynomite_mp.store.dialect import Dialect
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.log.key_listings import KeyListings
 from dynomite_mp.workers.io.path.log_path import ExchangeConn
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links import dialling
@@ -18,6 +20,7 @@ from dynomite_mp.workers.links.security import SECURITY
 log = logging.getLogger("dynomite_mp.io")
 
 AGAIN_S: Final = 0.05
+LISTING_S: Final = 0.002  # an empty page of keys is delayed, so that its reader does not spin
 STEADY_S: Final = 1.0  # a connection that has lasted so long is made anew at once
 
 
@@ -43,12 +46,18 @@ class StoreLink:
         self._unanswered: tuple[bytes, int] | None = None
         self._is_closed = False
         self._connecting: asyncio.Task[None] | None = None
+        self._listings = KeyListings(store, dialect)
+        self._page: asyncio.TimerHandle | None = None
         self._start()
 
     def exchange(self, exchange: Exchange) -> None:
         assert self._conn is not None
-        self._conn.exchange(*exchange)
-        self._unanswered = exchange.payload, time.monotonic_ns()
+        if type(exchange) is KeyPage:
+            page = self._listings.page(int(exchange.payload))
+            self._page = self._loop.call_later(0 if len(page) > 1 else LISTING_S, self._give_page, page)
+        else:
+            self._conn.exchange(*exchange)
+            self._unanswered = exchange.payload, time.monotonic_ns()
 
     def unanswered(self) -> tuple[bytes, int]:
         """Return the requests of the exchange in flight, and for how many nanoseconds it has waited."""
@@ -56,8 +65,18 @@ class StoreLink:
             return b"", 0
         return self._unanswered[0], time.monotonic_ns() - self._unanswered[1]
 
+    def _give_page(self, page: list[bytes]) -> None:
+        self._on_replies(page)
+        self._path.log.wake()
+
+    def _end_listings(self) -> None:
+        self._listings.clear()
+        if self._page is not None:
+            self._page.cancel()
+
     def close(self) -> None:
         self._is_closed = True
+        self._end_listings()
         if self._conn is not None:
             self._conn.close()
 
@@ -99,6 +118,7 @@ class StoreLink:
         log.debug("the log's connection to the datastore has ended: %s", os.strerror(error) if error else "closed")
         up_since_s, self._up_since_s, self._conn = self._up_since_s, None, None
         self._unanswered = None
+        self._end_listings()
         if up_since_s is not None and not self._is_closed:
             self._on_change(False)
         is_steady = up_since_s is not None and self._loop.time() > up_since_s + STEADY_S

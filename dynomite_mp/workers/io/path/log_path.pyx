@@ -159,12 +159,17 @@ cdef class LogPath:
             self.path.want_turn()
         return TAKEN
 
-    def reply(self, LogAsker asker, bytes reply):
+    def reply(self, object waiting, bytes reply):
+        """`waiting` is a LogAsker, or the callback of a request that the node has made itself."""
+        if type(waiting) is not LogAsker:
+            waiting(reply)
+            return
+        cdef LogAsker asker = <LogAsker>waiting
         cdef Request* request = asker.request
         assert request != NULL, "a request is answered once"
         asker.request = NULL
         self.path.in_flight -= 1
-        if reply.startswith(b"-"):
+        if self.path.protocol.is_error(reply, len(reply)):
             self.path.slab.add(self.path.cells.error_responses, 1)
         self.answers.complete(request, reply, len(reply))
         request_release(request)

@@ -1,0 +1,214 @@
+"""The log's jobs on real memcached servers, without nodes: positions, writes, eviction and merges."""
+
+import contextlib
+import shutil
+import time
+
+import pytest
+
+from dynomite_mp.proto.log.datastore import DatastoreTrouble, InterruptedRecord, StoreOptions
+from dynomite_mp.proto.log.entries import Entry
+from dynomite_mp.proto.memcache.client_text import requests_in
+from dynomite_mp.proto.memcache.log.store import MemcacheStore
+from dynomite_mp.proto.memcache.log.writes import MemcacheCommands
+from tests.kit.load.memcache_client import BareMemcached
+
+pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
+
+
+def now_ms():
+    return time.time_ns() // 1_000_000
+
+
+def as_request(text):
+    [(request, _)], _ = requests_in(text + b"\r\n")
+    return request
+
+
+class Replica:
+    """One connection of a replica."""
+
+    def __init__(self, client, secret):
+        self.client = client
+        self.store = MemcacheStore("shard", lambda _: True, StoreOptions(secret=secret, is_only_shard=True))
+        self.record = self.run(self.store.open())
+
+    def run(self, job):
+        replies = None
+        try:
+            while True:
+                exchange = job.send(replies)
+                self.client.sock.sendall(exchange.payload)
+                replies = [self.client.reply() for _ in range(exchange.replies)]
+        except StopIteration as end:
+            return end.value
+
+    def execute(self, *texts):
+        """Return the replies and the entry of one transaction."""
+        executor = self.store.executor()
+        works = [executor.prepare(as_request(text), 2, now_ms()) for text in texts]
+        executed = self.run(executor.run(works, b"record", now_ms))
+        operations = [(0, 0, 0, None, work.writes, 0) for work in works]
+        return [work.reply for work in works], Entry(1, 1, 0, operations, list(executed.keys), {}, executed.absent)
+
+    def apply(self, entry):
+        return self.run(self.store.apply([entry], (), b"record", False))
+
+
+@pytest.fixture
+def stack():
+    with contextlib.ExitStack() as made:
+        yield made
+
+
+@pytest.fixture
+def connect(stack):
+    """Connect to that server, or to a new one with these options."""
+
+    def connect(*options, server=None):
+        server = server or stack.enter_context(BareMemcached("", *options))
+        replica = Replica(stack.enter_context(server.connect()), b"%d" % time.monotonic_ns())
+        replica.server = server
+        return replica
+
+    return connect
+
+
+def test_an_evicted_position_is_stored_again_and_a_restart_loses_it(connect):
+    replica = connect()
+    assert replica.record is None
+    replica.run(replica.store.save(b"first"))
+    replica.client.call(b"flush_all")
+    replica.run(replica.store.check())
+    assert connect(server=replica.server).record == b"first"
+    replica.server.kill()
+    assert connect(server=replica.server.start()).record is None
+
+
+def test_a_pipeline_that_was_cut_short_marks_its_record_until_the_next_one(connect):
+    old = connect()
+    old.run(old.store.save(b"first"))
+    exchange = next(old.store.save(b"second", [b"a", b"b"]))
+    old.client.sock.sendall(exchange.payload.partition(b"delete b")[0])
+    assert [old.client.reply() for _ in range(3)][-1] == b"NOT_FOUND\r\n"
+    new = connect(server=old.server)
+    assert new.record == b"second" and isinstance(new.record, InterruptedRecord)
+    new.run(new.store.save(b"third"))
+    assert type(connect(server=old.server).record) is bytes
+
+
+def test_a_late_pipeline_of_an_earlier_connection_costs_the_position(connect):
+    old = connect()
+    old.run(old.store.save(b"first"))
+    new = connect(server=old.server)
+    old.run(old.store.save(b"late"))
+    with pytest.raises(DatastoreTrouble, match="another connection"):
+        new.run(new.store.save(b"second"))
+    assert connect(server=old.server).record is None
+
+
+@pytest.mark.parametrize(
+    ("text", "left"),
+    [
+        (b"add k 0 0 1\r\n7", {b"k": b"7"}),
+        (b"ma k N0 J7", {b"k": b"7"}),
+        (b"mg k N30 v", {b"k": b""}),
+        (b"replace k 0 0 1\r\n7", {}),
+        (b"append k 0 0 1\r\n7", {}),
+        (b"incr k 1", {}),
+        (b"gat -1 k", {}),
+        (b"md k I", {}),
+        (b"gets k", {b"k": b"5"}),
+    ],
+)
+def test_a_follower_keeps_no_value_that_a_write_missed_at_the_leader(connect, text, left):
+    leader, follower = connect(), connect()
+    follower.client.set(b"k", b"5")
+    assert not follower.apply(leader.execute(text)[1]).dirty
+    assert follower.client.get([b"k"]) == left
+
+
+def test_a_follower_gets_whole_items_and_may_apply_them_twice(connect):
+    leader, follower = connect(), connect()
+    leader.client.set(b"n", b"5", flags=3, seconds=900)
+    _, entry = leader.execute(b"set gone 0 0 1\r\nx", b"incr n 1", b"append n 0 0 1\r\n0", b"delete gone")
+    for _ in range(2):
+        follower.apply(entry)
+        assert follower.client.call(b"get n gone") == b"VALUE n 3 2\r\n60\r\nEND\r\n"
+    assert 890 < int(follower.client.call(b"mg n t")[4:]) < 910
+
+
+def test_a_follower_reloads_an_item_that_expired_before_its_renewal(connect):
+    leader, follower = connect(), connect()
+    leader.client.set(b"k", b"5")
+    assert follower.apply(leader.execute(b"gat 900 k other")[1]).dirty == {b"k": 1}
+
+
+def test_an_item_that_one_memcached_refuses_leaves_no_old_value(connect):
+    large, small = connect(), connect("-I", "2k", "-o", "slab_chunk_max=1024")
+    assert (large.store.is_full, small.store.is_full, connect("-M").store.is_full) == (False, True, True)
+    for leader, follower in ((large, small), (small, large)):
+        follower.apply(leader.execute(b"set k 0 0 1\r\n5")[1])
+        follower.apply(leader.execute(b"set k 0 0 5000\r\n" + b"v" * 5000)[1])
+        assert follower.client.get([b"k"]) == {}
+
+
+def test_an_id_of_another_replica_matches_nothing(connect):
+    first, second = connect(), connect()
+    ids = [one.execute(b"set k 0 0 1\r\n5", b"gets k")[0][1].split()[4] for one in (first, second)]
+    assert second.execute(*(b"cas k 0 0 1 %b\r\n6" % one for one in ids))[0] == [b"EXISTS\r\n", b"STORED\r\n"]
+
+
+@pytest.mark.parametrize(
+    ("text", "is_blind"),
+    [
+        (b"set k 7 60 1\r\nv", True),
+        (b"ms k 1 T60 F7\r\nv", True),
+        (b"ms k 1 T60 k\r\nv", False),
+        (b"ms k 1 F1 F2\r\nv", False),
+        (b"set k 0 0 1\r\nvxx", False),
+        (b"set k 0 0 600000\r\n" + b"v" * 600_000, False),
+    ],
+    ids=["set", "ms", "echo", "duplicate flag", "bad data", "large"],
+)
+def test_a_set_is_blind_only_if_its_reply_is_certain(text, is_blind):
+    commands, get = MemcacheCommands(), as_request(b"get k")
+    writes = commands.blind(requests_in(text + b"\r\n")[0][0][0], 10**12)
+    assert (writes is not None) == is_blind
+    for write in writes or ():
+        assert commands.answer(get, write, 2, 10**12 + 59_999) == b"VALUE k 7 1\r\nv\r\nEND\r\n"
+        assert commands.answer(get, write, 2, 10**12 + 60_000) == b"END\r\n"
+
+
+SET_5, SET_9, ADD_0, INCR = b"set k 0 0 1\r\n5", b"set k 0 0 1\r\n9", b"add k 0 0 1\r\n0", b"incr k 1"
+
+
+@pytest.mark.parametrize(
+    ("before", "turns", "merged"),
+    [
+        (b"1", [(0, INCR), (1, INCR), (1, INCR)], b"4"),
+        (None, [(1, ADD_0), (1, INCR), (0, ADD_0), (0, INCR)], b"2"),
+        (b"1", [(0, SET_5), (1, SET_9)], b"9"),
+        (b"1", [(1, SET_9), (1, INCR), (0, SET_5)], b"5"),
+        (b"1", [(0, INCR), (1, SET_5), (0, INCR), (1, INCR)], b"7"),
+        (b"1", [(0, b"delete k"), (1, INCR), (1, b"touch k 900")], None),
+        (b"1", [(1, b"touch k -1"), (0, b"touch k 900")], b"1"),
+        (b"1", [(0, b"append k 0 0 1\r\na"), (1, b"append k 0 0 1\r\nb")], b"1b"),
+    ],
+)
+def test_the_writes_of_two_sides_are_merged(connect, before, turns, merged):
+    sides = leader, _ = connect(), connect()
+    for side in sides if before else ():
+        side.client.set(b"k", before)
+    writes = [(side, when, sides[side].execute(text)[1].operations[0][4]) for when, (side, text) in enumerate(turns)]
+    conflicts, executor = leader.store.conflicts(), leader.store.executor()
+    for side, when, [write] in sorted(writes, key=lambda one: one[0]):
+        if side == 0:
+            conflicts.note(when, write, False)
+            continue
+        work = executor.prepare_writes(conflicts.merge(when, write, 0, now_ms()))
+        leader.run(executor.run([work], b"record", now_ms))
+        assert not work.failed
+        for made in work.writes:
+            conflicts.note(when, made, True)
+    assert leader.client.get([b"k"]).get(b"k") == merged
