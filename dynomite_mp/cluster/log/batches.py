@@ -8,7 +8,7 @@ Invariant: a write is executed only if its number is above the highest of its or
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from dynomite_mp.cluster.log.datacenters.arrivals import Arrivals
 from dynomite_mp.cluster.log.datacenters.exchange import Exchange
@@ -20,6 +20,7 @@ from dynomite_mp.proto.log.entries import AT_ONE, AT_QUORUM, RESERVED, RESTATE, 
 from dynomite_mp.proto.log.messages import AT_ANY, BLIND, FAR, MERGE, VALUES, Request
 
 WORKS_MOST: Final = 1024
+KEYS_MOST: Final = 4096
 BYTES_MOST: Final = 4 << 20
 MERGE_IDLE_ROUNDS: Final = 30
 
@@ -58,10 +59,13 @@ class Batch:
         self.size_bytes += work.size_bytes
         if work.is_write:
             self.origins[origin] = max(number, self.origins.get(origin, 0))
-            for key in work.keys:
-                self.journal[key] = None
+            self.journal |= dict.fromkeys(work.keys)
             if work.has_other_keys:
                 self.journal[ALL_KEYS] = None
+
+    @property
+    def has_room(self) -> bool:
+        return len(self.works) < WORKS_MOST and len(self.journal) < KEYS_MOST and self.size_bytes < BYTES_MOST
 
     def admits(self, work: Work) -> bool:
         """A connection speaks one protocol version at a time, and a watch must see the writes before it."""
@@ -117,11 +121,12 @@ class Batches:
         batch = Batch(self._around.host.wall_us())
         is_merge = waiting[0][2][1] >= MERGE
         first_origin = waiting[0][1]
-        while waiting and len(batch.works) < WORKS_MOST and batch.size_bytes < BYTES_MOST:
+        while waiting and batch.has_room:
             _, origin, (number, kind, _, protocol, payload, since, timestamp) = asked = waiting[0]
             if (kind >= MERGE) != is_merge or (is_merge and origin != first_origin):
                 break  # a merge must find all other writes in the log
-            work = self._executor.prepare(payload, protocol, batch.started_us // 1000) if kind < BLIND else None
+            prepare: Any = self._executor.prepare if type(payload) is bytes else self._executor.prepare_run
+            work = prepare(payload, protocol, batch.started_us // 1000) if kind < BLIND else None
             if work is not None and not batch.admits(work):
                 break
             waiting.popleft()
@@ -150,17 +155,16 @@ class Batches:
 
     def _add_command(self, batch: Batch, work: Work, origin: int, number: int, level: int) -> None:
         batch.add(work, origin, number, batch.started_us, None, AT_ONE if level == AT_ANY else AT_QUORUM)
-        if work.is_overwrite:
-            for key in work.keys:
-                self._overwrites.newer[key] = batch.started_us, origin, self._copy.log.last + 1
+        if keys := work.keys if work.is_overwrite else work.overwritten:
+            self._overwrites.newer |= dict.fromkeys(keys, (batch.started_us, origin, self._copy.log.last + 1))
 
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> None:
         number, _, _, _, writes, since, timestamp = request
-        overwrites = self._overwrites
-        writes = [write for write in writes if not overwrites.is_newer(write[2][0], origin, since, timestamp)]
-        batch.add(self._executor.prepare_writes(writes), origin, number, timestamp, b"", AT_ONE)
-        for write in writes:
-            overwrites.newer[write[2][0]] = timestamp, origin, self._copy.log.last + 1
+        work = self._executor.prepare_writes(writes)
+        if losing := self._overwrites.newer_among(work.keys, origin, since, timestamp):
+            work = self._executor.prepare_writes([write for write in writes if write[2][0] not in losing])
+        batch.add(work, origin, number, timestamp, b"", AT_ONE)
+        self._overwrites.newer |= dict.fromkeys(work.keys, (timestamp, origin, self._copy.log.last + 1))
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         number, kind, _, _, (source, *payload), since, _ = request
@@ -213,6 +217,8 @@ class Batches:
                 kept = reply if reply is not None and len(reply) <= REPLY_BYTES_KEPT else None
                 operations.append((origin, number, timestamp, kept, work.writes, source))
                 batch.messages += work.messages
+                if source > AT_ONE or not (work.is_overwrite or work.overwritten):  # else it was noted beforehand
+                    self._overwrites.note(operations[-1], seq)
                 if work.strays:
                     host.on_strays(work.strays)
         for (sender, origin, request), first, end in batch.asked:
@@ -233,4 +239,3 @@ class Batches:
             )
             if self._exchange is not None:
                 batch.entry = self._exchange.stamp(batch.entry, origins)
-            self._overwrites.note(batch.entry)

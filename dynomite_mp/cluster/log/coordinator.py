@@ -11,7 +11,6 @@ Invariants:
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
-from math import inf
 from typing import Any, Final
 
 from dynomite_mp.cluster.log.datacenters.origins import overlaps
@@ -35,6 +34,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 OUTBOX_WRITES_MOST: Final = 4096  # beyond these a client waits for the leader, which bounds the lag
 OUTBOX_BYTES_MOST: Final = 16 << 20
+RUN_MOST: Final = 256
 GIVE_UP_SILENCES: Final = 4  # without a leader for so long, requests are refused at once
 
 
@@ -86,12 +86,14 @@ class Coordinator:
         self._stream = Stream(around, shard.name, around.host.nonce(), self._done, patience_ms)
         self._outbox = None if self._is_far else around.host.disk(shard).records("outbox")
         self._earlier = self._recover()  # streams of earlier processes go first
-        self._unlogged: list[Pending] = []
+        self._commands = around.host.commands
+        self._run: Pending | None = None  # the blind overwrites of this turn
+        self._shape: tuple[bool, int, int] | None = None  # of the last request of this turn, if others can join it
         self._blind: deque[Pending] = deque()  # unconfirmed, oldest first
-        self._blind_bytes = 0
-        self._fresh: list[Pending] = []
+        self._blind_bytes = self._blind_writes = 0
         self._status: Status | None = None  # of the leader
         self._since = 0
+        self._trimmed_ms = 0.0
         self._leaderless_ms: float | None = around.now_ms
         self._unmerged_at = ""  # the replica that has answered this node without a majority
         self.in_sync: Sequence[str] = ()
@@ -107,7 +109,7 @@ class Coordinator:
 
     @property
     def outbox_writes(self) -> int:
-        return len(self._blind) + sum(map(len, self._earlier))
+        return self._blind_writes + sum(map(len, self._earlier))
 
     @property
     def can_send(self) -> bool:
@@ -137,43 +139,49 @@ class Coordinator:
     # ---- requests
 
     def submit(self, asker: Any, command: bytes, token: int, is_write: bool, level: int, protocol: int) -> None:
-        """`token`: that of its key, or -1 if it has several."""
-        around, stream = self._around, self._stream
-        if level == AT_ANY and token >= 0:
-            if is_write and self._take_blind(asker, command, token):
-                return
-            if not is_write and self._answer(asker, command, token, protocol):
-                return
-        deadline_ms = around.now_ms + around.limits.timeout_ms
-        pending = Pending(WRITE if is_write else READ, level, protocol, command, asker, deadline_ms=deadline_ms)
+        """`token`: that of its key, or -1 if it has several. Similar requests of one turn are sent as one."""
+        if level == AT_ANY and token >= 0 and (
+            self._take_blind(asker, command, token) if is_write else self._answer(asker, command, token, protocol)
+        ):
+            return
+        shape, unsent = (is_write, level, protocol), self._stream.unsent
+        joins = token >= 0 and self._status is not None and self._commands.joins(command)
+        if joins and shape == self._shape and len(unsent[-1].askers) < RUN_MOST:
+            pending = unsent[-1]
+            if len(pending.askers) == 1:
+                pending.payload = [pending.payload]
+            pending.payload.append(command)
+            pending.askers.append(asker)
+        else:
+            pending = Pending(WRITE if is_write else READ, level, protocol, command, [asker])
+            pending.deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+            unsent.append(pending)
+            self._shape = shape if joins else None
         pending.barrier = self._outboxes.serial if is_write else 0
-        stream.unsent.append(pending)
 
     def _take_blind(self, asker: Any, command: bytes, token: int) -> bool:
-        status, stream = self._status, self._stream
-        if (
-            status is None
-            or status.is_full
-            or stream.unsent
-            or self._earlier
-            or len(self._blind) >= OUTBOX_WRITES_MOST
-            or self._blind_bytes >= OUTBOX_BYTES_MOST
-        ):
+        run = self._run
+        if self._stream.unsent or self._blind_writes >= OUTBOX_WRITES_MOST or self._blind_bytes >= OUTBOX_BYTES_MOST:
             return False
-        timestamp = self._leader_time_us()
-        writes = self._host.commands.blind(command, timestamp // 1000) if timestamp else None
+        if run is None and (self._status is None or self._status.is_full or self._earlier):
+            return False
+        timestamp = self._leader_time_us() if run is None else run.timestamp
+        writes = self._commands.blind(command, timestamp // 1000) if timestamp else None
         if writes is None:
             return False
-        outboxes = self._outboxes
-        outboxes.serial += 1
-        pending = Pending(BLIND, AT_ANY, 0, writes, asker, token, len(command), inf, self._since, timestamp)
-        pending.barrier = outboxes.serial
-        stream.take(pending)
-        outboxes.tokens[token] = pending
-        self._blind.append(pending)
+        if run is None:
+            self._outboxes.serial += 1
+            run = self._run = Pending(BLIND, AT_ANY, 0, [], [], {}, since=self._since, timestamp=timestamp)
+            run.barrier = self._outboxes.serial
+            self._stream.take(run)
+            self._blind.append(run)
+        assert run.tokens is not None
+        run.payload += writes
+        run.askers.append(asker)
+        run.tokens[token], self._outboxes.tokens[token] = writes[-1], run
+        run.size_bytes += len(command)
         self._blind_bytes += len(command)
-        self._fresh.append(pending)
-        self._unlogged.append(pending)
+        self._blind_writes += len(writes)
         return True
 
     def _leader_time_us(self) -> int:
@@ -186,24 +194,27 @@ class Coordinator:
     def _answer(self, asker: Any, command: bytes, token: int, protocol: int) -> bool:
         """From the outbox. A later write of the key that was answered would have confirmed the overwrite first."""
         newest = self._outboxes.tokens.get(token)
-        if newest is None or not self.leader:
+        if newest is None or newest.tokens is None or not self.leader:
             return False
-        write: Write = newest.payload[-1]
-        reply = self._host.commands.answer(command, write, protocol, self._leader_time_us() // 1000)
+        write: Write = newest.tokens[token]
+        reply = self._commands.answer(command, write, protocol, self._leader_time_us() // 1000)
         if reply is not None:
             self._host.reply(asker, reply)
         return reply is not None
 
     def flush(self) -> None:
         """Sends what has come in this turn."""
-        if self._unlogged:
-            self._log_outbox()
+        stream, fresh = self._stream, [] if self._run is None else [self._run]
+        if not (fresh or stream.unsent or stream.is_due or self._earlier):
+            return
+        self._run = self._shape = None
+        if fresh:
+            self._log_outbox(fresh[0])
         while self._earlier and not self._earlier[0]:
             del self._earlier[0]
         if self._earlier:
             self._earlier[0].aim(self._stream.leader, self._stream.term)
             self._earlier[0].send([])
-        stream, fresh, self._fresh = self._stream, self._fresh, []
         while self._status is not None and self.can_send:
             pending = stream.unsent.popleft()
             if pending.level == AT_ANY or _can_commit(self._status, pending.level):
@@ -211,7 +222,7 @@ class Coordinator:
                 stream.take(pending)
                 fresh.append(pending)
             else:
-                self._host.reply(pending.asker, self._host.commands.error("no_majority"))
+                self._reply_all(pending, self._commands.error("no_majority"))
         stream.send(fresh)
         if self._leaderless_ms is not None and stream.unsent:
             self._pass_to_stand_ins()
@@ -221,26 +232,30 @@ class Coordinator:
         is_alone = self._is_filling or len(self._shard.members) == 1
         if not self._stand_ins or not (is_alone or self._around.limits.reads_far):
             return
-        unsent, commands = self._stream.unsent, self._host.commands
+        unsent = self._stream.unsent
         while unsent and (is_alone or unsent[0].kind == READ) and unsent[0].level != AT_EVERY_DATACENTER:
-            keys = commands.keys_of(unsent[0].payload)
+            each = unsent[0].payload if len(unsent[0].askers) > 1 else [unsent[0].payload]
+            keys = [key for command in each for key in self._commands.keys_of(command)]
             stand_in = next((one for one, owns in self._stand_ins if one.leader and all(map(owns, keys))), None)
             if stand_in is None:
                 return
             stand_in._stream.unsent.append(unsent.popleft())
 
-    def _log_outbox(self) -> None:
+    def _log_outbox(self, run: Pending) -> None:
         assert self._outbox is not None
-        unlogged, self._unlogged = self._unlogged, []
+        if self.leader:  # no earlier than the last of them has come
+            run.timestamp = max(run.timestamp, self._leader_time_us())
         try:
-            self._outbox.append([pack((self._stream.origin, [pending.request() for pending in unlogged]))])
+            self._outbox.append([pack((self._stream.origin, [run.request()]))])
         except OSError as failure:  # they are answered when the leader has them
             log.error("shard %s: the outbox cannot be written: %s", self._shard.name, failure.strerror)
             return
-        ok = self._host.commands.ok
-        for pending in unlogged:
-            self._host.reply(pending.asker, ok)
-            pending.asker = None
+        self._reply_all(run, self._commands.ok)
+
+    def _reply_all(self, pending: Pending, reply: bytes) -> None:
+        askers, pending.askers, give = pending.askers, [], self._host.reply
+        for asker in askers:
+            give(asker, reply)
 
     def on_replies(self, sender: str, message: Replies) -> None:
         for stream in (self._stream, *self._earlier):
@@ -253,18 +268,24 @@ class Coordinator:
             self._drop_confirmed()
 
     def _done(self, pending: Pending, reply: bytes | None) -> None:
-        if pending.kind != BLIND:
-            self._host.reply(pending.asker, self._host.commands.error("outcome_unknown") if reply is None else reply)
-            return
-        if pending.asker is not None:
-            self._host.reply(pending.asker, self._host.commands.ok)
-        if self._outboxes.tokens.get(pending.token) is pending:
-            del self._outboxes.tokens[pending.token]
+        if pending.tokens is not None:
+            self._reply_all(pending, self._commands.ok)
+            tokens = self._outboxes.tokens
+            for token in pending.tokens:
+                if tokens.get(token) is pending:
+                    del tokens[token]
+        elif reply is None or len(pending.askers) == 1:
+            self._reply_all(pending, self._commands.error("outcome_unknown") if reply is None else reply)
+        else:
+            give = self._host.reply
+            for asker, own in zip(pending.askers, unpack(reply), strict=True):
+                give(asker, own)
 
     def _drop_confirmed(self) -> None:
         blind, sent = self._blind, self._stream.sent
         while blind and blind[0].number not in sent:
-            self._blind_bytes -= blind.popleft().size_bytes
+            self._blind_bytes -= blind[0].size_bytes
+            self._blind_writes -= len(blind.popleft().payload)
 
     # ---- the leader
 
@@ -299,7 +320,7 @@ class Coordinator:
             self._host.allow_reads(self._shard, members)
 
     def tick(self) -> None:
-        stream, now_ms = self._stream, self._around.now_ms
+        stream, now_ms, self._shape = self._stream, self._around.now_ms, None
         for one in (stream, *self._earlier[:1]):
             one.tick()
         expired = []
@@ -312,12 +333,14 @@ class Coordinator:
             self._give_up(pending)
         while stream.unsent and stream.unsent[0].deadline_ms <= now_ms:
             self._refuse(stream.unsent.popleft())
-        self._trim_outbox()
+        if now_ms > self._trimmed_ms + self._around.heartbeat_ms:
+            self._trim_outbox()
 
     def _trim_outbox(self) -> None:
         """A record is confirmed when its last request is."""
         if self._outbox is None or self._outbox.last < self._outbox.first or self._earlier:
             return
+        self._trimmed_ms = self._around.now_ms
         try:
             if not self._blind:
                 self._outbox.reset(self._outbox.last)
@@ -335,12 +358,12 @@ class Coordinator:
                 self._refuse(self._stream.unsent.popleft())
 
     def _refuse(self, pending: Pending) -> None:
-        self._host.reply(pending.asker, self._host.commands.error("no_leader"))
+        self._reply_all(pending, self._commands.error("no_leader"))
 
     def _give_up(self, pending: Pending) -> None:
         del self._stream.sent[pending.number]
         error = "outcome_unknown" if pending.kind == WRITE else "no_leader"
-        self._host.reply(pending.asker, self._host.commands.error(error))
+        self._reply_all(pending, self._commands.error(error))
 
     def close(self) -> None:
         """Ends every request. Overwrites that no leader has confirmed stay in the outbox, for the next start."""

@@ -11,7 +11,7 @@ from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.proto.log.datastore import Conflicts, Job
 from dynomite_mp.proto.log.entries import EXPECT, NO_DEADLINE, OVERWRITE, PUBLISHED, RESTATE, Entry, Operation, Write
 
-REPLY_BYTES_KEPT: Final = 64 << 10
+REPLY_BYTES_KEPT: Final = 1 << 20
 
 Overwrite = tuple[int, int, int]
 """Timestamp, origin and sequence number."""
@@ -78,25 +78,23 @@ class Overwrites:
         for page in self._copy.log.pages(since):
             for entry in page:
                 if entry.seq <= self._since:
-                    self.note(entry, self._older)
+                    for operation in entry.operations:
+                        self.note(operation, entry.seq, self._older)
             if page[-1].seq >= self._since:
                 break
             yield from self._copy.datastore.pause()
         self._since = since
 
-    def note(self, entry: Entry, table: dict[bytes, Overwrite] | None = None) -> None:
+    def note(self, operation: Operation, seq: int, table: dict[bytes, Overwrite] | None = None) -> None:
         table = self.newer if table is None else table
-        for origin, _, timestamp, _, writes, _ in entry.operations:
-            for write in writes:
-                if write[0] == OVERWRITE:
-                    for key in write[2]:
-                        if table.get(key, (0, 0, 0))[2] <= entry.seq:
-                            table[key] = timestamp, origin, entry.seq
+        for key in [key for write in operation[4] if write[0] == OVERWRITE for key in write[2]]:
+            if table.get(key, (0, 0, 0))[2] <= seq:
+                table[key] = operation[2], operation[0], seq
 
-    def is_newer(self, key: bytes, origin: int, since: int, timestamp: int) -> bool:
-        """Whether the key has a newer overwrite, which the origin cannot have known."""
-        last = self.newer.get(key) or self._older.get(key)
-        return last is not None and last[0] > timestamp and last[1] != origin and last[2] > since
+    def newer_among(self, keys: Sequence[bytes], origin: int, since: int, timestamp: int) -> set[bytes]:
+        """The keys that have a newer overwrite, which the origin cannot have known."""
+        lasts = zip(keys, map(self.newer.get, keys, map(self._older.get, keys)), strict=True)
+        return {key for key, last in lasts if last and last[0] > timestamp and last[1] != origin and last[2] > since}
 
     def forget_old(self, now_us: int) -> None:
         self._older, self._since, self._since_us = self.newer, self._newer_since, self._newer_since_us

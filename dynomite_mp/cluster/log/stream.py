@@ -6,7 +6,7 @@ can be sent to one leader after another, and is still executed once.
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from dynomite_mp.cluster.log.surroundings import Surroundings
@@ -21,8 +21,10 @@ class Pending:
     level: int
     protocol: int
     payload: Any
-    asker: Any = None
-    token: int = -1
+    askers: list[Any] = field(default_factory=list)
+    """Who waits for its reply. With several, it is a run of commands or of blind overwrites."""
+    tokens: dict[int, Any] | None = None
+    """Of blind overwrites: the last write of each token."""
     size_bytes: int = 0
     deadline_ms: float = float("inf")
     since: int = 0
@@ -57,7 +59,7 @@ class Stream:
         self.term = 0
         self.last_number = 0
         self._previous = 0
-        self._is_due = False  # everything in `sent` is to be sent again
+        self.is_due = False  # everything in `sent` is to be sent again
         self._resend_ms = 0.0
         self._patience_ms = 0.0
         self._first_patience_ms = patience_ms or around.limits.silence_ms / 2
@@ -67,7 +69,7 @@ class Stream:
 
     def aim(self, leader: str, term: int) -> None:
         if (leader, term) != (self.leader, self.term):
-            self.leader, self.term, self._is_due = leader, term, True
+            self.leader, self.term, self.is_due = leader, term, True
             self._note_progress()
 
     def take(self, pending: Pending) -> None:
@@ -77,10 +79,10 @@ class Stream:
 
     def send(self, fresh: list[Pending]) -> None:
         """Sends those, which were just taken, and before them whatever is due again."""
-        if not self.leader or not (fresh or self._is_due):
+        if not self.leader or not (fresh or self.is_due):
             return
-        if self._is_due:
-            fresh, self._previous, self._is_due = list(self.sent.values()), 0, False
+        if self.is_due:
+            fresh, self._previous, self.is_due = list(self.sent.values()), 0, False
         elif len(fresh) == len(self.sent):
             self._previous = 0
             self._note_progress()
@@ -98,7 +100,7 @@ class Stream:
     def tick(self) -> None:
         """Frames are lost when a connection ends."""
         if self.sent and self._around.now_ms > self._resend_ms:
-            self._is_due = True
+            self.is_due = True
             self._patience_ms *= 2
             self._resend_ms = self._around.now_ms + min(self._patience_ms, self._around.limits.timeout_ms / 2)
 

@@ -54,6 +54,8 @@ class Work:
     protocol: int = 0
     """The version in which its client wants the reply; 0: any."""
     is_overwrite: bool = False
+    overwritten: Sequence[bytes] = ()
+    """Of several commands that are not all overwrites: the keys of those that are."""
     has_other_keys: bool = False
     """It may write keys that it does not name."""
     watched: Collection[bytes] = ()
@@ -91,6 +93,9 @@ class Executor(Protocol):
     """Runs requests for one leader. What it remembers, such as watched keys, ends with that leader's term."""
 
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work: ...
+
+    def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
+        """Reads or writes that Commands.joins has accepted. Its reply is the packed list of theirs."""
 
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
         """Work that was acknowledged elsewhere, so it is executed even if the datastore is full."""
@@ -175,6 +180,9 @@ class Commands(Protocol):
         """A request that deletes the stored positions of these shards."""
 
     def keys_of(self, command: bytes) -> Sequence[bytes]: ...
+
+    def joins(self, command: bytes) -> bool:
+        """Whether it may travel in one request with its neighbours, which costs much less than one each."""
 
     def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
         """The writes of an overwrite whose reply is OK whatever the datastore holds; None for any other command."""

@@ -72,8 +72,15 @@ class Entry(NamedTuple):
     """With several datacenters: how far the log has merged each of their logs, this entry included."""
 
 
+PACKER_BYTES: Final = 1 << 20
+_PACKERS: Final[list[Any]] = []  # making one costs more than packing a small entry
+
+
 def pack(value: Any) -> bytes:
-    packed: bytes = msgpack.packb(value)
+    packer = _PACKERS.pop() if _PACKERS else msgpack.Packer()
+    packed: bytes = packer.pack(value)
+    if len(packed) <= PACKER_BYTES:  # it keeps its buffer
+        _PACKERS.append(packer)
     return packed
 
 

@@ -13,13 +13,13 @@ transaction whose watch is unknown answers null.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Final
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.proto.log.datastore import Executed, Job, Work
 from dynomite_mp.proto.log.entries import (
     CANCELLED,
-    EXPECT,
     MODIFY,
     NO_DEADLINE,
     OVERWRITE,
@@ -27,14 +27,16 @@ from dynomite_mp.proto.log.entries import (
     REPLAY,
     RESERVED,
     Write,
+    pack,
 )
 from dynomite_mp.proto.redis import script_notes, script_rights, units
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import named, unaddressed
 from dynomite_mp.proto.redis.expiry import absolute
 from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.log.per_write import EntryKeys, Run, about_each, are_plain
 from dynomite_mp.proto.redis.log.transactions import EXEC, MULTI, Full, Rejected, Step, Transactions, force, trouble
-from dynomite_mp.proto.redis.log.writes import Words, keys_of, row_of, split_name, writes_of
+from dynomite_mp.proto.redis.log.writes import JOINING, Words, keys_of, row_of, writes_of
 from dynomite_mp.proto.redis.refusals import BECAUSE, fate
 from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
@@ -45,13 +47,6 @@ KEY_BYTES_MOST: Final = 65536
 WATCHES_MOST: Final = 65536
 WATCH_MS: Final = 600_000  # the client's node may have gone without a word
 EXPIRY_MARGIN_MS: Final = 50  # a watched key that expires this soon may expire before the transaction runs
-MISSING: Final = -2  # the reply of PTTL
-EXISTS: Final = b":1\r\n"
-
-
-def expectation(name: bytes, deadline: int) -> Write:
-    database, key = split_name(name)
-    return EXPECT, database, (name,), request(b"EXISTS", key), EXISTS, deadline
 
 
 @dataclass(slots=True)
@@ -72,6 +67,9 @@ class Plan:
     watch: bytes = b""
     writes: Sequence[Write] = ()
     refusal: bytes = b""
+    run: Run | None = None
+    refused: dict[int, bytes] | None = None
+    """Of a run: the datastore's replies to those of its commands that it does not queue, by their places."""
 
 
 @dataclass(slots=True)
@@ -81,50 +79,6 @@ class Watch:
     times: int = 0
     deadline: float = float("inf")
     has_changed: bool = False
-
-
-class EntryKeys:
-    """Collects what followers must expect of the keys of one entry."""
-
-    def __init__(self, started_ms: int, ended_ms: int) -> None:
-        self.executed = Executed()
-        self.started_ms = started_ms
-        self.before: dict[bytes, int] = {}  # replies of PTTL
-        self._ended_ms = ended_ms
-        self._deadlines: dict[bytes, int] = {}  # set by a write of this entry
-
-    def checked(self, writes: Sequence[Write]) -> Sequence[Write]:
-        """The writes of one operation, with the checks that a follower needs between them."""
-        seen, deadlines = self.executed.keys, self._deadlines
-        found: list[Write] = []
-        for write in writes:
-            builds = write[0] not in (OVERWRITE, RELOAD, CANCELLED)
-            for key in write[2]:
-                if deadline := deadlines.pop(key, 0) if deadlines else 0:
-                    found += self._after_deadline(key, deadline) if builds else ()
-                elif builds and key not in seen:
-                    left_ms = self.before.get(key)
-                    if left_ms is None:
-                        found.append((RELOAD, write[1], (key,), b"", b"", 0))
-                    elif left_ms == MISSING:
-                        self.executed.absent.append(key)
-                    else:
-                        self.executed.present[key] = NO_DEADLINE if left_ms < 0 else self.started_ms + left_ms
-                seen[key] = None
-            found.append(write)
-            if write[5]:
-                deadlines[write[2][0]] = write[5]
-        return found
-
-    def _after_deadline(self, name: bytes, deadline: int) -> list[Write]:
-        """A follower applies the entry at another time, so the key may have expired there and not here, or here and
-        not there."""
-        database, key = split_name(name)
-        if deadline > self._ended_ms:
-            return [expectation(name, deadline)]
-        if deadline < self.started_ms:
-            return [(OVERWRITE, database, (name,), request(b"UNLINK", key), b"", 0)]
-        return [(RELOAD, database, (name,), b"", b"", 0)]
 
 
 class RedisExecutor:
@@ -158,6 +112,13 @@ class RedisExecutor:
         )
         plan = Plan(database, [bare], () if is_overwrite else keys, row, words)
         return Work(True, keys, plan, len(bare), protocol, is_overwrite)
+
+    def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
+        size_bytes, run = sum(map(len, commands)), Run(commands, JOINING, now_ms)
+        if JOINING[words_in(commands[0])[0]].access == "read":
+            return Work(False, (), Plan(0, run.commands, run=run), size_bytes, protocol)
+        plan = Plan(0, run.commands, run.probed, run=run)
+        return Work(True, run.keys, plan, size_bytes, protocol, overwritten=run.overwritten)
 
     def _prepare_unit(self, database: int, words: Words, size_bytes: int, protocol: int, now_ms: int) -> Work:
         count = int(words[1])
@@ -202,12 +163,12 @@ class RedisExecutor:
     def run(self, works: Sequence[Work], record: bytes | None, clock_ms: Callable[[], int]) -> Job[Executed]:
         started_ms = clock_ms()
         protocol = max(work.protocol for work in works) if works else 0
-        probed = list(dict.fromkeys(key for work in works for key in work.plan.probed))
-        probes = [(database, request(b"PTTL", key)) for database, key in map(split_name, probed)]
+        probed = list(dict.fromkeys(chain.from_iterable([work.plan.probed for work in works])))
+        probes = about_each(b"PTTL", probed)
         groups = {at: steps for at, work in enumerate(works) if (steps := self._steps_of(work, started_ms))}
         while True:
             try:
-                steps = [*probes, *(step for group in groups.values() for step in group)]
+                steps = [*probes, *chain.from_iterable(groups.values())]
                 replies = yield from self._transactions.together(steps, record, protocol)
                 break
             except Rejected as rejection:
@@ -216,12 +177,17 @@ class RedisExecutor:
                 replies = yield from self._run_while_full(works, probes, groups, record, protocol)
                 break
         entry = EntryKeys(started_ms, clock_ms())
-        entry.before = {key: int(reply[1:]) for key, reply in zip(probed, replies, strict=False) if reply[0] == 58}
+        entry.note_probes(probed, replies)
         at = len(probes)
         for place, group in groups.items():
             work, plan, own = works[place], works[place].plan, replies[at : at + len(group)]
             at += len(group)
-            if plan.row is not None:
+            if plan.run is not None:
+                for index, refusal in sorted((plan.refused or {}).items()):
+                    own.insert(index, refusal)
+                work.reply = pack(own)
+                work.writes = entry.checked(plan.run.writes(own, writes_of)) if work.is_write else ()
+            elif plan.row is not None:
                 work.reply = reply = own[0]
                 if reply[0] != 45:  # an error changes nothing
                     work.writes = entry.checked(writes_of(plan.database, plan.row, plan.words, plan.commands[0], reply))
@@ -255,8 +221,13 @@ class RedisExecutor:
         if min(refusals) < at:
             raise trouble(refusals[min(refusals)])
         for place, group in list(groups.items()):
-            if said := next((refusals[one] for one in range(at, at + len(group)) if one in refusals), None):
-                work = works[place]
+            work = works[place]
+            if work.plan.run is not None:
+                refused = work.plan.refused = work.plan.refused or {}
+                left = [index for index in range(len(work.plan.commands)) if index not in refused]
+                refused |= {index: refusals[one] for one, index in enumerate(left, at) if one in refusals}
+                groups[place] = [step for one, step in enumerate(group, at) if one not in refusals]
+            elif said := next((refusals[one] for one in range(at, at + len(group)) if one in refusals), None):
                 work.reply = _aborted(said) if _is_transaction(work.plan) else said
                 work.failed = work.keys
                 del groups[place]
@@ -278,7 +249,7 @@ class RedisExecutor:
         for place, group in groups.items():
             if works[place].plan.writes:
                 steps += [(database, force([command])) for database, command in group]
-            elif len(group) > 1 or _is_transaction(works[place].plan):
+            elif _is_atomic(works[place].plan):
                 steps += [(group[0][0], MULTI), *group, (group[0][0], EXEC)]
             else:
                 steps += group
@@ -286,7 +257,7 @@ class RedisExecutor:
         replies, at = said[: len(probes)], len(probes)
         for place, group in list(groups.items()):
             work = works[place]
-            if work.plan.writes or not (len(group) > 1 or _is_transaction(work.plan)):
+            if work.plan.writes or not _is_atomic(work.plan):
                 own, at = said[at : at + len(group)], at + len(group)
                 replies += [elements_of(one)[0] if work.plan.writes and not is_error(one) else one for one in own]
                 continue
@@ -330,6 +301,9 @@ class RedisExecutor:
 
     @staticmethod
     def _finish_writes(work: Work, replies: list[bytes], entry: EntryKeys) -> None:
+        if are_plain(work.plan.writes, replies):
+            work.reply, work.writes = OK_LINE, entry.checked(work.plan.writes)
+            return
         writes, failed = list(work.writes), list[bytes]()
         for write, reply in zip((write for write in work.plan.writes if write[3]), replies, strict=True):
             kind, database, keys, command, _, _ = write
@@ -436,6 +410,10 @@ def _is_noted(words: Words) -> bool:
 
 def _is_transaction(plan: Plan) -> bool:
     return plan.how in (units.PLAIN, units.TOGETHER)
+
+
+def _is_atomic(plan: Plan) -> bool:
+    return _is_transaction(plan) or (len(plan.commands) > 1 and plan.run is None)
 
 
 def _aborted(refusal: bytes) -> bytes:

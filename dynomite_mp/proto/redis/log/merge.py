@@ -17,7 +17,8 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from dynomite_mp.proto.log.entries import CANCELLED, CREATE, EXPECT, MODIFY, OVERWRITE, RELOAD, REPLAY, RESTATE, Write
-from dynomite_mp.proto.redis.log.writes import Words, split_name
+from dynomite_mp.proto.redis.log.per_write import split_name
+from dynomite_mp.proto.redis.log.writes import Words
 from dynomite_mp.proto.redis.replies import elements_of, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.unit_commands import words_in

@@ -11,12 +11,12 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 from dynomite_mp.proto.log.datastore import Applied, DatastoreTrouble, Exchange, Job, StoreOptions
-from dynomite_mp.proto.log.entries import EXPECT, MODIFY, NO_DEADLINE, OVERWRITE, RELOAD, RESERVED, Entry, Write
+from dynomite_mp.proto.log.entries import EXPECT, MODIFY, OVERWRITE, RELOAD, RESERVED, Entry, Write
 from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.log.executor import PAUSE_EVERY, RedisExecutor, expectation
+from dynomite_mp.proto.redis.log.executor import PAUSE_EVERY, RedisExecutor
 from dynomite_mp.proto.redis.log.merge import KeyConflicts, by_key
+from dynomite_mp.proto.redis.log.per_write import about_each, are_expected, split_name, to_apply
 from dynomite_mp.proto.redis.log.transactions import Full, Rejected, Step, Transactions, trouble
-from dynomite_mp.proto.redis.log.writes import split_name
 from dynomite_mp.proto.redis.plain_values import plain_value
 from dynomite_mp.proto.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
@@ -67,8 +67,7 @@ class RedisStore:
         return self._transactions.pause()
 
     def touch(self, keys: Iterable[bytes]) -> Job[None]:
-        steps = [(database, request(b"TOUCH", key)) for database, key in map(split_name, keys)]
-        yield from self._transactions.one_by_one(steps)
+        yield from self._transactions.one_by_one(about_each(b"TOUCH", list(keys)))
 
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
@@ -83,7 +82,7 @@ class RedisStore:
         self._transactions.evicts = is_bounded and b"maxmemory_policy:noeviction" not in memory
 
     def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
-        steps = [(database, request(b"UNLINK", key)) for database, key in map(split_name, remove)]
+        steps = about_each(b"UNLINK", remove)
         try:
             replies = yield from self._write(steps, record)
         except Rejected as rejection:
@@ -122,8 +121,8 @@ class RedisStore:
                         raise trouble(reply) from None
                     for key in writes[at][2]:
                         applied.dirty.setdefault(key, seqs[at])
-        for write, seq, reply in zip(writes, seqs, replies, strict=True):
-            if (write[4] and reply != write[4]) or reply[0] == 45 or applied.dirty:  # 45: an error
+        if applied.dirty or not are_expected(writes, replies):
+            for write, seq, reply in zip(writes, seqs, replies, strict=True):
                 _note_reply(applied, write, seq, reply)
         return applied
 
@@ -134,13 +133,10 @@ class RedisStore:
         writes: list[Write] = []
         seqs: list[int] = []
         for entry in entries:
-            own: list[Write] = []
-            for name in entry.absent:
-                database, key = split_name(name)
-                own.append((OVERWRITE, database, (name,), request(b"UNLINK", key), b"", 0))
-            own += [expectation(name, 0) for name, end in entry.present.items() if checks_all or end != NO_DEADLINE]
-            for operation in entry.operations:
-                own += operation[4]
+            own, are_commands = to_apply(entry, checks_all)
+            if are_commands and not (dirty or found):
+                writes += own
+                own = []
             for write in own:
                 keys = write[2]
                 if write[0] == RELOAD or ((dirty or found) and any(key in dirty or key in found for key in keys)):

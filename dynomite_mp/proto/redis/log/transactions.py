@@ -9,6 +9,7 @@ script that has written before, which Redis lets finish whatever it allocates.
 """
 
 from collections.abc import Sequence
+from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.errors import Fate
@@ -90,10 +91,9 @@ class Transactions:
         if is_error(replies[-2]):
             raise _why_not(_without(replies[1:-2], selects), replies[-2], len(steps))
         results = elements_of(replies[-2])
-        if failure := next(
-            (results[at] for at in (*selects, *([-1] if record else ())) if is_error(results[at])), None
-        ):
-            raise trouble(failure)
+        for at in (*selects, -1) if record else selects:
+            if is_error(results[at]):
+                raise trouble(results[at])
         self.is_full = self.is_full and not record
         return _without(results, selects)[: len(steps)]
 
@@ -126,10 +126,11 @@ class Transactions:
 
     def _in_turn(self, steps: Sequence[Step], record: bytes | None) -> tuple[list[bytes], list[int]]:
         """The commands with SELECT where the database changes, and the places of these SELECTs."""
-        commands: list[bytes] = []
+        is_plain = not any(map(itemgetter(0), steps))
+        commands: list[bytes] = list(map(itemgetter(1), steps)) if is_plain else []
         selects: list[int] = []
         selected = 0
-        for database, command in steps:
+        for database, command in () if is_plain else steps:
             if database != selected:
                 selected = database
                 selects.append(len(commands))

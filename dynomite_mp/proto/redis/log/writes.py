@@ -14,10 +14,11 @@ from typing import Final
 from dynomite_mp.proto.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
 from dynomite_mp.proto.redis import blocking, group_claims
 from dynomite_mp.proto.redis.commands import COMMANDS, Command, command_of
-from dynomite_mp.proto.redis.databases import NAME_MARK, named, unaddressed
+from dynomite_mp.proto.redis.databases import named, unaddressed
 from dynomite_mp.proto.redis.effects import effect
 from dynomite_mp.proto.redis.expiry import absolute
 from dynomite_mp.proto.redis.framer import frame_keys, frame_requests
+from dynomite_mp.proto.redis.log.per_write import joins, plain_set
 from dynomite_mp.proto.redis.moves import moved
 from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line
 from dynomite_mp.proto.redis.requests import integer_of, request
@@ -26,7 +27,6 @@ from dynomite_mp.proto.redis.unit_commands import words_in
 Words = list[bytes]
 
 ONE_KEY: Final = "1:1:1"
-HEAD_BYTES: Final = len(NAME_MARK) + 2
 BLIND_BYTES_MOST: Final = 1 << 20
 DEADLINE_MOST: Final = 1 << 62
 OVERWRITES: Final = frozenset({b"set", b"mset", b"del", b"unlink", b"restore"})
@@ -36,6 +36,13 @@ AS_THEY_ARE: Final = frozenset({"setex", "psetex", "mset", "pfadd", "flushdb", "
 COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 """Equal datastores may reply differently to these, or the difference does not matter."""
 ROWS: Final = {spelling: row for row in COMMANDS for spelling in (row.name.encode(), row.name.upper().encode())}
+JOINING: Final = {
+    spelling: row
+    for spelling, row in ROWS.items()
+    if row.key_spec == ONE_KEY and row.routing == "normal" and row.session == "none" and ":" not in row.name
+    and (row.access == "read" or row.replicate != "none")
+}  # fmt: skip
+"""The commands that can be part of a per_write.Run."""
 
 
 def row_of(words: Words) -> Command | None:
@@ -48,13 +55,6 @@ def keys_of(row: Command, words: Words, command: bytes, database: int) -> tuple[
     if row.key_spec == ONE_KEY and len(words) > 1:
         return (named(database, words[1]),) if database else (words[1],)
     return tuple(named(database, key) for key in frame_keys(command).keys)
-
-
-def split_name(name: bytes) -> tuple[int, bytes]:
-    """The database and the key in it."""
-    if name.startswith(NAME_MARK) and name[HEAD_BYTES - 1 : HEAD_BYTES] == b":":
-        return int(name[HEAD_BYTES - 2 : HEAD_BYTES - 1], 16), name[HEAD_BYTES:]
-    return 0, name
 
 
 def deadline_in(words: Words) -> int:
@@ -143,8 +143,14 @@ class RedisCommands:
     def keys_of(self, command: bytes) -> Sequence[bytes]:
         return frame_keys(command).keys
 
+    def joins(self, command: bytes) -> bool:
+        return joins(command, JOINING)
+
     def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
-        if len(command) > BLIND_BYTES_MOST or RESERVED in command:
+        return plain_set(command) or self._blind(command, now_ms)
+
+    def _blind(self, command: bytes, now_ms: int) -> list[Write] | None:
+        if len(command) > BLIND_BYTES_MOST or b"set" not in command[:20].lower() or RESERVED in command:
             return None
         database, bare = unaddressed(absolute(command, now_ms))
         words = words_in(bare)

@@ -4,6 +4,7 @@ The other io workers pass every request with a key to the first one.
 """
 
 import asyncio
+import gc
 import logging
 import secrets
 import time
@@ -35,6 +36,7 @@ from dynomite_mp.workers.links.peer_link import PeerLink
 log = logging.getLogger("dynomite_mp.io")
 
 SKEW_MS_MOST: Final = 1000  # the default of max_clock_skew_ms is too wide for locks that expire
+COLLECT_EVERY: Final = 50_000  # objects: an entry has thousands for a moment, and no cycles
 POLL_S: Final = 0.002
 LEAVE_S: Final = 1.0
 RELOAD_S: Final = 20.0
@@ -79,6 +81,7 @@ class LogService:
         self.publish: Callable[[Sequence[Sequence[bytes]]], None] = lambda _messages: None
         path.log.await_id = self._kind.await_id
         path.conversations.log = self
+        gc.set_threshold(COLLECT_EVERY)
         self._begin(topology)
 
     def _begin(self, topology: Topology) -> None:

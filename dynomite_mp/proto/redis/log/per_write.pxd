@@ -1,0 +1,1 @@
+# The face of per_write.pyx: nothing is cimported from it.
