@@ -95,7 +95,7 @@ class Leader:
         self._answered = 0  # the last entry whose replies were given
         self._early = 0  # the last entry whose replies were given early
         self._uncommitted: deque[tuple[int, float]] = deque()
-        self._forget_ms = self._beat_ms = around.now_ms
+        self._forget_ms = self._beat_ms = self._quorum_ms = around.now_ms
         self.in_sync: tuple[str, ...] = (around.me,)
         self.has_quorum = term > 0
         self.is_leaving = False
@@ -124,7 +124,10 @@ class Leader:
             for one, status in statuses.items()
             if one != self._around.me
         )
-        has_quorum = self.term > 0 and able - syncing >= self._shard.majority
+        if able - syncing >= self._shard.majority:
+            self._quorum_ms = self._around.now_ms
+        # A datastore that reconnects counts as absent no sooner than a node that is silent.
+        has_quorum = self.term > 0 and self._around.now_ms < self._quorum_ms + self._around.limits.silence_ms
         if has_quorum != self.has_quorum:
             self.has_quorum, self._around.has_news = has_quorum, True
         if self.exchange is not None and self._first:

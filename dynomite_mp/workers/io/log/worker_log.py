@@ -17,7 +17,7 @@ from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.far_mesh import FarMesh
 from dynomite_mp.workers.io.log.files import log_directory
-from dynomite_mp.workers.io.log.leaving import forget_log
+from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
 from dynomite_mp.workers.io.log.report import lag_rows
 from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker
@@ -60,7 +60,9 @@ class WorkerLog:
             self._on_start(self._service)
         if self._service is not None and self._far is not None:
             self._far.swap(topology)
-            self._service.swap(topology, [*links, *self._far.links])
+            service = self._service
+            service.swap(topology, [*links, *self._far.links])
+            self._spawn(forget_former_shards(self._context, self._directory, lambda: service.node))
 
     async def start(self) -> None:
         if self._context.index == 0 and self._service is None and self._directory.exists():
