@@ -12,6 +12,7 @@ from tests.kit.faults import signal_all
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios import memcached_commands
+from tests.kit.scenarios.encryption_key import make_key
 from tests.kit.scenarios.memcached_commands import leader_of, store_of
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
@@ -104,3 +105,23 @@ def test_a_killed_leader_loses_and_repeats_no_increment_and_returns_with_all_ite
         assert flags == b"f9" and 8800 < int(left[1:]) < 9010
         assert client.call(b"mg AAo= b v") == b"VA 1\r\nx\r\n"
         assert client.call(b"cas count 0 0 1 %b\r\n0" % old_id) == b"EXISTS\r\n"
+
+
+def test_two_datacenters_add_their_increments_and_end_equal_over_encrypted_links(tmp_path):
+    conf = {"secure_server_option": "all", "pem_key_file": make_key(tmp_path), "peer_silence_ms": 3000}
+    layout, keys = {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o"}}, [b"count", b"evicted", b"raced"]
+    with running_cluster(layout, data_store="memcache", replication="log", **conf) as made:
+        near, far = made.nodes[0], made.nodes[-1]
+        with Text(near.host) as first, Text(far.host) as second, store_of(far) as store:
+            assert {first.set(key, b"0") for key in keys} == {b"STORED\r\n"}
+            wait_held(made, dict.fromkeys(keys, b"0"), keys)
+            assert store.call(b"delete evicted") == b"DELETED\r\n" and first.call(b"incr evicted 7") == b"7\r\n"
+            for _ in range(20):
+                for client, letter in ((first, b"a"), (second, b"b")):
+                    client.sock.sendall(b"incr count 1\r\nma count D2\r\nappend raced 0 0 1\r\n%b\r\n" % letter)
+                assert not any(b"ERROR" in client.reply() for client in (first, second) * 3)
+            wait_held(made, {b"count": b"120", b"evicted": b"7"}, keys[:2])
+            wait_for(lambda: len({held(node, keys)[b"raced"] for node in made.nodes}) == 1, 30, "equal items")
+            assert store.set(b"far", b"1") == b"STORED\r\n"
+            assert first.call(b"flush_all") == b"OK\r\n"
+            wait_held(made, {}, [*keys, b"far"])
