@@ -22,8 +22,9 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from tests.kit.cluster import LAYOUTS, running_cluster
+from tests.kit.faults import replica_of_nothing
 from tests.kit.load.bare_store import BareStore
-from tests.kit.nodes import CLIENT_PORT, Node, Resp
+from tests.kit.nodes import CLIENT_PORT, REPLICATION, Node, Resp
 from tests.kit.one_node import Findings
 
 TOPIC = "redis_suite"
@@ -39,6 +40,8 @@ UNITS = (
 FAILURES_MOST = 19
 RUNS_MOST = 12
 LISTED = Path(__file__).resolve().parents[3] / "docs" / "redis-suite.md"
+LOG_HEADING = "## With the replication log"
+MADE_READ_ONLY = re.compile(rb"(replicaof|slaveof) (?:127\.0\.0\.1|local\w+) \d+")
 TEST_S, FILE_S = 120, 900  # a slow test has its time
 STORE_OPTIONS = ("--enable-debug-command", "yes", "--enable-protected-configs", "yes")
 SETTINGS = {"admin_commands": "true", "peer_silence_ms": "30000", "timeout": "60000"}  # some scripts take seconds
@@ -125,6 +128,18 @@ def outcomes(source: Path, unit: str, server: Server, listed: Sequence[str] = ()
         own_faults[first] = failed[first]
 
 
+def copy_tests(source: Path, copy: Path, *, is_cluster: bool) -> None:
+    shutil.copytree(source / "tests", copy / "tests")
+    _, host, port = replica_of_nothing()
+    for path in (copy / "tests" / "unit").glob("*.tcl"):  # a real server could be listening on their fixed ports
+        path.write_bytes(MADE_READ_ONLY.sub(rf"\1 {host} {port}".encode(), path.read_bytes()))
+    if is_cluster:
+        with (copy / "tests" / "support" / "redis.tcl").open("a") as client:
+            client.write(SELECTING)
+        events = copy / "tests" / "unit" / "pubsub.tcl"  # the number that it expects in keyspace events
+        events.write_text(events.read_text().replace("set db 0", "set db 1"))
+
+
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
     parser.add_argument("--short", action="store_true", help="the first file")
@@ -135,16 +150,14 @@ def main(argv: Sequence[str]) -> int:
     if not ((source / "tests" / "test_helper.tcl").exists() and shutil.which("tclsh")):
         findings.check(False, "this needs tclsh, and the source of Redis 7.0 where REDIS_SOURCE says")
         return findings.code
-    listed = re.findall(r"`` (.+?) ``", LISTED.read_text(encoding="utf-8"))
+    parts = LISTED.read_text(encoding="utf-8").split(LOG_HEADING)
+    listed, with_log = (re.findall(r"`` (.+?) ``", part) for part in parts)
+    with_log = with_log if options.cluster and REPLICATION == "log" else []
+    listed, most = listed + with_log, FAILURES_MOST + len(with_log)
     total, failures, unlisted = 0, 0, 0
     with tempfile.TemporaryDirectory() as folder:
         copy = Path(folder)
-        shutil.copytree(source / "tests", copy / "tests")
-        with (copy / "tests" / "support" / "redis.tcl").open("a") as client:
-            client.write(SELECTING if options.cluster else "")
-        if options.cluster:  # the number that it expects in keyspace events
-            events = copy / "tests" / "unit" / "pubsub.tcl"
-            events.write_text(events.read_text().replace("set db 0", "set db 1"))
+        copy_tests(source, copy, is_cluster=options.cluster)
         for unit in options.only[:1] if options.short else options.only:
             wanted = [name for name, why in outcomes(copy, unit, bare_server).items() if not why]
             found = outcomes(copy, unit, six_nodes if options.cluster else one_node, listed)
@@ -153,5 +166,5 @@ def main(argv: Sequence[str]) -> int:
             print(f"{unit}: {len(wanted) - len(failed)} of {len(wanted)}", *lines, sep="\n", flush=True)
             total, failures, unlisted = total + len(wanted), failures + len(failed), unlisted + len(lines)
     findings.check(total > 0 and not unlisted, f"{unlisted} of {total} fail and are not in {LISTED.name}")
-    findings.check(failures <= FAILURES_MOST, f"{failures} fail in all, at most {FAILURES_MOST} may")
+    findings.check(failures <= most, f"{failures} fail in all, at most {most} may")
     return findings.code
