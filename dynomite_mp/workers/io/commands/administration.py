@@ -10,7 +10,7 @@ from typing import Final
 
 from dynomite_mp.proto.dnode.questions import ALL_NODES
 from dynomite_mp.proto.redis import units
-from dynomite_mp.proto.redis.databases import named
+from dynomite_mp.proto.redis.databases import anchor, named
 from dynomite_mp.proto.redis.migration import as_copy, migration_of
 from dynomite_mp.proto.redis.replies import OK_LINE, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
@@ -59,9 +59,22 @@ class Administration:
         return name in PASSED_ON and (self._reach.config.admin_commands or sets_flags(words))
 
     def _at_one(self, session: Session, words: list[bytes]) -> Verdict:
-        if self._reach.is_alone or session.database or words[0].lower() == b"pfdebug":
-            return Later(self._reach.at_lead(session, request(*words)))
+        reach, name = self._reach, words[0].lower()
+        if reach.conversations.is_logged and name != b"pfdebug":
+            return Later(self._beside_log(session, words))
+        if reach.is_alone or session.database or name == b"pfdebug":
+            return Later(reach.at_lead(session, request(*words)))
         return Instead(request(*words))
+
+    async def _beside_log(self, session: Session, words: list[bytes]) -> bytes:
+        """These commands make no entry. Through the log they would run in a transaction, where Redis refuses SAVE and
+        postpones BGSAVE. So they take that way only to reach the leader of their database at another node."""
+        reach, asked = self._reach, request(*words)
+        is_led_elsewhere = session.database and not reach.conversations.leads(anchor(session.database))
+        if is_led_elsewhere and words[0].lower() != b"save":
+            return await reach.read_at_lead(session, reach.keys_of(session, asked), asked)
+        await reach.until_logged()
+        return await reach.send(session, asked, 0 if is_led_elsewhere else session.database)
 
     async def _migrate(self, session: Session, words: list[bytes]) -> bytes:
         """In a cluster the lead's datastore sends copies, and then the keys are removed as by any client."""
