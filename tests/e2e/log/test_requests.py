@@ -106,6 +106,16 @@ def test_a_transaction_of_100000_writes_is_answered_and_is_atomic_in_every_rack(
         cluster.wait_equal()
 
 
+def test_a_write_succeeds_after_the_datastores_have_closed_all_connections(cluster):
+    for number in range(1, 4):
+        for node in cluster.nodes:
+            assert stored(node, "CLIENT", "KILL", "TYPE", "normal") > 0
+        node = cluster.nodes[number % 3]
+        assert node.call("INCR", "n") == number
+        assert node.call("GET", "n") == b"%d" % number
+    assert total(cluster, "log_full_syncs") == 0
+
+
 def test_blocked_clients_at_all_nodes_get_one_job_each(cluster):
     with contextlib.ExitStack() as stack:
         waiters = [stack.enter_context(node.connect(30)) for node in cluster.nodes * 2]

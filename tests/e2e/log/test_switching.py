@@ -73,3 +73,21 @@ def test_a_cluster_goes_from_fanout_to_the_log_and_back_and_keeps_its_keys(nodes
             assert has_position == (Path(node.conf["data_dir"]) / "log").exists() == node.has_log
         for node in cluster.nodes:
             node.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_at_once", [True, False], ids=["at once", "one by one"])
+def test_a_cluster_that_forms_by_gossip_from_one_seed_has_one_log_for_each_shard(nodes, is_at_once):
+    cluster = Cluster(nodes.cluster({"dc1": {"r1": 2, "r2": 2, "r3": 2}}, replication="log", enable_gossip=True))
+    seed = cluster.nodes[0]
+    for node in cluster.nodes:
+        node.conf["dyn_seeds"] = [] if node is seed else [seed_line(seed)]
+        node.start(wait=not is_at_once)
+    for node in cluster.nodes:
+        node.wait_ready()
+        wait_for(lambda node=node: len(node.status()["replicas"]) == 6, 30, "two shards")
+    cluster.wait_leading()
+    assert [node.call("DBSIZE") for node in cluster.nodes] == [0] * 6
+    assert [node.call("INCR", cluster.key_of(node, f"n{node.host}")) for node in cluster.nodes] == [1] * 6
+    cluster.wait_equal()
+    assert [node.call("DBSIZE") for node in cluster.nodes] == [6] * 6

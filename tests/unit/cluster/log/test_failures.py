@@ -156,6 +156,17 @@ def test_a_datastore_with_keys_of_its_own_is_left_alone_until_it_is_emptied(worl
     victim.store.keys.delete(b"theirs")
 
 
+@pytest.mark.parametrize("level", ["DC_ONE", "DC_QUORUM"])
+def test_no_request_fails_or_counts_twice_when_all_datastores_close_their_connections(world, level):
+    machines = list(world.machines.values())
+    for number in range(1, 7):
+        for machine in machines:
+            machine.stop_store()
+            world.at(50_000 + world.rng.randrange(10_000), machine.start_store)
+            world.run(world.rng.random() * 0.02)
+        assert ask(machines[number % 3], "INCR", "n", level=level) == number
+
+
 def test_a_clock_that_is_behind_gives_no_lock_twice_and_is_reported(world):
     victim, other, _ = leader_first(world)
     victim.clock_offset_us = -3_000_000
