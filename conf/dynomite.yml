@@ -229,6 +229,17 @@ dyn_o_mite:
 
   # ---- other nodes -----------------------------------------------------------
 
+  # For experiments: add this round-trip time to the connections that this node opens to other datacenters. Give all
+  # nodes the same value. Milliseconds.
+  #debug_dc_delay_ms: 0
+
+  # For experiments: delay each direction of those connections further, by a random time up to this. Milliseconds.
+  #debug_dc_jitter_ms: 0
+
+  # For experiments: the bytes per second that each process may exchange with other datacenters, in each direction.
+  # 0 means no limit. Bytes.
+  #debug_dc_bandwidth_bytes: 0
+
   # Connections from each io worker to each node of the same datacenter.
   #local_peer_connections: 1
 

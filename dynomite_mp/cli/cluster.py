@@ -1,6 +1,7 @@
 """`dynomite-mp cluster ...`: a whole cluster on this machine; and `tokens`. What they do is in `local_cluster`."""
 
 import contextlib
+import re
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -21,6 +22,7 @@ DIRECTORY = click.Path(file_okay=False, path_type=Path)
 UP_COLUMNS = ("node", "clients", "http", "pid")
 STATUS_COLUMNS = ("node", "state", "pid", "processes", "clients", "requests", "address", "note")
 OF_NEW_CLUSTERS = {"hash_tag": "{}", "replicate_empty_tags": "true"}
+DELAY = re.compile(r"(\d{1,9}(?:\.\d+)?)(ms|s)?")
 COUNT = click.IntRange(1, 254)
 directory_option = click.option(
     "--directory", type=DIRECTORY, metavar="DIR", help="Where the cluster is; by default beside the data of nodes."
@@ -60,6 +62,8 @@ def cluster() -> None:
 @click.option("--hash-tag", metavar="XY", help="The setting hash_tag.  [default: {}]")
 @click.option("--consistency", metavar="LEVEL", help="The settings read_consistency and write_consistency.")
 @click.option("--io-workers", type=click.IntRange(1, 64), metavar="N", help="The setting io_workers.")
+@click.option("--replication", type=click.Choice(["fanout", "log"]), help="The setting replication.")
+@click.option("--dc-delay", metavar="TIME", help="Round-trip time between datacenters, such as 80ms.")
 def up(directory: Path | None, settings: tuple[str, ...], **options: Any) -> None:
     """Make and start a cluster, or what does not run of one.
 
@@ -121,7 +125,18 @@ def read_settings(settings: Sequence[str], options: dict[str, Any]) -> dict[str,
         found["read_consistency"] = found["write_consistency"] = options["consistency"]
     if options["io_workers"] is not None:
         found["io_workers"] = str(options["io_workers"])
+    if options["replication"] is not None:
+        found["replication"] = options["replication"]
+    if options["dc_delay"] is not None:
+        found["debug_dc_delay_ms"] = str(read_delay_ms(options["dc_delay"]))
     return found
+
+
+def read_delay_ms(text: str) -> int:
+    match = DELAY.fullmatch(text)
+    if match is None:
+        raise click.BadParameter(f"{text!r} is not a time; write 80ms or 0.2s", param_hint="--dc-delay")
+    return round(float(match[1]) * (1000 if match[2] == "s" else 1))
 
 
 def show_up(made: "LocalCluster", seconds: float, where: str) -> None:

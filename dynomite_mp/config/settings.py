@@ -328,6 +328,17 @@ class Config:
     debug_clock_offset_ms: int = setting(
         "consistency", read.read_offset, "0",
         "For tests: add this offset, which may be negative, to the timestamps of this node's writes.", unit="ms")
+    debug_dc_delay_ms: int = setting(
+        "peers", milliseconds(0, 2000), "0",
+        "For experiments: add this round-trip time to the connections that this node opens to other datacenters."
+        " Give all nodes the same value.", unit="ms")
+    debug_dc_jitter_ms: int = setting(
+        "peers", milliseconds(0, 2000), "0",
+        "For experiments: delay each direction of those connections further, by a random time up to this.", unit="ms")
+    debug_dc_bandwidth_bytes: int = setting(
+        "peers", read.size_bytes(), "0",
+        "For experiments: the bytes per second that each process may exchange with other datacenters, in each"
+        " direction. 0 means no limit.", unit="bytes")
 
     local_peer_connections: int = c_number(
         "peers", "1", "Connections from each io worker to each node of the same datacenter.")

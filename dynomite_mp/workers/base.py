@@ -48,6 +48,7 @@ from dynomite_mp.ipc.spill import SpillDirectory
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.node import credential_memory
 from dynomite_mp.store.dialect import DIALECTS, Dialect
+from dynomite_mp.workers.links.distance import DISTANCE
 from dynomite_mp.workers.links.security import SECURITY
 
 TICK_S = 1.0
@@ -319,6 +320,7 @@ def run(worker_class: type[Worker], context: WorkerContext) -> NoReturn:
 
 async def _main(worker_class: type[Worker], context: WorkerContext) -> ExitCode:
     SECURITY.take(context.credentials, context.config, context.port.slab)
+    DISTANCE.take(context.config)
     return await WorkerLoop(worker_class(context)).run()
 
 

@@ -47,6 +47,8 @@ ORDERLY_END_S = 15.0
 PATIENCE = float(os.environ.get("DYNOMITE_MP_TEST_PATIENCE", "1"))  # more where everything is slow: sanitizers
 REPLICATION = os.environ.get("DYNOMITE_MP_TEST_REPLICATION")
 """The setting `replication` of every node whose test does not choose one, and whose cluster can run the log."""
+DC_DELAY_MS = 80
+"""The round-trip time between datacenters that run the log, unless a test sets `debug_dc_delay_ms`."""
 MINIMAL_NODE = ("-m", "tests.kit.minimal_node")
 PRODUCT = ("-m", "dynomite_mp")
 
@@ -461,6 +463,8 @@ class Nodes:
             node.conf["dyn_seeds"] = [seed_line(other) for other in made if other is not node]
             if not can_run_log and "replication" not in conf:
                 node.conf.pop("replication", None)
+            if node.has_log and len(layout) > 1:
+                node.conf.setdefault("debug_dc_delay_ms", DC_DELAY_MS)
         return made
 
     def destroy(self) -> None:

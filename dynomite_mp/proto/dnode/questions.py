@@ -15,10 +15,11 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.proto.redis.requests import request
 
 ALL_NODES: Final = "*"
+ALL_NODES_LOCAL_ANSWERS: Final = "*+"  # only the nodes of this datacenter are waited for
 OWN_DATACENTER: Final = "+"
 OWN_NODE: Final = ""
 """Whom news are for, if not for the node at one place of the ring."""
-WITH_OWN_NODE: Final = (ALL_NODES, OWN_DATACENTER, OWN_NODE)
+WITH_OWN_NODE: Final = (ALL_NODES, ALL_NODES_LOCAL_ANSWERS, OWN_DATACENTER, OWN_NODE)
 
 OURS_ONLY: Final = b"*3\r\n$4\r\nDYNO\r\n"
 """A C node would close the connection."""

@@ -61,6 +61,8 @@ def is_stuck(fd: int) -> bool:
     more before it sends that again."""
     sock = socket.socket(fileno=fd)
     try:
+        if sock.family == socket.AF_UNIX:  # an emulated distance
+            return False
         return sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 8)[TCPI_RETRANSMITS] > 0
     finally:
         sock.detach()

@@ -38,6 +38,7 @@ from dynomite_mp.proto.dnode.header import (
 from dynomite_mp.proto.dnode.introduction import NONCE_BYTES, PING, Claim, Greeting, Refusal, greeting_in
 from dynomite_mp.proto.dnode.questions import about_place, call_answered
 from dynomite_mp.workers.links import dialling
+from dynomite_mp.workers.links.distance import DISTANCE
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
 from dynomite_mp.workers.links.security import SECURITY, PeerCertificate
@@ -182,6 +183,7 @@ class PeerLink:
     async def _connect(self) -> None:
         try:
             sock = await dialling.dial(self._loop, Address(self.node.host, self.node.port), self._bind_host)
+            sock = sock if self._same_dc else await DISTANCE.apply(sock)
         except OSError as failure:
             self._is_opening = False
             self._retry(failure.strerror or str(failure))

@@ -24,6 +24,7 @@ from dynomite_mp.workers.replication.calls import NEWS, CallError, PeerCalls
 log = logging.getLogger("dynomite_mp.replication")
 
 ANSWER_S: Final = 1.0
+REMOTE_NODES: Final = "-"  # those of other datacenters
 WAITING_BYTES: Final = 64 << 20  # for one node
 
 
@@ -56,8 +57,8 @@ class Relay:
         for node in topology.nodes():
             if not node.is_local:
                 way = known.get(node.address) or Way(node.address)
-                near = [questions.OWN_DATACENTER] if node.dc == topology.local.dc else []
-                for whom in (place_of(node), questions.ALL_NODES, *near):
+                side = questions.OWN_DATACENTER if node.dc == topology.local.dc else REMOTE_NODES
+                for whom in (place_of(node), questions.ALL_NODES, side):
                     self._ways.setdefault(whom, []).append(way)
 
     async def tell(self, sender: int, whom: str, news: bytes) -> bytes:
@@ -70,6 +71,10 @@ class Relay:
                 near[number] = self._asked[number] = loop.create_future()
                 self._to_worker(worker, number, news)
         frame = questions.hear(news)
+        if whom == questions.ALL_NODES_LOCAL_ANSWERS:
+            whom = questions.OWN_DATACENTER
+            for way in self._ways.get(REMOTE_NODES, ()):
+                self._queue(way, frame)
         far = {self._queue(way, frame): way for way in self._ways.get(whom, ())}
         if awaited := [*near.values(), *(answer for answer, way in far.items() if not way.is_late)]:
             for late in (await asyncio.wait(awaited, timeout=ANSWER_S))[1] & far.keys():

@@ -199,6 +199,24 @@ def test_the_life_of_a_cluster_on_the_command_line(tmp_path):
     assert not directory.exists()
 
 
+def test_up_puts_a_distance_between_datacenters(tmp_path):
+    directory = tmp_path / "c"
+    refused = cluster_command(directory, "up", "--dc-delay", "far")
+    assert refused.returncode and "80ms" in refused.stderr and not directory.exists()
+    try:
+        up = cluster_command(
+            directory, "up", "--dcs", "2", "--racks", "1", "--replication", "log", "--dc-delay", "0.2s"
+        )
+        assert up.returncode == ExitCode.OK, up.stderr
+        made = LocalCluster.open(directory)
+        assert (made.config["replication"], made.config["debug_dc_delay_ms"]) == ("log", "200")
+        with Resp(made.nodes[0].host, timeout_s=30) as near, Resp(made.nodes[1].host, timeout_s=30) as far:
+            wait_for(lambda: near.call("SET", "k", 1) == b"OK", 30, "a first write")
+            wait_for(lambda: far.call("GET", "k") == b"1", 30, "the key to be replicated")
+    finally:
+        cluster_command(directory, "down", "--purge")
+
+
 def test_an_interrupted_up_leaves_nothing_running(tmp_path):
     directory = tmp_path / "c"
     with subprocess.Popen(

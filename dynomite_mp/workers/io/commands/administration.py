@@ -8,7 +8,6 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import ALL_NODES
 from dynomite_mp.proto.redis import units
 from dynomite_mp.proto.redis.databases import anchor, named
 from dynomite_mp.proto.redis.migration import as_copy, migration_of
@@ -93,7 +92,9 @@ class Administration:
             return await self._events.set_flags(session, words)
         reply = await self._reach.ask(session, *words)
         if not is_error(reply):
-            await self._reach.hearing.ask(ALL_NODES, "configure", self._reach.hearing.place, words)
+            await self._reach.hearing.ask(
+                self._reach.whom_to_tell(session), "configure", self._reach.hearing.place, words
+            )
         return reply
 
     def _on_configure(self, place: str, words: list[bytes]) -> None:

@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import ALL_NODES
 from dynomite_mp.proto.redis import patterns
 from dynomite_mp.proto.redis.replies import encode_reply, pushed
 from dynomite_mp.workers.io.commands.connection import Session
@@ -34,21 +33,21 @@ class Channels:
         self.handlers: Handlers = {
             **{f"{kind}subscribe": partial(self._subscribe, kind) for kind in KINDS},
             **{f"{kind}unsubscribe": partial(self._unsubscribe, kind) for kind in KINDS},
-            **dict.fromkeys(("publish", "spublish"), lambda _, words: Later(self._receivers(words), may_overlap=True)),
-            "pubsub|channels": lambda _, words: Later(self._all_names(CHANNEL, words)),
-            "pubsub|shardchannels": lambda _, words: Later(self._all_names(SHARD, words)),
-            "pubsub|numpat": lambda _, words: Later(self._all_names(PATTERN, words)),
-            "pubsub|numsub": lambda _, words: Later(self._all_counts(CHANNEL, words[2:])),
-            "pubsub|shardnumsub": lambda _, words: Later(self._all_counts(SHARD, words[2:])),
+            **dict.fromkeys(("publish", "spublish"), lambda *asked: Later(self._receivers(*asked), may_overlap=True)),
+            "pubsub|channels": lambda *asked: Later(self._all_names(CHANNEL, *asked)),
+            "pubsub|shardchannels": lambda *asked: Later(self._all_names(SHARD, *asked)),
+            "pubsub|numpat": lambda *asked: Later(self._all_names(PATTERN, *asked)),
+            "pubsub|numsub": lambda session, words: Later(self._all_counts(CHANNEL, session, words[2:])),
+            "pubsub|shardnumsub": lambda session, words: Later(self._all_counts(SHARD, session, words[2:])),
         }
 
     @property
     def has_subscribers(self) -> bool:
         return any(self._subscribers.values())
 
-    def publish(self, words: Sequence[bytes]) -> asyncio.Future[list[int]]:
+    def publish(self, words: Sequence[bytes], session: Session | None = None) -> asyncio.Future[list[int]]:
         kind = SHARD if words[0].lower() == b"spublish" else CHANNEL
-        return self._reach.hearing.ask(ALL_NODES, "message", kind, words[1], words[2])
+        return self._reach.hearing.ask(self._reach.whom_to_tell(session), "message", kind, words[1], words[2])
 
     def to_subscriber(self, session: Session, name: str, words: list[bytes]) -> bytes:
         """What a command answers in RESP2, where replies look like messages; empty: what it always does."""
@@ -94,20 +93,21 @@ class Channels:
 
     # ---- of all io workers
 
-    async def _receivers(self, words: list[bytes]) -> bytes:
-        return b":%d\r\n" % sum(await self.publish(words))
+    async def _receivers(self, session: Session, words: list[bytes]) -> bytes:
+        return b":%d\r\n" % sum(await self.publish(words, session))
 
-    async def _all_names(self, kind: str, words: list[bytes]) -> bytes:
+    async def _all_names(self, kind: str, session: Session, words: list[bytes]) -> bytes:
         if len(words) > 3:
             return b"-ERR unknown subcommand or wrong number of arguments for '%b'. Try PUBSUB HELP.\r\n" % words[1]
         if len(words[-1]) > PATTERN_BYTES:
             return LONG_PATTERN
-        found = await self._reach.hearing.ask(ALL_NODES, "channels", kind, words[2] if len(words) > 2 else b"*")
+        pattern = words[2] if len(words) > 2 else b"*"
+        found = await self._reach.hearing.ask(self._reach.whom_to_ask(session), "channels", kind, pattern)
         names = sorted({name for names in found for name in names})
         return encode_reply(len(names) if kind == PATTERN else names, 2)
 
-    async def _all_counts(self, kind: str, names: list[bytes]) -> bytes:
-        found = await self._reach.hearing.ask(ALL_NODES, "subscribers", kind, names)
+    async def _all_counts(self, kind: str, session: Session, names: list[bytes]) -> bytes:
+        found = await self._reach.hearing.ask(self._reach.whom_to_ask(session), "subscribers", kind, names)
         rows = zip(names, *found, strict=True)
         return encode_reply([one for name, *counts in rows for one in (name, sum(counts))], 2)
 

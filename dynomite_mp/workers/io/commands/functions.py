@@ -100,9 +100,9 @@ class Functions:
         return self._reach.send(None, request(b"FUNCTION", b"LIST", b"WITHCODE"))
 
     def _change(self, session: Session, words: list[bytes]) -> Verdict:
-        return Instead(request(*words)) if self._reach.is_alone else Later(self._everywhere(words))
+        return Instead(request(*words)) if self._reach.is_alone else Later(self._everywhere(session, words))
 
-    async def _everywhere(self, words: list[bytes]) -> bytes:
+    async def _everywhere(self, session: Session, words: list[bytes]) -> bytes:
         async with self._turn:
             replies = await asyncio.gather(self._listed(), self._reach.send(None, request(*words)), self._listed())
             if refusal := next(filter(is_error, (replies[1], *replies)), None):
@@ -110,7 +110,7 @@ class Functions:
             await self._reach.hearing.ask(OWN_NODE, "other_functions")
             before, after = _codes(replies[0]), _codes(replies[2])
             gone = dict.fromkeys(before.keys() - after.keys(), b"")
-            await self._libraries.tell(gone | dict(after.items() - before.items()))
+            await self._libraries.tell(gone | dict(after.items() - before.items()), session)
             return replies[1]
 
     def _load(self, name: bytes, code: bytes) -> None:

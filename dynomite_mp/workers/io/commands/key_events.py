@@ -47,7 +47,7 @@ class KeyEvents:
     async def set_flags(self, session: Session, words: list[bytes]) -> bytes:
         reply = await self._reach.ask(session, *words)
         if not is_error(reply):
-            await self._flags.tell({FLAGS: words[3]})
+            await self._flags.tell({FLAGS: words[3]}, session)
             if self._listener is not None:
                 await self._has_begun.wait()
         return reply

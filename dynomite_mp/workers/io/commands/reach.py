@@ -11,7 +11,8 @@ from dynomite_mp.cluster.places import place_of
 from dynomite_mp.cluster.token import hash_key, tagged
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config.reading import Config
-from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.enums import Consistency
+from dynomite_mp.proto.dnode.questions import ALL_NODES, ALL_NODES_LOCAL_ANSWERS, OWN_DATACENTER, OWN_NODE
 from dynomite_mp.proto.redis import units
 from dynomite_mp.proto.redis.commands import command_of
 from dynomite_mp.proto.redis.databases import anchor, named
@@ -81,6 +82,20 @@ class Reach:
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.hearing.place = place_of(topology.local)
         self.positions = shard_counts(topology).get(topology.local, 0) if self.config.has_log else 0
+
+    def whom_to_tell(self, session: Session | None) -> str:
+        """Address a broadcast for this client to all nodes. At a local level only this datacenter answers."""
+        is_local = self._is_local(session.write_consistency if session else None)
+        return ALL_NODES_LOCAL_ANSWERS if is_local else ALL_NODES
+
+    def whom_to_ask(self, session: Session | None) -> str:
+        """Address a question of this client: to this datacenter at a local level, or else to all nodes."""
+        is_local = self._is_local(session.read_consistency if session else None)
+        return OWN_DATACENTER if is_local else ALL_NODES
+
+    def _is_local(self, level: Consistency | None) -> bool:
+        """With `fanout`, these replies cover all datacenters at every level, as in earlier releases."""
+        return self.config.has_log and level is not Consistency.DC_EACH_SAFE_QUORUM
 
     def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
         """With that client's protocol and levels."""

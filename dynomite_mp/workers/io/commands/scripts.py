@@ -10,7 +10,6 @@ from collections import OrderedDict
 from typing import Final
 
 from dynomite_mp.enums import ClusterMode
-from dynomite_mp.proto.dnode.questions import ALL_NODES
 from dynomite_mp.proto.redis import script_rights, units
 from dynomite_mp.proto.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
@@ -41,7 +40,7 @@ class Scripts:
             **dict.fromkeys(("fcall", "fcall_ro"), self._call),
             "script|load": lambda session, words: Later(self._everywhere(session, words, "keep_script", words[2])),
             "script|flush": lambda session, words: Later(self._everywhere(session, words, "no_scripts")),
-            "script|exists": lambda _, words: Later(self._exist(words[2:])),
+            "script|exists": lambda session, words: Later(self._exist(session, words[2:])),
         }
 
     def keep(self, text: bytes) -> None:
@@ -104,9 +103,9 @@ class Scripts:
         reply = await self._reach.send_unit(session, keys, units.TOGETHER, [asked])
         return reply if is_error(reply) else elements_of(reply)[0]
 
-    async def _text_of(self, name: bytes) -> bytes | None:
+    async def _text_of(self, name: bytes, session: Session | None = None) -> bytes | None:
         if name not in self._texts:
-            for text in (await self._reach.hearing.ask(ALL_NODES, "script", name))[:1]:
+            for text in (await self._reach.hearing.ask(self._reach.whom_to_ask(session), "script", name))[:1]:
                 self.keep(text)
         return self._texts.get(name)
 
@@ -154,8 +153,8 @@ class Scripts:
         """The datastores judge it, and have it for clients of older nodes."""
         reply = await self._reach.ask(session, *words)
         if not is_error(reply):
-            await self._reach.hearing.ask(ALL_NODES, verb, *args)
+            await self._reach.hearing.ask(self._reach.whom_to_tell(session), verb, *args)
         return reply
 
-    async def _exist(self, names: list[bytes]) -> bytes:
-        return encode_reply([int(await self._text_of(name.lower()) is not None) for name in names], 2)
+    async def _exist(self, session: Session, names: list[bytes]) -> bytes:
+        return encode_reply([int(await self._text_of(name.lower(), session) is not None) for name in names], 2)

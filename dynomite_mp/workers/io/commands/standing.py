@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from dynomite_mp.proto.dnode.questions import ALL_NODES
+from dynomite_mp.workers.io.commands.connection import Session
 from dynomite_mp.workers.io.commands.reach import Reach
 
 OFFER_TICKS: Final = 3
@@ -35,12 +36,14 @@ class Standing:
     def values(self) -> dict[bytes, bytes]:
         return {name: value for name, (_, value) in self._entries.items() if value}
 
-    async def tell(self, values: Mapping[bytes, bytes], *, is_found: bool = False) -> None:
+    async def tell(
+        self, values: Mapping[bytes, bytes], session: Session | None = None, *, is_found: bool = False
+    ) -> None:
         """`is_found`: in the own datastore; whatever a client has told counts more."""
         newest = 0 if is_found else max([time.time_ns(), *(told + 1 for told, _ in self._entries.values())])
         if values:
             entries = {name: (newest, value) for name, value in values.items()}
-            await self._reach.hearing.ask(ALL_NODES, self._subject, entries)
+            await self._reach.hearing.ask(self._reach.whom_to_tell(session), self._subject, entries)
 
     def tick(self) -> None:
         self._ticks += 1
