@@ -29,9 +29,9 @@ def of_pool(pool: Any) -> dict[str, Any]:
     return found | {"connection_class": pool.connection_class, "max_connections": pool.max_connections}
 
 
-def of_connections(config: DynoConfig, options: dict[str, Any]) -> dict[str, Any]:
+def of_connections(config: DynoConfig, options: dict[str, Any], *, is_asyncio: bool = False) -> dict[str, Any]:
     timeouts = {"socket_timeout": config.socket_timeout, "socket_connect_timeout": config.socket_connect_timeout}
-    return options | timeouts | connection_options()
+    return options | timeouts | connection_options(is_asyncio=is_asyncio)
 
 
 def of_lines(options: dict[str, Any]) -> dict[str, Any]:

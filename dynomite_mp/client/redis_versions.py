@@ -5,14 +5,15 @@ from typing import Any, Final
 
 import redis
 
-MAJOR: Final = int(redis.__version__.partition(".")[0])
+MAJOR, MINOR = map(int, redis.__version__.split(".")[:2])
 CONNECT_HOOK: Final = "on_connect_check_health" if MAJOR >= 6 else "on_connect"
 """The method of a connection that logs in and selects the database."""
 
 
-def connection_options() -> dict[str, Any]:
+def connection_options(*, is_asyncio: bool) -> dict[str, Any]:
     """Return the options that keep redis-py from moving a connection to another host on its own."""
-    if MAJOR < 7:
+    first_version = (8, 1) if is_asyncio else (7, 0)
+    if first_version > (MAJOR, MINOR):
         return {}
     config = importlib.import_module("redis.maint_notifications").MaintNotificationsConfig
     return {"maint_notifications_config": config(enabled=False)}

@@ -108,7 +108,7 @@ class DynoPool(redis.asyncio.ConnectionPool):
         options.setdefault("secure_ports", issubclass(connection_class, SSLConnection) or None)
         self.config = config = take_config(options)
         check_interceptors(config)
-        options = redis_options.of_connections(config, options)
+        options = redis_options.of_connections(config, options, is_asyncio=True)
         of_lines, database = redis_options.of_lines(options), int(options.get("db") or 0)
 
         def connect(host: str, port: int) -> RedisLine:

@@ -14,7 +14,7 @@ from tests.kit.one_node import Findings
 TOPIC = "client"
 TITLE = "7: the client works with redis-py 5.2 to 8, and beside celery[redis]==5.5"
 ROOT = Path(__file__).parents[3]
-VERSIONS = ("5.2.0", "6.4.0", "7.1.0")  # the tests' own environment has the newest
+VERSIONS = ("5.2.0", "6.4.0", "7.4.1", "8.0.0")  # the tests' own environment has the newest
 APPLICATION = """
 import sys
 from celery import Celery
