@@ -195,6 +195,13 @@ dyn_o_mite:
   # value.
   #replication: fanout
 
+  # Keys whose writes all run in one datacenter, which makes queues and locks exact across datacenters. One
+  # `DATACENTER database N`, `DATACENTER prefix TEXT` or `DATACENTER streams` per line; the first that fits applies.
+  # `dynomite-mp home move` overrides the datacenter. It needs `replication: log`, and all nodes must have the same
+  # list. Default: only streams, in the first datacenter by name.
+  #homes:
+  #- localdc database 1
+
   # How many replicas must answer a read: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or DC_EACH_SAFE_QUORUM.
   #read_consistency: DC_ONE
 
@@ -243,8 +250,8 @@ dyn_o_mite:
   # Connections from each io worker to each node of the same datacenter.
   #local_peer_connections: 1
 
-  # Connections to each node of another datacenter. This version always opens one. This version accepts the setting
-  # but ignores it.
+  # Connections to each node of another datacenter. With `replication: log`, 1 means 8, because packet loss slows
+  # each connection down. With fanout there is always one.
   #remote_peer_connections: 1
 
   # Limit on the requests that wait for one connection to another node. Above it, clients wait if that node is in

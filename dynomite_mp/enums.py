@@ -97,6 +97,10 @@ class Replication(Enum):
     LOG = "log"
 
 
+POPPED_TWICE = "popped twice"
+"""The outcome of a conflict between datacenters for which `status` recommends a home."""
+
+
 class Transactions(Enum):
     """What becomes of a transaction whose keys have several owners (`transactions:`)."""
 

@@ -310,6 +310,12 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: the key's shard has no leader, and nothing was executed; see dynomite-mp status",
         NOT_YET,
     ),
+    (
+        "no_home",
+        "-ERR dynomite-mp: the home datacenter of the key cannot be reached, and nothing was executed; "
+        "see dynomite-mp home",
+        NOT_YET,
+    ),
     ("reserved_key", "-ERR dynomite-mp: this key holds the position of the replication log; use another name"),
     (
         "no_majority",

@@ -33,7 +33,7 @@ POLL_S = 0.05
 class Commands(click.Group):
     """The commands below, and those of other modules, which are imported when one of their commands is named."""
 
-    elsewhere = ("backup", "cluster", "export", "import", "repair", "restore", "tokens")
+    elsewhere = ("backup", "cluster", "export", "home", "import", "repair", "restore", "tokens")
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *self.elsewhere])
@@ -45,6 +45,10 @@ class Commands(click.Group):
             from dynomite_mp.cli import repair as repair_command
 
             return repair_command.repair
+        if cmd_name == "home":
+            from dynomite_mp.cli import home as home_command
+
+            return home_command.home
         if cmd_name == "backup":
             from dynomite_mp.cli import backup as backup_command
 

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Sequence
 
+from dynomite_mp.enums import POPPED_TWICE
 from dynomite_mp.figures.cluster import DatacenterStatus, PeerStatus
 from dynomite_mp.figures.status import NodeStatus, ProcessRow, RingRow
 from dynomite_mp.ipc.bulletin import HintRow, RepairRow, ReplicaRow
@@ -13,6 +14,7 @@ PEER_COLUMNS = ("node", "rack", "token", "state", "connection", "in flight", "no
 LAG_COLUMNS = ("datacenter", "racks", "nodes", "waiting", "bytes", "oldest", "sent", "other rack", "dropped")
 HINT_COLUMNS = ("writes to come for", "records", "bytes", "oldest", "not kept", "note")
 REPLICA_COLUMNS = ("shard", "replica", "role", "epoch", "entries behind", "lag")
+CONFLICT_COLUMNS = ("latest conflicts", "database", "kind", "outcome", "ago")
 RING_COLUMNS = ("ring", "waiting", "of", "highest", "full", "dropped")
 
 
@@ -34,6 +36,7 @@ def node_text(status: NodeStatus, *, all_rings: bool = False) -> str:
         parts.append(table(LAG_COLUMNS, [datacenter_cells(row) for row in status.datacenters]))
     if status.replicas:
         parts.append(table(REPLICA_COLUMNS, [replica_cells(row) for row in status.replicas]))
+    parts += datacenter_lines(status)
     hints = [row for row in status.hints if row.records or row.dirty]
     if hints:
         parts.append(table(HINT_COLUMNS, [hint_cells(row) for row in hints]))
@@ -142,6 +145,24 @@ def datacenter_cells(row: DatacenterStatus) -> tuple[str, ...]:
         str(row.failed_over),
         str(row.dropped),
     )
+
+
+def datacenter_lines(status: NodeStatus) -> list[str]:
+    """The homes, and the conflicts between datacenters."""
+    lines = []
+    if status.homes:
+        lines.append("  homes: " + "; ".join(f"{row.rule} in {row.datacenter}" for row in status.homes))
+    if status.conflicts:
+        counts = (f"{one.count} {one.kind} ({one.outcome})" for one in status.conflict_counts)
+        lines.append("  conflicts: " + "; ".join(counts))
+        cells = [
+            (row.key, str(row.database), row.kind, row.outcome, duration(max(time.time() - row.at_ms / 1000, 0)))
+            for row in status.conflicts
+        ]
+        lines.append(table(CONFLICT_COLUMNS, cells))
+    if any(one.outcome == POPPED_TWICE for one in status.conflict_counts):
+        lines.append("  ! two datacenters have popped the same element; give the queue a home (`homes`)")
+    return lines
 
 
 def replica_cells(row: ReplicaRow) -> tuple[str, ...]:

@@ -481,6 +481,8 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
         reading.directive(given["cluster_mode"], "cluster_mode", "has an invalid value", hint)
     if config.read_repairs_enabled and Consistency.DC_ONE in (config.read_consistency, config.write_consistency):
         reading.notes.append("read_repairs_enabled: no effect while a consistency level is DC_ONE")
+    if config.homes and not config.has_log and "replication" not in reading.broken:
+        reading.directive(given["homes"], "homes", "has no effect", "set replication: log")
     for key, why in conflicts(config).items():
         reading.directive(given[key], key, "has no effect", why)
     reading.warnings += open_port_warnings(config)

@@ -293,6 +293,13 @@ class Config:
         "How writes reach the other racks. fanout: the coordinator sends each write to every rack, and keeps hints"
         " for racks that miss it. log: each shard has an elected leader and one ordered log. All nodes must have"
         " the same value.")
+    homes: tuple[read.Home, ...] = setting(
+        "consistency", read.read_home, None,
+        "Keys whose writes all run in one datacenter, which makes queues and locks exact across datacenters. One"
+        " `DATACENTER database N`, `DATACENTER prefix TEXT` or `DATACENTER streams` per line; the first that fits"
+        " applies. `dynomite-mp home move` overrides the datacenter. It needs `replication: log`, and all nodes must"
+        " have the same list.", shape="list", default_doc="only streams, in the first datacenter by name",
+        example="localdc database 1")
     read_consistency: Consistency = c_setting(
         "consistency", read.starts_with(CONSISTENCIES, ignore_case=True), "DC_ONE",
         "How many replicas must answer a read: DC_ONE, DC_QUORUM, DC_SAFE_QUORUM or DC_EACH_SAFE_QUORUM.",
@@ -343,7 +350,9 @@ class Config:
     local_peer_connections: int = c_number(
         "peers", "1", "Connections from each io worker to each node of the same datacenter.")
     remote_peer_connections: int = c_number(
-        "peers", "1", "Connections to each node of another datacenter. This version always opens one.", pending=True)
+        "peers", "1",
+        "Connections to each node of another datacenter. With `replication: log`, 1 means 8, because packet loss"
+        " slows each connection down. With fanout there is always one.")
     peer_budget_bytes: int = setting(
         "peers", read.size_bytes(low=64 * KIB), str(64 * MIB),
         "Limit on the requests that wait for one connection to another node. Above it, clients wait if that node is"

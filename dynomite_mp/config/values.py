@@ -86,6 +86,18 @@ class Seed:
     name: str
 
 
+@dataclass(frozen=True, slots=True)
+class Home:
+    """The datacenter that orders some keys, from `homes:`."""
+
+    datacenter: str
+    rule: str
+    """`database N`, `prefix TEXT` or `streams`."""
+
+    def __str__(self) -> str:
+        return f"{self.datacenter} {self.rule}"
+
+
 class SeedProvider(Enum):
     """Where the list of the other nodes comes from (`dyn_seed_provider:`)."""
 
@@ -331,6 +343,16 @@ def read_seed(text: str) -> Seed:
     where, rack, datacenter, tokens = parts
     address = Address(*split_port(where, SEED_FORMAT, SEED_PORT))
     return Seed(address, read_name(rack), read_name(datacenter), read_tokens(tokens), name.strip() or address.host)
+
+
+def read_home(text: str) -> Home:
+    datacenter, _, rule = text.partition(" ")
+    kind, _, what = rule.partition(" ")
+    if kind == "database" and (number := digits(what, 15)) is not None:
+        return Home(read_name(datacenter), f"database {number}")
+    if rule == "streams" or (kind == "prefix" and what):
+        return Home(read_name(datacenter), rule)
+    raise InvalidValue('is not "DATACENTER database N" (0 to 15), "DATACENTER prefix TEXT" or "DATACENTER streams"')
 
 
 def read_tokens(text: str) -> tuple[int, ...]:

@@ -399,7 +399,11 @@ def _replicas(node: NodeFigures) -> Iterator[Metric]:
         epoch.add_metric(labels, row.epoch)
         entries.add_metric(labels, row.lag_entries)
         seconds.add_metric(labels, row.lag_ms / 1000)
-    yield from (leader, epoch, entries, seconds)
+    doc = "writes of other datacenters that were concurrent with a write here"
+    conflicts = _counter("log_conflicts", doc, ("kind", "outcome"))
+    for one in node.cluster.conflict_counts:
+        conflicts.add_metric((one.kind, one.outcome), one.count)
+    yield from (leader, epoch, entries, seconds, conflicts)
 
 
 def _hints(node: NodeFigures) -> Iterator[Metric]:

@@ -23,7 +23,16 @@ from dynomite_mp.figures.cluster import DatacenterStatus, PeerStatus, datacenter
 from dynomite_mp.figures.command_kinds import memcache_requests
 from dynomite_mp.figures.health import NO_DATASTORE, node_state, ready
 from dynomite_mp.figures.node import NodeFigures, NodeIdentity, read_node
-from dynomite_mp.ipc.bulletin import REFUSED, CertificateRow, HintRow, RepairRow, ReplicaRow
+from dynomite_mp.ipc.bulletin import (
+    REFUSED,
+    CertificateRow,
+    ConflictCount,
+    ConflictRow,
+    HintRow,
+    HomeRow,
+    RepairRow,
+    ReplicaRow,
+)
 from dynomite_mp.ipc.slab import SHM_DIRECTORY, ProcessValues, RingValues, Slab, SlabError
 from dynomite_mp.node.lock import LOCK_NAME, holder
 from dynomite_mp.node.paths import NodePaths
@@ -104,6 +113,9 @@ class NodeStatus:
     outdated_links: int = 0  # of those: made with credentials that have been replaced
     certificates: tuple[CertificateRow, ...] = ()
     replicas: tuple[ReplicaRow, ...] = ()  # of the replication log
+    homes: tuple[HomeRow, ...] = ()
+    conflict_counts: tuple[ConflictCount, ...] = ()  # between datacenters, at the shards that this node leads
+    conflicts: tuple[ConflictRow, ...] = ()  # the latest ones
 
 
 def find(config: Config) -> str | None:
@@ -171,6 +183,9 @@ def collect(slab_name: str, interval_s: float = 0.25) -> NodeStatus:
         outdated_links=totals.get("peer_outdated_links", 0),
         certificates=node.cluster.certificates,
         replicas=node.cluster.replicas,
+        homes=node.cluster.homes,
+        conflict_counts=node.cluster.conflict_counts,
+        conflicts=node.cluster.conflicts,
     )
 
 

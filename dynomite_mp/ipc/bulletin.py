@@ -15,7 +15,7 @@ import functools
 import operator
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, fields, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgpack  # type: ignore[import-untyped]
 
@@ -148,6 +148,34 @@ class ReplicaRow:
 
 
 @dataclass(frozen=True, slots=True)
+class HomeRow:
+    """A rule of the setting `homes`, with the datacenter that orders its keys now; with several while it moves."""
+
+    rule: str
+    datacenter: str
+
+
+@dataclass(frozen=True, slots=True)
+class ConflictCount:
+    """Writes of other datacenters that were concurrent with a write here, since the io worker started."""
+
+    kind: str
+    outcome: str
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
+class ConflictRow:
+    """One of the latest of them."""
+
+    key: str
+    database: int
+    kind: str
+    outcome: str
+    at_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class Bulletin:
     members: tuple[MemberRow, ...] = ()
     peers: tuple[PeerRow, ...] = ()
@@ -159,20 +187,25 @@ class Bulletin:
     alerts: tuple[str, ...] = ()
     """Refused peers and refused certificates, as sentences."""
     replicas: tuple[ReplicaRow, ...] = ()
+    homes: tuple[HomeRow, ...] = ()
+    conflict_counts: tuple[ConflictCount, ...] = ()
+    conflicts: tuple[ConflictRow, ...] = ()
 
     def peer(self, host: str, port: int) -> PeerRow | None:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
 
 
-Row = MemberRow | PeerRow | LagRow | HintRow | RepairRow | CertificateRow | ReplicaRow
-RowT = TypeVar("RowT", MemberRow, PeerRow, LagRow, HintRow, RepairRow, CertificateRow, ReplicaRow)
+LOG_ROWS: Final[dict[str, Any]] = {
+    "homes": HomeRow, "conflict_counts": ConflictCount, "conflicts": ConflictRow, "replicas": ReplicaRow,
+}  # fmt: skip
+"""Only the io worker that runs the replication log posts these."""
 
 
 def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
     """At most `limit_bytes`; rows are kept in the order of `keys`, so replicas are left out first."""
     room = limit_bytes - _ENVELOPE_BYTES
     left_out = bulletin.left_out
-    keys = ("alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", "replicas")
+    keys = ("alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", *LOG_ROWS)
     document: dict[str, Any] = {key: [_plain(row) for row in getattr(bulletin, key)] for key in keys}
     packed: bytes = msgpack.packb(document | {"left_out": left_out})
     if len(packed) <= room:
@@ -204,11 +237,11 @@ def decode(value: bytes) -> Bulletin:
         _rows(RepairRow, document.get("repairs", ())),
         certificates=_rows(CertificateRow, document.get("certificates", ())),
         alerts=tuple(text for text, *_ in document.get("alerts", ())),
-        replicas=_rows(ReplicaRow, document.get("replicas", ())),
+        **{key: _rows(kind, document.get(key, ())) for key, kind in LOG_ROWS.items()},
     )
 
 
-def _plain(row: Row | str) -> list[Any]:
+def _plain(row: object) -> list[Any]:
     if isinstance(row, str):
         return [row]
     kind: type = type(row)
@@ -216,11 +249,11 @@ def _plain(row: Row | str) -> list[Any]:
 
 
 @functools.cache
-def _reader_of(kind: Any) -> Callable[[Row], tuple[Any, ...]]:
+def _reader_of(kind: Any) -> Callable[[object], tuple[Any, ...]]:
     return operator.attrgetter(*(field.name for field in fields(kind)))
 
 
-def _rows(kind: type[RowT], plain: Iterable[Sequence[Any]]) -> tuple[RowT, ...]:
+def _rows(kind: Any, plain: Iterable[Sequence[Any]]) -> tuple[Any, ...]:
     known = len(fields(kind))
     return tuple(kind(*row[:known]) for row in plain)
 
@@ -263,7 +296,7 @@ def merged(bulletins: Sequence[Bulletin]) -> Bulletin:
         tuple(row for bulletin in bulletins for row in bulletin.repairs),
         certificates=tuple(dict.fromkeys(row for bulletin in bulletins for row in bulletin.certificates)),
         alerts=tuple(dict.fromkeys(text for bulletin in bulletins for text in bulletin.alerts)),
-        replicas=tuple(row for bulletin in bulletins for row in bulletin.replicas),
+        **{key: tuple(row for bulletin in bulletins for row in getattr(bulletin, key)) for key in LOG_ROWS},
     )
 
 

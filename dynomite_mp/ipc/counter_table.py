@@ -237,8 +237,8 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _count("log_full_syncs", "full syncs that replicas at this node have begun"),
     _count("log_synced_keys", "keys copied by full syncs"),
     _count("log_reloaded_keys", "keys that a follower has reloaded from its leader"),
-    _count("log_merged_writes", "writes of an isolated leader that were merged"),
-    _count("log_merge_conflicts", "keys whose whole value won or lost a merge, because no merge rule applied"),
+    _count("log_merged_writes", "writes of other datacenters and of isolated leaders that were merged"),
+    _count("log_merge_conflicts", "times a merge has needed a key's whole value"),
     _count("log_incomplete_merges", "merges for which the log no longer had all writes"),
     _gauge("log_outbox_writes", "acknowledged overwrites that no leader has confirmed yet"),
     # TLS and cluster identity

@@ -8,10 +8,12 @@ What it is not: what the next attempt may find otherwise, such as an address in 
 import os
 from collections.abc import Mapping
 
+from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.cluster.view import configured_topology
 from dynomite_mp.config.credentials import Credentials, read_credentials
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import DataStore, SecureServerOption
+from dynomite_mp.errors import TopologyError
 from dynomite_mp.node.paths import NodePaths
 from dynomite_mp.node.user_file import read_users
 from dynomite_mp.store import managed
@@ -19,7 +21,7 @@ from dynomite_mp.store import managed
 
 def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credentials:
     """Returns the checked credentials when the node can start as far as its configuration and this machine go."""
-    configured_topology(config)
+    _check_homes(config, configured_topology(config))
     read_users(config)
     credentials = read_credentials(config)
     if config.secure_server_option is not SecureServerOption.NONE:
@@ -34,3 +36,11 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credential
         else:
             managed.find(NodePaths.of(config).data_dir, config.datastore_persistence.value, environ)
     return credentials
+
+
+def _check_homes(config: Config, topology: Topology) -> None:
+    """Under gossip the seeds need not name every datacenter."""
+    names = [dc.name for dc in topology.datacenters]
+    for home in config.homes if not config.enable_gossip else ():
+        if home.datacenter not in names:
+            raise TopologyError(f"`homes` names the datacenter {home.datacenter}", f"choose from {', '.join(names)}")

@@ -52,7 +52,7 @@ PROBE_MAX_MS = 500
 RECORDS_PER_RING = 256
 LAST_WORDS_BYTES = 400
 SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGTTIN, signal.SIGTTOU)
-NOT_REPEATED = frozenset({"peer_reset", "repair", "election"})  # of no use to a process that starts later
+NOT_REPEATED = frozenset({"peer_reset", "repair", "election", "home"})  # of no use to a process that starts later
 WORKERS = (Role.IO, Role.GOSSIP, Role.REPLICATION, Role.ADMIN)
 
 logger = logging.getLogger(__name__)

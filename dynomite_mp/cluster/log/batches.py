@@ -12,22 +12,21 @@ from typing import Any, Final
 
 from dynomite_mp.cluster.log.datacenters.arrivals import Arrivals
 from dynomite_mp.cluster.log.datacenters.exchange import Exchange
+from dynomite_mp.cluster.log.datacenters.origins import far_origins
 from dynomite_mp.cluster.log.history import REPLY_BYTES_KEPT, Merge, Overwrites, StoredReplies
 from dynomite_mp.cluster.log.local_copy import ALL_KEYS, LocalCopy
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job, Work
 from dynomite_mp.proto.log.entries import AT_ONE, AT_QUORUM, RESERVED, RESTATE, Entry, Operation, pack
-from dynomite_mp.proto.log.messages import AT_ANY, BLIND, FAR, MERGE, VALUES, Request
+from dynomite_mp.proto.log.messages import AT_ANY, BLIND, FAR, MERGE, MOVE_HOME, MOVED, VALUES, Asked, Request
 
 WORKS_MOST: Final = 1024
 KEYS_MOST: Final = 4096
 BYTES_MOST: Final = 4 << 20
 MERGE_IDLE_ROUNDS: Final = 30
 
-Asked = tuple[str, int, Request]
-"""The node that has sent a request, its origin, and the request."""
 Answer = tuple[str, int, int, int, bytes | None]
-"""That node, the origin, the level, the request's number, and the reply."""
+"""The node that has asked, the origin, the level, the request's number, and the reply."""
 
 
 @dataclass(slots=True)
@@ -113,7 +112,7 @@ class Batches:
         operations: list[Operation] = [(0, 0, batch.started_us, None, writes, AT_QUORUM)] if writes else []
         batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
         if self._exchange is not None:
-            batch.entry = self._exchange.stamp(batch.entry, copy.origins)
+            batch.entry = self._exchange.stamp(batch.entry, copy.origins, is_sent=True)
         return batch
 
     def execute(self) -> Job[Batch]:
@@ -139,12 +138,18 @@ class Batches:
                 reply = b"" if kind in (BLIND, FAR) else (yield from self._stored.find(origin, number, since))
                 batch.answers.append((asked[0], origin, asked[2][2], number, reply))
                 continue
+            elif work is not None and self._is_elsewhere(payload):
+                batch.answers.append((asked[0], origin, AT_ANY, number, MOVED))
+                continue
             elif work is not None:
                 self._add_command(batch, work, origin, number, asked[2][2])
             elif kind == BLIND:
                 if not self._overwrites.covers(since, timestamp):
                     yield from self._overwrites.extend(since)
                 self._add_blind(batch, origin, asked[2])
+            elif kind == MOVE_HOME:
+                moved = self._exchange.homes.move(payload, copy.origins | batch.origins) if self._exchange else {}
+                batch.origins |= {origin: number, **moved}
             elif kind == FAR:
                 yield from self._add_far(batch, origin, asked[2])
             else:
@@ -152,6 +157,12 @@ class Batches:
             batch.asked.append((asked, first, len(batch.works)))
         yield from self._run(batch)
         return batch
+
+    def _is_elsewhere(self, command: bytes | Sequence[bytes]) -> bool:
+        """A coordinator joins no command that has a home to others."""
+        if self._exchange is None or not isinstance(command, bytes):
+            return False
+        return self._exchange.homes.is_elsewhere(command, self._copy.origins)
 
     def _add_command(self, batch: Batch, work: Work, origin: int, number: int, level: int) -> None:
         batch.add(work, origin, number, batch.started_us, None, AT_ONE if level == AT_ANY else AT_QUORUM)
@@ -238,4 +249,6 @@ class Batches:
                 self._term, seq, copy.commit, operations, keys, executed.present, executed.absent, batch.origins
             )
             if self._exchange is not None:
-                batch.entry = self._exchange.stamp(batch.entry, origins)
+                batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=False)
+            elif self._around.far:  # an isolated leader's entries are sent if it is elected later
+                batch.entry = batch.entry._replace(clock=batch.started_us, seen=far_origins(origins), is_sent=True)

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from dynomite_mp.cluster.log.datacenters.origins import overlaps
+from dynomite_mp.cluster.log.datacenters.forwarding import Forwarding
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.stream import Pending, Stream
 from dynomite_mp.cluster.log.surroundings import Surroundings
@@ -62,8 +62,7 @@ class Outboxes:
 class Coordinator:
     """`statuses()` gives those of the shard's replicas that are reachable.
 
-    `stand_ins` are the coordinators of the other datacenters' shards, which have no `outboxes`. They take the requests
-    that this shard cannot serve because its only replica is away, or because it is still empty.
+    `far` are the coordinators of the other datacenters' shards, which have no `outboxes`.
     """
 
     def __init__(
@@ -72,14 +71,15 @@ class Coordinator:
         shard: Shard,
         outboxes: Outboxes | None,
         statuses: Callable[[], dict[str, Status]],
-        stand_ins: Sequence["Coordinator"] = (),
+        far: Sequence["Coordinator"] = (),
     ) -> None:
         self._around = around
         self._host = around.host
-        self._shard = shard
+        self.shard = shard
         self._is_far = outboxes is None
         self._outboxes = outboxes = outboxes or Outboxes()
-        self._stand_ins = [(one, around.host.keys_in(one._shard)) for one in stand_ins if overlaps(shard, one._shard)]
+        self.forwarding = Forwarding(around, self, far) if far else None
+        self._after: Sequence[int] = ()
         self._is_filling = False
         self._statuses = statuses
         patience_ms = 2 * around.limits.silence_ms if self._is_far else 0
@@ -131,7 +131,7 @@ class Coordinator:
         while number <= self._outbox.last and (records := self._outbox.read(number, 1 << 20)):
             number += len(records)
             for origin, requests in map(unpack, records):
-                stream = streams.setdefault(origin, Stream(self._around, self._shard.name, origin, lambda *_: None))
+                stream = streams.setdefault(origin, Stream(self._around, self.shard.name, origin, lambda *_: None))
                 for own, kind, level, protocol, payload, since, timestamp in requests:
                     stream.take(Pending(kind, level, protocol, payload, since=since, timestamp=timestamp, number=own))
         return list(streams.values())
@@ -140,6 +140,8 @@ class Coordinator:
 
     def submit(self, asker: Any, command: bytes, token: int, is_write: bool, level: int, protocol: int) -> None:
         """`token`: that of its key, or -1 if it has several. Similar requests of one turn are sent as one."""
+        if is_write and self.forwarding is not None and self.forwarding.take_write(asker, command, level, protocol):
+            return
         if level == AT_ANY and token >= 0 and (
             self._take_blind(asker, command, token) if is_write else self._answer(asker, command, token, protocol)
         ):
@@ -158,6 +160,10 @@ class Coordinator:
             unsent.append(pending)
             self._shape = shape if joins else None
         pending.barrier = self._outboxes.serial if is_write else 0
+
+    def enqueue(self, pending: Pending) -> None:
+        self._shape, pending.barrier = None, self._outboxes.serial if pending.kind == WRITE else 0
+        self._stream.unsent.append(pending)
 
     def _take_blind(self, asker: Any, command: bytes, token: int) -> bool:
         run = self._run
@@ -225,21 +231,10 @@ class Coordinator:
                 self._reply_all(pending, self._commands.error("no_majority"))
         stream.send(fresh)
         if self._leaderless_ms is not None and stream.unsent:
-            self._pass_to_stand_ins()
+            has_no_data = self._is_filling or len(self.shard.members) == 1
+            while stream.unsent and self.forwarding and self.forwarding.stand_in(stream.unsent[0], has_no_data):
+                stream.unsent.popleft()
             self._refuse_if_hopeless()
-
-    def _pass_to_stand_ins(self) -> None:
-        is_alone = self._is_filling or len(self._shard.members) == 1
-        if not self._stand_ins or not (is_alone or self._around.limits.reads_far):
-            return
-        unsent = self._stream.unsent
-        while unsent and (is_alone or unsent[0].kind == READ) and unsent[0].level != AT_EVERY_DATACENTER:
-            each = unsent[0].payload if len(unsent[0].askers) > 1 else [unsent[0].payload]
-            keys = [key for command in each for key in self._commands.keys_of(command)]
-            stand_in = next((one for one, owns in self._stand_ins if one.leader and all(map(owns, keys))), None)
-            if stand_in is None:
-                return
-            stand_in._stream.unsent.append(unsent.popleft())
 
     def _log_outbox(self, run: Pending) -> None:
         assert self._outbox is not None
@@ -248,11 +243,14 @@ class Coordinator:
         try:
             self._outbox.append([pack((self._stream.origin, [run.request()]))])
         except OSError as failure:  # they are answered when the leader has them
-            log.error("shard %s: the outbox cannot be written: %s", self._shard.name, failure.strerror)
+            log.error("shard %s: the outbox cannot be written: %s", self.shard.name, failure.strerror)
             return
         self._reply_all(run, self._commands.ok)
 
     def _reply_all(self, pending: Pending, reply: bytes) -> None:
+        if pending.then is not None:
+            pending.then(reply, self._after)
+            return
         askers, pending.askers, give = pending.askers, [], self._host.reply
         for asker in askers:
             give(asker, reply)
@@ -263,7 +261,9 @@ class Coordinator:
                 self._since = message.commit
                 self._unmerged_at = sender if message.is_early else self._unmerged_at
                 self._set_in_sync(message.in_sync)
+                self._after = message.after
                 stream.on_replies(message)
+                self._after = ()
         if self._blind:
             self._drop_confirmed()
 
@@ -274,7 +274,7 @@ class Coordinator:
             for token in pending.tokens:
                 if tokens.get(token) is pending:
                     del tokens[token]
-        elif reply is None or len(pending.askers) == 1:
+        elif reply is None or len(pending.askers) <= 1:
             self._reply_all(pending, self._commands.error("outcome_unknown") if reply is None else reply)
         else:
             give = self._host.reply
@@ -306,6 +306,8 @@ class Coordinator:
             stream.aim("", 0)
             self._leaderless_ms = self._around.now_ms if self._leaderless_ms is None else self._leaderless_ms
             return
+        if self.forwarding is not None and status.far:
+            self.forwarding.note_status(known(FarStatus, status.far))
         self._leaderless_ms = None
         self._since = status.commit[1]
         stream.aim(leader, status.term)
@@ -317,10 +319,12 @@ class Coordinator:
     def _set_in_sync(self, members: Sequence[str]) -> None:
         if members != self.in_sync and not self._is_far:
             self.in_sync = members
-            self._host.allow_reads(self._shard, members)
+            self._host.allow_reads(self.shard, members)
 
     def tick(self) -> None:
         stream, now_ms, self._shape = self._stream, self._around.now_ms, None
+        if self.forwarding is not None:
+            self.forwarding.tick()
         for one in (stream, *self._earlier[:1]):
             one.tick()
         expired = []
@@ -347,7 +351,7 @@ class Coordinator:
             else:  # each record has a request, so those before the last `len(blind)` are confirmed
                 self._outbox.trim(self._outbox.last - len(self._blind), 0, 1 << 62)
         except OSError as failure:
-            log.error("shard %s: the outbox cannot be trimmed: %s", self._shard.name, failure.strerror)
+            log.error("shard %s: the outbox cannot be trimmed: %s", self.shard.name, failure.strerror)
 
     def _refuse_if_hopeless(self) -> None:
         assert self._leaderless_ms is not None
@@ -358,7 +362,7 @@ class Coordinator:
                 self._refuse(self._stream.unsent.popleft())
 
     def _refuse(self, pending: Pending) -> None:
-        self._reply_all(pending, self._commands.error("no_leader"))
+        self._reply_all(pending, self._commands.error("no_home" if self._is_far and pending.then else "no_leader"))
 
     def _give_up(self, pending: Pending) -> None:
         del self._stream.sent[pending.number]
@@ -367,6 +371,9 @@ class Coordinator:
 
     def close(self) -> None:
         """Ends every request. Overwrites that no leader has confirmed stay in the outbox, for the next start."""
+        self._stream.aim("", 0)
+        if self.forwarding is not None:
+            self.forwarding.close()
         self._trim_outbox()
         for pending in [one for one in self._stream.sent.values() if one.kind != BLIND]:
             self._give_up(pending)

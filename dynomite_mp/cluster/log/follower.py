@@ -168,7 +168,7 @@ class Follower:
         if fork < copy.log.last:
             self._around.host.count("log_rollbacks")
             yield from copy.roll_back(fork)
-            self._forget_unmerged()
+            self._lower_unmerged(fork)
         self._start(outline)
 
     def _start(self, outline: Outline) -> None:
@@ -177,6 +177,11 @@ class Follower:
         self._fetch = self._values = self._outline = None
         self.is_matched = True
         self._resume()
+
+    def _lower_unmerged(self, last: int) -> None:
+        """The leader has those writes now, but it can still be replaced before it commits them."""
+        if self._copy.ballot.unmerged_from > last + 1:
+            self._copy.promise(unmerged_from=last + 1)
 
     def _forget_unmerged(self) -> None:
         if self._copy.ballot.unmerged_from:
@@ -195,7 +200,7 @@ class Follower:
     def _begin_sync(self, outline: Outline) -> Job[None]:
         copy = self._copy
         copy.log.reset(outline.terms, outline.last)
-        self._forget_unmerged()
+        self._lower_unmerged(outline.last)
         copy.commit, copy.origins, self._is_wiped, self._cursor = 0, {}, False, 0
         yield from copy.save()
         self._start(outline)

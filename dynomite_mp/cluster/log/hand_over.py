@@ -17,7 +17,7 @@ from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.stream import Pending, Stream
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job
-from dynomite_mp.proto.log.entries import AT_QUORUM, FROM_FAR, FROM_FAR_VALUE, Entry, unpack
+from dynomite_mp.proto.log.entries import AT_QUORUM, CANCELLED, FROM_FAR, FROM_FAR_VALUE, Entry, Operation, unpack
 from dynomite_mp.proto.log.messages import AT_ANY, MERGE, VALUES, Contents, Replies
 
 log = logging.getLogger("dynomite_mp.io")
@@ -87,7 +87,7 @@ class HandOver:
         fresh = []
         page = next(self._pages, None)
         for entry in page or ():
-            if operations := [one for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
+            if operations := [_whole(one) for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
                 self._written |= {key: one[2] for one in operations for write in one[4] for key in write[2]}
                 payload = self._source, operations, entry.present
                 fresh.append(Pending(MERGE, AT_ANY, 0, payload, since=self._fork, number=entry.seq))
@@ -114,3 +114,9 @@ class HandOver:
         self._values.take(pending)
         self._values.send([pending])
         self._cursor = cursor
+
+
+def _whole(operation: Operation) -> Operation:
+    """With its writes, if a merge has put them aside because restated values had their effect."""
+    kind, _, keys, _, kept, _ = operation[4][0]
+    return (*operation[:4], unpack(kept), operation[5]) if kind == CANCELLED and not keys else operation

@@ -9,7 +9,18 @@ from typing import Final
 
 from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.proto.log.datastore import Conflicts, Job
-from dynomite_mp.proto.log.entries import EXPECT, NO_DEADLINE, OVERWRITE, PUBLISHED, RESTATE, Entry, Operation, Write
+from dynomite_mp.proto.log.entries import (
+    CANCELLED,
+    EXPECT,
+    NO_DEADLINE,
+    OVERWRITE,
+    PUBLISHED,
+    RESTATE,
+    Entry,
+    Operation,
+    Write,
+    pack,
+)
 
 REPLY_BYTES_KEPT: Final = 1 << 20
 
@@ -159,11 +170,13 @@ class Merge:
         return not self._conflicts_of(key).merge_value(0)
 
     def has(self, operation: Operation) -> bool:
-        """Whether the request was executed on both sides, because its coordinator sent it again.
+        """Whether the request was executed on both sides, because its coordinator sent it again."""
+        return (operation[0], operation[1]) in self._requests
 
-        A leader's datastore can have executed a request that its log lacks. The effect is then in restated values."""
+    def _has_effect(self, operation: Operation) -> bool:
+        """A leader's datastore can have executed a request that its log lacks. It has then restated those keys."""
         origin, number = operation[:2]
-        return (origin, number) in self._requests or any(
+        return any(
             origin == own and number in numbers and all(keys.issuperset(write[2]) for write in operation[4])
             for own, numbers, keys in self._restated
         )
@@ -172,6 +185,8 @@ class Merge:
         self, operation: Operation, present: dict[bytes, int], now_ms: int
     ) -> tuple[list[Write], list[bytes]]:
         """The writes that merge an operation, and the keys for which the other side's whole value is needed."""
+        if self._has_effect(operation):  # not executed, and kept in case this leader has to hand it over
+            return [(CANCELLED, 0, (), b"", pack(operation[4]), 0)], []
         writes: list[Write] = []
         wanted: list[bytes] = []
         for write in (part for whole in operation[4] for part in self._copy.datastore.by_key(whole)):

@@ -19,15 +19,18 @@ from dynomite_mp.cluster.log.batches import Answer, Batch, Batches
 from dynomite_mp.cluster.log.datacenters.exchange import Exchange
 from dynomite_mp.cluster.log.datacenters.shipper import Shipper
 from dynomite_mp.cluster.log.local_copy import ALL_KEYS, LocalCopy
-from dynomite_mp.cluster.log.shards import Shard
+from dynomite_mp.cluster.log.shards import Shard, datacenter_of
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import DatastoreTrouble, Job
 from dynomite_mp.proto.log.entries import RESERVED, RESET, pack
 from dynomite_mp.proto.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
+    AWAIT,
+    FAR,
     Ack,
     Append,
+    Asked,
     Contents,
     Fetch,
     Outline,
@@ -43,6 +46,7 @@ LATE_MS: Final = 8
 WINDOW_BYTES: Final = 8 << 20  # sent to a follower and not yet applied
 RESTATED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
 RETRIED_ENTRIES: Final = 10_000
+OVERTAKING_MOST: Final = 4096
 FORGET_MS: Final = 1000
 
 
@@ -70,6 +74,8 @@ class Unanswered:
     made_ms: float
     answers: list[Answer]
     messages: Sequence[Sequence[bytes]] = ()
+    sent: int = 0
+    """The last entry up to `seq` that other datacenters get."""
     ready_ms: float | None = None
     """Since when it waits only for in-sync followers."""
 
@@ -90,6 +96,7 @@ class Leader:
         self._first = 0  # its first entry; 0 until that is made
         self._round = self._confirmed = 0
         self._received: dict[int, int] = {}  # the highest request number of each origin
+        self._overtaking: dict[tuple[int, int], Requests] = {}  # by origin, and the number that each comes behind
         self._fetches: dict[str, Fetch] = {}
         self._waiting: list[deque[Unanswered]] = [deque(), deque(), deque()]  # by level
         self._answered = 0  # the last entry whose replies were given
@@ -103,6 +110,10 @@ class Leader:
     @property
     def is_idle(self) -> bool:
         return not any(self._waiting)
+
+    @property
+    def is_busy(self) -> bool:
+        return any(self._waiting) or (self.exchange is not None and self.exchange.has_unsent)
 
     @property
     def readable(self) -> tuple[str, ...]:
@@ -132,6 +143,7 @@ class Leader:
             self.has_quorum, self._around.has_news = has_quorum, True
         if self.exchange is not None and self._first:
             self.exchange.find_receivers()
+            self._release()
         self._drop([member for member in self.in_sync if member not in statuses or not statuses[member].is_open])
         self._answer()
 
@@ -230,15 +242,17 @@ class Leader:
             if self.exchange is not None and batch.last_far is not None:
                 self.exchange.on_merged(*batch.last_far, entry)
         self._round += 1
+        sent = self.exchange.last_sent if self.exchange is not None else 0
         for level, waiting in enumerate(self._waiting):
             if answers := [answer for answer in batch.answers if answer[2] == level]:
-                waiting.append(Unanswered(copy.log.last, self._round, now_ms, answers, batch.messages))
+                waiting.append(Unanswered(copy.log.last, self._round, now_ms, answers, batch.messages, sent))
                 batch.messages = []
         for member, progress in self._followers.items():
             if packed and progress.next == copy.log.last and progress.in_flight_bytes < WINDOW_BYTES:
                 self._send(member, progress, packed)
             elif progress.next and not packed:
                 self._send(member, progress, [])
+        self._release()
         self._advance()
 
     def _give_values(self, member: str, fetch: Fetch) -> Job[None]:
@@ -255,10 +269,39 @@ class Leader:
     # ---- messages
 
     def on_requests(self, sender: str, message: Requests) -> None:
+        """Frames between datacenters take several connections, so they overtake each other."""
         origin = message.origin
-        if message.term == self.term and message.previous <= self._received.get(origin, 0):
-            self._received[origin] = max(message.requests[-1][0], self._received.get(origin, 0))
-            self._batches.waiting += [(sender, origin, request) for request in message.requests]
+        if message.term != self.term:
+            return
+        if message.previous > self._received.get(origin, 0):
+            self._overtaking[origin, message.previous] = message
+            if len(self._overtaking) > OVERTAKING_MOST:
+                del self._overtaking[next(iter(self._overtaking))]
+            return
+        following: Requests | None = message
+        while following is not None:
+            self._received[origin] = max(following.requests[-1][0], self._received.get(origin, 0))
+            for request in following.requests:
+                if request[1] not in (FAR, AWAIT):
+                    self._batches.waiting.append((sender, origin, request))
+                elif self.exchange is not None:
+                    self.exchange.hold((sender, origin, request))
+                elif request[1] == AWAIT:
+                    self._answer_awaiting((sender, origin, request))
+            following = self._overtaking.pop((origin, following.requests[-1][0]), None) if self._overtaking else None
+        self._release()
+
+    def _release(self) -> None:
+        for asked in self.exchange.release() if self.exchange is not None else ():
+            if asked[2][1] == AWAIT:
+                self._answer_awaiting(asked)
+            else:
+                self._batches.waiting.append(asked)
+
+    def _answer_awaiting(self, asked: Asked) -> None:
+        answer = asked[0], asked[1], AT_ANY, asked[2][0], b""
+        self._waiting[AT_ANY].append(Unanswered(self._copy.log.last, 0, self._around.now_ms, [answer]))
+        self._answer()
 
     def on_follow(self, member: str, number: int = 0) -> None:
         if self._first:
@@ -354,7 +397,7 @@ class Leader:
             copy.promise(unmerged_from=0, unmerged_origin=0)
             self._around.has_news = True
         if self.exchange is not None:
-            self.exchange.on_commit()
+            self.exchange.on_commit(is_urgent=bool(self._waiting[AT_EVERY_DATACENTER]))
 
     def _is_degraded(self) -> bool:
         waited_ms = self._around.now_ms - self._uncommitted[0][1] if self._uncommitted else 0
@@ -400,6 +443,8 @@ class Leader:
             by_origin.setdefault((sender, origin), []).append((number, reply))
         for (sender, origin), replies in by_origin.items():
             message = Replies(self.term, origin, self._copy.commit, self.readable, is_early, replies)
+            if self.exchange is not None and origin < RESET and datacenter_of(sender) != self._around.datacenter:
+                message = message._replace(after=self.exchange.send_now(unanswered.sent))
             self._around.send(sender, self._shard.name, message)
         if unanswered.messages:
             self._around.host.publish(unanswered.messages)

@@ -16,9 +16,22 @@ from dynomite_mp.cluster.log.peers import Peers
 from dynomite_mp.cluster.log.ports import Host, Limits
 from dynomite_mp.cluster.log.replica import Replica
 from dynomite_mp.cluster.log.shards import Shard
+from dynomite_mp.cluster.log.stream import Pending
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.entries import RESET
-from dynomite_mp.proto.log.messages import Heartbeat, Message, Relay, Replies, Status, Touch, frame_of, opened
+from dynomite_mp.proto.log.messages import (
+    AT_MAJORITY,
+    MOVE_HOME,
+    Heartbeat,
+    Message,
+    Relay,
+    Replies,
+    Status,
+    Touch,
+    compressed,
+    frame_of,
+    opened,
+)
 
 
 class LogNode:
@@ -44,11 +57,11 @@ class LogNode:
         self._boot = host.nonce()
         self.replicas = {shard.name: Replica(around, shard, has_crashed) for shard in shards if me in shard.members}
         self.outboxes = Outboxes()
-        stand_ins = [Coordinator(around, shard, None, partial(self.statuses, shard)) for shard in far_shards]
+        others = [Coordinator(around, shard, None, partial(self.statuses, shard)) for shard in far_shards]
         self.coordinators = [
-            Coordinator(around, shard, self.outboxes, partial(self.statuses, shard), stand_ins) for shard in shards
+            Coordinator(around, shard, self.outboxes, partial(self.statuses, shard), others) for shard in shards
         ]
-        self._all = [*self.coordinators, *stand_ins]
+        self._all = [*self.coordinators, *others]
         self._by_name: dict[str, list[Coordinator]] = {}  # shards of two datacenters may have the same name
         for shard, coordinator in zip((*shards, *far_shards), self._all, strict=True):
             self._by_name.setdefault(shard.name, []).append(coordinator)
@@ -128,6 +141,22 @@ class LogNode:
         for member in shard.members:
             self._around.send(member, shard.name, Touch(keys))
 
+    def move_home(self, rule: str, datacenter: str, *, is_forced: bool) -> None:
+        """Every leader gets the order, and those that it is for log it."""
+        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        for coordinator in self._all:
+            if coordinator.leader:
+                order = rule, datacenter, is_forced
+                coordinator.enqueue(Pending(MOVE_HOME, AT_MAJORITY, 0, order, deadline_ms=deadline_ms))
+
+    def homes(self) -> dict[str, set[str]]:
+        """The home of each rule. There are several while it moves."""
+        found: dict[str, set[str]] = {}
+        for forwarding in filter(None, (one.forwarding for one in self.coordinators)):
+            for rule in forwarding.homes.rules:
+                found.setdefault(rule, set()).add(forwarding.homes.home_of(rule, None, forwarding.moves))
+        return found
+
     def clock_skews_us(self) -> dict[str, int]:
         """By how much this node's clock is ahead of each other node's, or 0 if that is within the limit."""
         return self._around.clock_skews_us()
@@ -199,4 +228,5 @@ class LogNode:
         for member, messages in outgoing.items():
             if route := self.peers.routes.get(member):
                 frame = frame_of(self._me, messages)
+                frame = compressed(frame) if self.peers.all[member].is_far else frame
                 self._host.send(route, frame if route == member else frame_of(self._me, [("", Relay(member, frame))]))

@@ -23,6 +23,8 @@ FAR_SILENCES: Final = 4  # a lost packet stalls a link between datacenters for s
 
 @dataclass(slots=True)
 class Peer:
+    is_far: bool
+    """It is in another datacenter."""
     silence_ms: float
     is_linked: bool = False
     has_ended: bool = False
@@ -43,11 +45,8 @@ class Peers:
     def __init__(self, me: str, members: Iterable[str], limits: Limits) -> None:
         self._me = me
         self._limits = limits
-        self.all = {
-            member: Peer(limits.silence_ms * (1 if datacenter_of(member) == datacenter_of(me) else FAR_SILENCES))
-            for member in members
-            if member != me
-        }
+        are_far = {member: datacenter_of(member) != datacenter_of(me) for member in members if member != me}
+        self.all = {one: Peer(far, limits.silence_ms * (FAR_SILENCES if far else 1)) for one, far in are_far.items()}
         self.routes: dict[str, str] = {}
         """For each node that this one hears and is heard by: the node to which its frames are sent."""
         self.hears: tuple[str, ...] = ()
@@ -97,10 +96,10 @@ class Peers:
         if member in self.hears_directly and self._me in self.all[member].hears_directly:
             return member
         # Two nodes of one datacenter do not go through another datacenter, whose delay would be in every write.
-        near = self._limits.silence_ms if self.all[member].silence_ms == self._limits.silence_ms else math.inf
+        is_far = self.all[member].is_far
         for one in self.hears_directly:
             peer = self.all[one]
-            if peer.silence_ms <= near and self._me in peer.hears_directly and member in peer.hears_directly:
+            if peer.is_far <= is_far and self._me in peer.hears_directly and member in peer.hears_directly:
                 return one
         return ""
 

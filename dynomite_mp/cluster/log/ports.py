@@ -20,6 +20,8 @@ class Limits(NamedTuple):
     """The least that it keeps, for retried requests."""
     reads_far: bool = False
     """Another datacenter answers the reads of a shard that has no leader."""
+    homes: Sequence[tuple[str, str]] = ()
+    """Each rule, such as "database 1", with its first home datacenter."""
 
 
 class Records(Protocol):
@@ -92,5 +94,9 @@ class Host(Protocol):
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
         """A script has written these keys of other shards to this node's datastore."""
+
+    @property
+    def note_conflict(self) -> Callable[[bytes, str, str], None]:
+        """Hears the key, kind and outcome of each merged write that was concurrent with another."""
 
     def count(self, name: str, amount: int = 1) -> None: ...

@@ -107,7 +107,7 @@ class Replica:
     @property
     def is_busy(self) -> bool:
         """Whether it needs ticks every few milliseconds."""
-        return (isinstance(self.role, Leader) and not self.role.is_idle) or self.role is None
+        return (isinstance(self.role, Leader) and self.role.is_busy) or self.role is None
 
     # ---- the datastore connection
 

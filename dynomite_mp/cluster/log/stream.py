@@ -5,7 +5,7 @@ can be sent to one leader after another, and is still executed once.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -33,6 +33,8 @@ class Pending:
     """Given when it is first sent, unless it has one."""
     barrier: int = 0
     """The serial number of the last blind overwrite that its node had acknowledged when it came."""
+    then: Callable[[bytes, Sequence[int]], None] | None = None
+    """Gets the reply and Replies.after, in place of the askers."""
 
     def request(self) -> Request:
         return self.number, self.kind, self.level, self.protocol, self.payload, self.since, self.timestamp

@@ -113,10 +113,15 @@ class Conflicts(Protocol):
         """Takes the key's next write in the leader's log. `is_merged`: it came from the other side."""
 
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
-        """The writes that merge one of the other side, where the key had `deadline`. None: no rule applies."""
+        """The writes that merge one of the other side, where the key had `deadline`. None: no rule applies.
+
+        With the timestamp 0, the write is repeated on top of a whole value that lacks it."""
 
     def label(self, write: Write) -> str:
         """Concurrent writes with the same label are merged to the same value in any order. Empty: with no other."""
+
+    def kind(self, write: Write) -> str:
+        """The name under which its conflicts are counted, such as its data type."""
 
     def merge_value(self, timestamp: int) -> bool:
         """Whether the other side's whole value wins; the timestamp is that of its last write."""
@@ -180,6 +185,11 @@ class Commands(Protocol):
         """A request that deletes the stored positions of these shards."""
 
     def keys_of(self, command: bytes) -> Sequence[bytes]: ...
+
+    def split_key(self, name: bytes) -> tuple[int, bytes]:
+        """The database, and the key in it."""
+
+    def writes_stream(self, command: bytes) -> bool: ...
 
     def joins(self, command: bytes) -> bool:
         """Whether it may travel in one request with its neighbours, which costs much less than one each."""

@@ -40,6 +40,8 @@ FROM_FAR_VALUE: Final = 3  # the same, for whole values
 
 RESET: Final = 1 << 62
 """Origins from here on are about other datacenters, and are never forgotten. See cluster.log.datacenters.origins."""
+HOME: Final = 1 << 63
+"""From here on they are moves of home datacenters. See cluster.log.datacenters.homes."""
 
 Operation = tuple[int, int, int, bytes | None, Sequence[Write], int]
 """Origin and number (the request id), timestamp in microseconds, reply (None: too large to keep), writes, source."""
@@ -70,6 +72,8 @@ class Entry(NamedTuple):
     """With several datacenters: its time in microseconds, which is later than that of every entry before it."""
     seen: dict[int, int] = {}
     """With several datacenters: how far the log has merged each of their logs, this entry included."""
+    is_sent: bool = False
+    """With several datacenters: all their shards that overlap this one get it, even if no write is for them."""
 
 
 PACKER_BYTES: Final = 1 << 20

@@ -1,11 +1,13 @@
 """The messages of the replication log. docs/internals/replication.md has the table of who sends which.
 
 A frame between two nodes is a msgpack array: the sender, and the messages of one turn of the event loop. Each
-message is its index in MESSAGES, its shard and its fields. The protocol tolerates loss, duplication and reordering.
+message is its index in MESSAGES, its shard and its fields. Between datacenters a frame may be compressed
+with zlib. The protocol tolerates loss, duplication and reordering.
 
 A later release may append fields with defaults and append messages; a reader ignores those that it does not know.
 """
 
+import zlib
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
@@ -18,7 +20,12 @@ WRITE: Final = 1
 BLIND: Final = 2  # an overwrite that its coordinator has already acknowledged; the payload is its writes
 MERGE: Final = 3  # one entry of a former leader whose replies did not wait for a majority
 VALUES: Final = 4  # whole values of a former leader
-FAR: Final = 5  # one entry of another datacenter: writes, `present`, `absent`, `seen`, and a Page or None
+FAR: Final = 5  # an entry of another datacenter: writes, `present`, `absent`, `seen`, a Page or None, and moves
+AWAIT: Final = 6  # is answered when the shard has merged that origin up to that number
+MOVE_HOME: Final = 7  # a rule, the datacenter, and whether the move is forced
+
+MOVED: Final = b"\0"
+"""The reply to a write whose home is another datacenter."""
 
 # The levels of a request
 AT_MAJORITY: Final = 0
@@ -31,6 +38,9 @@ Page = tuple[bool, Sequence[Write]]
 Request = tuple[int, int, int, int, Any, int, int]
 """Number, kind, level, the client's protocol version, payload, the highest sequence number that
 its sender knew to be committed, and for BLIND and FAR its timestamp."""
+
+Asked = tuple[str, int, Request]
+"""The node that has sent a request, its origin, and the request."""
 
 
 class Contents(IntEnum):
@@ -203,6 +213,8 @@ class Replies(NamedTuple):
     """They did not wait for a majority."""
     replies: Sequence[tuple[int, bytes | None]]
     """None: the request was executed, and its reply is no longer known."""
+    after: Sequence[int] = ()
+    """To another datacenter: it has these writes when it has merged this origin up to this number."""
 
 
 Message = (
@@ -212,6 +224,8 @@ Message = (
 MESSAGES: Final[tuple[Any, ...]] = (
     Heartbeat, Relay, VoteRequest, Vote, Follow, Outline, Append, Ack, Fetch, Values, Requests, Replies, Touch,
 )  # fmt: skip
+COMPRESSED_BYTES_LEAST: Final = 128
+ZLIB_MARK: Final = 0x78  # the first byte of its format; no msgpack array starts so
 INDEX: Final = {kind: index for index, kind in enumerate(MESSAGES)}
 
 
@@ -219,9 +233,15 @@ def frame_of(sender: str, messages: Sequence[tuple[str, Message]]) -> bytes:
     return pack((sender, [(INDEX[type(message)], shard, message) for shard, message in messages]))
 
 
+def compressed(frame: bytes) -> bytes:
+    """For a link between datacenters. A frame that does not get smaller stays as it is."""
+    smaller = zlib.compress(frame, 1) if len(frame) >= COMPRESSED_BYTES_LEAST else frame
+    return smaller if len(smaller) < len(frame) else frame
+
+
 def opened(frame: bytes) -> tuple[str, Iterator[tuple[str, Message]]]:
     """The sender of a frame, and its messages with their shards."""
-    sender, rows = unpack(frame)
+    sender, rows = unpack(zlib.decompress(frame) if frame[0] == ZLIB_MARK else frame)
     return sender, ((shard, known(MESSAGES[index], fields)) for index, shard, fields in rows if index < len(MESSAGES))
 
 

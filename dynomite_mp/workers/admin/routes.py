@@ -228,6 +228,22 @@ class RestService:
             await asyncio.sleep(STATE_POLL_S)
         return answer if answer is not OK else Answer.text("the replication process does not answer\n", 503)
 
+    async def homes(self, words: Words) -> Answer:
+        return Answer.json({"homes": [asdict(row) for row in self._source.figures().cluster.homes]})
+
+    async def move_home(self, words: Words) -> Answer:
+        """A rule is named by its place in /homes, since a prefix can hold any character."""
+        cluster = self._source.figures().cluster
+        rules = {str(number): row.rule for number, row in enumerate(cluster.homes)}
+        names = sorted({member.dc for member in cluster.members})
+        if words["verb"] not in ("move", "force"):
+            return Answer.text("a home is told to 'move' or 'force'\n", 400)
+        if words["rule"] not in rules:
+            return Answer.text("no such rule; count from 0 in the list of /homes\n", 404)
+        if words["datacenter"] not in names:
+            return Answer.text(f"no such datacenter; known are {', '.join(names)}\n", 404)
+        return await self._set("home", "\n".join((words["verb"], words["datacenter"], rules[words["rule"]])))
+
     async def force_election(self, words: Words) -> Answer:
         if not self._source.figures().cluster.replicas:
             return Answer.text("this node has no replication log; see `replication:`\n", 409)
@@ -401,6 +417,14 @@ ROUTES: Final[tuple[Route, ...]] = (
         {"time": "unix_seconds"},
         methods=("POST",),
         is_for_backups=True,
+    ),
+    Route("/homes", RestService.homes, READ_ONLY, "the home datacenter of each rule of `homes`, as JSON"),
+    Route(
+        "/homes/{verb}/{rule}/{datacenter}",
+        RestService.move_home,
+        MUTATING,
+        "moves a home; force does not ask the old one",
+        {"verb": "move|force", "rule": "number in /homes", "datacenter": "name"},
     ),
     Route(
         "/election/force",

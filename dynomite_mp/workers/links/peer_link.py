@@ -102,6 +102,7 @@ class PeerLink:
         self.lost_by_error = False
         self.has_ended = False  # the node's machine refuses connections, so the node is not running
         self.on_ended: Callable[[PeerLink], None] = lambda _link: None  # hears when `has_ended` changes
+        self.is_quiet = False  # another link to the node logs whether it is there
         self.has_lead = False  # whether it opens a second connection, for what the node is asked as a lead
         self.is_for_leads = False
         self.lead: PeerLink | None = None
@@ -220,9 +221,9 @@ class PeerLink:
     def _retry(self, why: str) -> None:
         if self._is_closed or self.is_resting:
             return
-        if why != self.last_error:
+        if why != self.last_error and not self.is_quiet:
             log.warning("peer %s: %s; trying again", self.node.address, why)
-            self.last_error = why
+        self.last_error = why
         self._timer = self._loop.call_later(self._backoff_ms / 1000, self.start)
         self._backoff_ms = min(2 * self._backoff_ms, BACKOFF_MAX_MS)
 
@@ -279,7 +280,7 @@ class PeerLink:
         self.last_error = ""
         self._renew_at_s = self._loop.time() + RENEW_AGAIN_S if self._generation == SECURITY.generation else 0.0
         how = ("dynomite-mp" if self.is_ours else "C") + (", TLS" if conn.tls else "")
-        log.info("peer %s is connected (%s)", self.node.address, how)
+        (log.debug if self.is_quiet else log.info)("peer %s is connected (%s)", self.node.address, how)
         conn.go_up()
         if self.knows_places and not self.is_for_leads:
             conn.ask_more(about_place())

@@ -17,10 +17,11 @@ from tests.kit import history, redis_model
 from tests.kit.operations import Conditions, Error, Operation, Outcome, Period, Transaction, key_of, outcome_of
 from tests.kit.workloads import KINDS, Workloads
 
-from .world import World
+from .world import UNIX_START_US, World
 
 SETTLE_S = 30
 LEVELS = {"DC_ONE": AT_ANY, "DC_EACH_SAFE_QUORUM": AT_EVERY_DATACENTER}
+EXPIRING_MS = 20  # a key with no more time left may be gone at some replicas
 DEADLINE_TOLERANCE_MS = 5000  # of a transaction, whose relative expiry the datastore resolves after a pause
 
 
@@ -106,6 +107,9 @@ def differences(world):
         for key in sorted({key for own in contents.values() for key in own}):
             values = [own.get(key, (None, None)) for own in contents.values()]
             deadlines = [deadline or 0 for _, deadline in values]
+            soon_ms = (UNIX_START_US + world.now_us) // 1000 + EXPIRING_MS
+            if all(value is None or 0 < (deadline or 0) < soon_ms for value, deadline in values):
+                continue
             is_apart = max(deadlines) - min(deadlines) > DEADLINE_TOLERANCE_MS
             if is_apart or any(value != values[0][0] for value, _ in values):
                 found.append(f"replicas differ in {key!r}: {dict(zip(contents, values, strict=True))}")

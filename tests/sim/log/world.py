@@ -410,5 +410,8 @@ class Machine:
     def on_strays(self, keys):
         raise AssertionError(f"no script writes {keys}")
 
+    def note_conflict(self, key, kind, outcome):
+        self.world.counts[kind, outcome] += 1
+
     def count(self, name, amount=1):
         self.world.counts[name] += amount

@@ -7,22 +7,27 @@ with the latest of those writes is asked for its whole value:
     a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
     a write builds on a key that is missing here      WANTED as needed, to its sender
     WANTED arrives                                    PUBLISHED: the whole value, to all datacenters
-    PUBLISHED arrives and has seen all writes here    it replaces the key
+    PUBLISHED arrives and has seen all writes here    it replaces the key; if it is only an offer, WANTED as a whole
     PUBLISHED has not seen them                       it is ignored, or if it is needed they are repeated on top of it
     a write arrives that has not seen PUBLISHED       WANTED, to its sender
 
+A large value is offered first, so it does not travel again and again while both sides still write the key.
 WANTED and PUBLISHED are writes in the log, so a change of leader loses neither.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from dynomite_mp.cluster.log.datacenters.origins import Sync, place_of
 from dynomite_mp.cluster.log.datacenters.shipper import by_first_key, published
 from dynomite_mp.cluster.log.datacenters.window import KeyWindow, Seen, Window
 from dynomite_mp.cluster.log.local_copy import LocalCopy
+from dynomite_mp.cluster.log.ports import Host
+from dynomite_mp.enums import POPPED_TWICE
 from dynomite_mp.proto.log.datastore import Executed, Job
 from dynomite_mp.proto.log.entries import (
+    CANCELLED,
     EXPECT,
     FROM_FAR,
     FROM_FAR_VALUE,
@@ -35,6 +40,10 @@ from dynomite_mp.proto.log.entries import (
     pack,
     unpack,
 )
+
+OFFERED_BYTES: Final = 4096
+# How a value is wanted
+OFFER, WHOLE, PORTABLE = 0, 1, 2
 
 Merged = tuple[Sequence[Write], bytes, int]
 """The writes of one operation in this shard's log, what it keeps as its reply, and its source."""
@@ -50,6 +59,8 @@ class Arrived:
     seen: Seen
     present: dict[bytes, int]
     absent: Collection[bytes]
+    is_early: bool
+    """It has seen entries of a third datacenter that have not arrived."""
 
 
 @dataclass(slots=True)
@@ -61,10 +72,10 @@ class Arrivals:
     own: int
     now_ms: int
     is_filling: bool
-    count: Callable[[str], None]
-    to_publish: dict[bytes, tuple[bool, bool]] = field(default_factory=dict)
-    """Whether each key is needed, and whether in its portable form."""
-    _to_want: dict[bytes, tuple[int, bool, bool]] = field(default_factory=dict)
+    host: Host
+    to_publish: dict[bytes, tuple[bool, int]] = field(default_factory=dict)
+    """Whether each key is needed, and how it is wanted."""
+    _to_want: dict[bytes, tuple[int, bool, int]] = field(default_factory=dict)
     """The same, behind the place that is asked."""
     _expected: dict[bytes, bool | None] = field(default_factory=dict)
     """Whether each key existed at the sender; None: that says nothing about this datacenter."""
@@ -84,6 +95,8 @@ class Arrivals:
                 self._take_wish(entry, key, *unpack(write[4]))
             else:
                 merged += self._merge_write(entry, write)
+                if entry.is_early:  # whatever it has done here, the writes that it has overtaken conflict with it
+                    merged.append((CANCELLED, write[1], write[2], b"", b"", 0))
         return [(merged, b"", FROM_FAR), *values] if merged else values
 
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
@@ -121,6 +134,8 @@ class Arrivals:
         merged = None if kind == REPLAY else conflicts.merge(entry.clock, write, deadline, self.now_ms)
         if merged is None and len(write[2]) > 1 and write[3] and not any(map(self.window.keys.get, write[2])):
             merged = [write]
+        if window is not None and kind != EXPECT and window.has_unseen(entry.origin, entry.seen):
+            self.host.note_conflict(key, conflicts.kind(write), _outcome(merged))
         for one in write[2]:
             is_known = not is_concurrent and merged is not None and (one in entry.present or one in entry.absent)
             self._expected.setdefault(one, one in entry.present if is_known else None)
@@ -134,15 +149,15 @@ class Arrivals:
 
     # ---- whole values
 
-    def _want(self, entry: Arrived, key: bytes, place: int, *, is_needed: bool, is_portable: bool = False) -> None:
+    def _want(self, entry: Arrived, key: bytes, place: int, *, is_needed: bool, form: int = OFFER) -> None:
         window = self.window.keys.get(key)
         number, was_needed = window.wanted if window is not None else (0, False)
         is_asked = number > entry.seen.get(self.own, 0) and was_needed >= is_needed and place == place_of(entry.origin)
-        if is_portable or not is_asked:
-            _, needed, portable = self._to_want.get(key, (0, False, False))
-            self._to_want[key] = place, needed or is_needed, portable or is_portable
+        if form != OFFER or not is_asked:
+            _, needed, before = self._to_want.get(key, (0, False, OFFER))
+            self._to_want[key] = place, needed or is_needed, max(before, form, WHOLE if is_needed else OFFER)
 
-    def _take_wish(self, entry: Arrived, key: bytes, place: int, is_needed: bool, is_portable: bool) -> None:
+    def _take_wish(self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int) -> None:
         window = self.window.keys.get(key)
         lacks = window is not None and window.wanted[1] and window.wanted[0] > entry.seen.get(self.own, 0)
         if place != place_of(self.own):
@@ -150,8 +165,8 @@ class Arrivals:
         if self.is_filling:  # its value may be only a part
             self._want(entry, key, place_of(entry.origin), is_needed=True)
         elif is_needed or not (lacks or self._to_want.get(key, (0, False))[1]):
-            needed, portable = self.to_publish.get(key, (False, False))
-            self.to_publish[key] = needed or is_needed, portable or is_portable
+            needed, before = self.to_publish.get(key, (False, OFFER))
+            self.to_publish[key] = needed or is_needed, max(before, form)
 
     def _has_later(self, entry: Arrived, window: KeyWindow) -> bool:
         """Of two concurrent whole values, the later one wins."""
@@ -170,6 +185,9 @@ class Arrivals:
             return []
         if any(write[0] == OVERWRITE for write in unseen):
             return []
+        if not writes:
+            self._want(entry, key, place_of(entry.origin), is_needed=False, form=WHOLE)
+            return []
         self._values[key], self._expected[key] = False, None
         new = self.copy.datastore.conflicts
         again = (one for write in unseen for one in new().merge(0, write, 0, self.now_ms) or ())
@@ -187,21 +205,23 @@ class Arrivals:
             if has_existed and key in absent:
                 self._want(entry, key, sender, is_needed=True)
             elif has_existed is False and key in executed.present and not self.is_filling:
-                self.to_publish.setdefault(key, (True, False))
+                self.to_publish.setdefault(key, (True, WHOLE))
         kept = yield from datastore.values([key for key in failed if self._values.get(key)], False, self.now_ms)
         existing = {write[2][0] for write in datastore.if_absent(kept)}
         for key in failed:
             if key not in existing and not self._is_refused_again(key):
-                self._want(entry, key, sender, is_needed=True, is_portable=key in self._values)
+                self._want(entry, key, sender, is_needed=True, form=PORTABLE if key in self._values else WHOLE)
         writes: list[Write] = []
         for is_portable in (False, True):
-            keys = [key for key, (_, portable) in self.to_publish.items() if portable is is_portable]
+            keys = [key for key, (_, form) in self.to_publish.items() if (form == PORTABLE) is is_portable]
             values = by_first_key((yield from datastore.values(keys, is_portable, self.now_ms)))
             for key, own in values.items():
                 contains = (self.window.keys.get(key) or KeyWindow()).contains
-                writes.append(published(key, own, self.to_publish[key][0], contains))
+                is_needed, form = self.to_publish[key]
+                is_offer = form == OFFER and sum(len(write[3]) for write in own) > OFFERED_BYTES
+                writes.append(published(key, () if is_offer else own, is_needed, contains))
         for key, wish in self._to_want.items():
-            self.count("log_merge_conflicts")
+            self.host.count("log_merge_conflicts")
             writes.append((WANTED, 0, (key,), b"", pack(wish), 0))
         return writes
 
@@ -209,7 +229,15 @@ class Arrivals:
         """The datastore refuses the value in its portable form too, so asking again would never end."""
         window = self.window.keys.get(key)
         wishes = [item.write for item in window.items if item.write[0] == WANTED] if window is not None else []
-        if key in self._values and wishes and unpack(wishes[-1][4])[2]:
-            self.count("log_incomplete_merges")
+        if key in self._values and wishes and unpack(wishes[-1][4])[2] == PORTABLE:
+            self.host.count("log_incomplete_merges")
             return True
         return False
+
+
+def _outcome(merged: Sequence[Write] | None) -> str:
+    if merged is None:
+        return "the later value wins"
+    if any(write[0] == CANCELLED for write in merged):
+        return POPPED_TWICE
+    return "merged" if merged else "dropped"

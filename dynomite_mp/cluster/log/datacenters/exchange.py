@@ -3,18 +3,22 @@ the merging of what those shards send.
 
 Invariants:
 - only committed entries leave, and only with the writes of this datacenter's own clients;
+- an entry is merged behind those of a third datacenter that it had seen, while that one can be reached;
 - the log keeps an entry until every other datacenter's entries show that it has been seen there, or the log is full;
 - an entry's clock is later than that of every entry before it, merged ones included. Last-write-wins uses this clock.
 """
 
+from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.cluster.log.datacenters.arrivals import Arrivals, Arrived, Merged
+from dynomite_mp.cluster.log.datacenters.homes import Homes
 from dynomite_mp.cluster.log.datacenters.origins import (
     FarShard,
     Sync,
     far_origins,
+    number_of,
     origin_of,
     overlaps,
     place_of,
@@ -28,10 +32,11 @@ from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job
-from dynomite_mp.proto.log.entries import RESET, Entry, entry_of
-from dynomite_mp.proto.log.messages import FarStatus, Replies, Request
+from dynomite_mp.proto.log.entries import FROM_FAR, FROM_FAR_VALUE, HOME, RESET, Entry, entry_of
+from dynomite_mp.proto.log.messages import AWAIT, Asked, FarStatus, Replies, Request
 
 RANKS: Final = 16  # the lowest digits of a clock are its datacenter's, so two datacenters never have the same one
+QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
 MEET_SILENCES: Final = 2  # so long an empty shard waits to hear whether another datacenter has its keys
 
 
@@ -48,7 +53,10 @@ class Exchange:
         self._seen_by: dict[int, Seen] = {}  # by place: what its last entry had seen
         self._forgotten = 0  # no entry up to this one is concurrent with any that is still to come
         self._rank = sorted([around.datacenter, *around.far]).index(around.datacenter) % RANKS
-        self._clock = 0
+        self._clock = self._quiet_bytes = self.last_sent = 0
+        self.homes = Homes(around, shard)
+        self._held: dict[int, deque[Asked]] = {}  # by origin
+        self._awaiting: list[Asked] = []
         self._was_empty = self._has_begun = False
         self.is_filling = not (copy.has_position and far_origins(copy.origins))  # until `begin` has looked
         self._began_ms = 0.0
@@ -68,10 +76,17 @@ class Exchange:
         self._began_ms = self._around.now_ms
         self.find_receivers()
 
-    def stamp(self, entry: Entry, origins: dict[int, int]) -> Entry:
-        """`origins` are those behind the entry."""
+    def stamp(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
+        """`origins` are those behind the entry. It is sent if it has something to say, and otherwise now and then, so
+        that the other datacenters learn what they may forget."""
         self._clock = (max(self._around.host.wall_us(), self._clock) // RANKS + 1) * RANKS + self._rank
-        return entry._replace(clock=self._clock, seen=far_origins(origins))
+        writes = [one[4] for one in entry.operations if one[5] in (FROM_FAR, FROM_FAR_VALUE) or not one[4]]
+        self._quiet_bytes += QUIET_BYTES // QUIET_ENTRIES + sum(len(write[3]) for own in writes for write in own)
+        has_moved = max(entry.origins, default=0) >= HOME
+        self._around.has_news |= has_moved
+        if is_sent := is_sent or has_moved or len(writes) < len(entry.operations) or self._quiet_bytes >= QUIET_BYTES:
+            self._quiet_bytes, self.last_sent = 0, entry.seq
+        return entry._replace(clock=self._clock, seen=far_origins(origins), is_sent=is_sent)
 
     def status(self) -> FarStatus:
         origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET}
@@ -100,16 +115,27 @@ class Exchange:
         self._was_empty = self._was_empty and not far_origins(origins)
         return self._was_empty and is_early and not all(peer.has_ended for peer in silent)
 
-    def on_commit(self) -> None:
+    def on_commit(self, *, is_urgent: bool) -> None:
+        """While a request is on its way, entries gather until the next tick. Larger frames compress better."""
         if not self._has_begun:
             self._has_begun = self._around.has_news = True
-        self.ship()
+        if is_urgent or not all(one.is_waiting for one in self.shippers):
+            self.ship()
 
     def ship(self) -> None:
-        if origin := self.origin:
+        if self.has_unsent and (origin := self.origin):
             current = [one.status.origin for one in self.shippers if one.status]
             for shipper in self.shippers:
                 shipper.ship(origin, current)
+
+    @property
+    def has_unsent(self) -> bool:
+        return any(one.has_unsent for one in self.shippers)
+
+    def send_now(self, seq: int) -> tuple[int, ...]:
+        """A client in another datacenter waits for that entry. Returns Replies.after for it."""
+        self.ship()
+        return (self.origin, number_of(self._copy.log, seq)) if self.origin else ()
 
     def on_replies(self, sender: str, shard: str, message: Replies) -> None:
         for shipper in self.shippers:
@@ -120,6 +146,7 @@ class Exchange:
     def tick(self) -> None:
         for shipper in self.shippers:
             shipper.tick()
+        self.ship()
 
     @property
     def confirmed(self) -> int:
@@ -128,21 +155,54 @@ class Exchange:
 
     # ---- merging
 
+    def hold(self, asked: Asked) -> None:
+        if asked[2][1] == AWAIT:
+            self._awaiting.append(asked)
+        else:
+            self._held.setdefault(asked[1], deque()).append(asked)
+
+    def release(self) -> list[Asked]:
+        """The entries whose predecessors from third datacenters have been merged, and the requests that have awaited
+        an entry. Nothing waits for a datacenter that no node can reach, or that has no leader."""
+        if not (self._held or self._awaiting):
+            return []
+        peers = self._around.peers
+        relayed = {member for one in peers.routes for member in peers.all[one].hears_directly} - peers.routes.keys()
+        reachable = {one.far.place for one in self.shippers if one.status or relayed & set(one.far.shard.members)}
+        current = {one.far.place: one.status.origin for one in self.shippers if one.status}
+
+        def has(position: Sequence[int]) -> bool:
+            origin, place = position[0], place_of(position[0])
+            is_coming = place in reachable and current.get(place, origin) == origin
+            return not is_coming or self._copy.origins.get(origin, 0) >= position[1]
+
+        ready = [one for one in self._awaiting if has(one[2][4])]
+        self._awaiting = [one for one in self._awaiting if not has(one[2][4])]
+        for origin, held in list(self._held.items()):
+            while held and all(map(has, held[0][2][4][3].items())):
+                ready.append(held.popleft())
+            if not held:
+                del self._held[origin]
+        return ready
+
     def arrivals(self, request: Request) -> Job[Arrivals]:
         """For a transaction that begins with this request."""
         seen = seq_of(self._copy.log, request[4][3].get(self.origin, 0))
         yield from self._window.read(self.origin, self._forgotten if len(self.shippers) > 1 else seen)
         return Arrivals(
-            self._copy, self._window, self.origin, self._around.wall_ms(), self.is_filling, self._around.host.count
+            self._copy, self._window, self.origin, self._around.wall_ms(), self.is_filling, self._around.host
         )
 
     def merge(
         self, arrivals: Arrivals, origin: int, request: Request, origins: dict[int, int]
     ) -> Job[Sequence[Merged]]:
         """`origins` are those of the transaction, and get the state of a sync."""
-        number, _, _, _, (writes, present, absent, seen, page), _, clock = request
+        number, _, _, _, (writes, present, absent, seen, page, moves), _, clock = request
+        origins |= {home: move for home, move in moves.items() if move > self._copy.origins.get(home, 0)}
         self._clock = max(self._clock, clock)
-        entry = Arrived(origin, number, clock, seen, present, set(absent))
+        merged = self._copy.origins
+        is_early = any(place_of(one) in self._by_place and last > merged.get(one, 0) for one, last in seen.items())
+        entry = Arrived(origin, number, clock, seen, present, set(absent), is_early)
         self._around.host.count("log_merged_writes", len(writes))
         if page is None:
             return arrivals.merge(entry, writes)

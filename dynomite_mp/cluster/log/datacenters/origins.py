@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.cluster.log.entry_log import EntryLog
 from dynomite_mp.cluster.log.shards import Shard
-from dynomite_mp.proto.log.entries import RESET
+from dynomite_mp.proto.log.entries import HOME, RESET
 
 LOG_BITS: Final = 30
 SEQ_BITS: Final = 40
@@ -51,7 +51,7 @@ def place_of(origin: int) -> int:
 
 def far_origins(origins: Mapping[int, int]) -> dict[int, int]:
     """The positions in the logs of other datacenters."""
-    return {origin: number for origin, number in origins.items() if origin > RESET and not origin % 2}
+    return {origin: number for origin, number in origins.items() if RESET < origin < HOME and not origin % 2}
 
 
 def sync_of(origins: Mapping[int, int], origin: int) -> Sync:

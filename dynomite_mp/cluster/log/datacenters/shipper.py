@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from dynomite_mp.cluster.log.datacenters.homes import moves_in
 from dynomite_mp.cluster.log.datacenters.origins import FarShard, far_origins, number_of, seq_of, sync_of
 from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
@@ -37,8 +38,6 @@ IN_FLIGHT_BYTES: Final = 4 << 20
 IN_FLIGHT_REQUESTS: Final = 8192
 PAGE_BYTES: Final = 512 << 10
 PAGE_KEYS_FIRST, PAGE_KEYS_MOST = 16, 2048
-QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
-"""After so much with nothing to send, an empty request tells the receiver what it may forget."""
 PATIENCE_SILENCES: Final = 2
 
 
@@ -54,7 +53,7 @@ class Shipper:
         self._target_origin = 0  # a receiver with new disks starts its epochs anew
         self._stream: Stream | None = None
         self._cursor = copy.log.first - 1  # the last entry that was read
-        self._in_flight_bytes = self._quiet_entries = self._quiet_bytes = 0
+        self._in_flight_bytes = 0
         self._scan: int | None = None  # the cursor of a sync
         self._waits_for_page = False
         self._pages: deque[tuple[int, Page, int]] = deque()  # with the entry that carries each, and its size
@@ -69,6 +68,14 @@ class Shipper:
         if self._stream is not None and self._stream.sent:
             return next(iter(self._stream.sent.values())).since - 1
         return self._cursor
+
+    @property
+    def is_waiting(self) -> bool:
+        return bool(self._stream)
+
+    @property
+    def has_unsent(self) -> bool:
+        return self.status is not None and (self._stream is None or self._cursor < self._copy.commit)
 
     def lag(self) -> tuple[int, int, int]:
         """In entries, in bytes on their way, and in milliseconds."""
@@ -107,8 +114,7 @@ class Shipper:
         is_whole = seq + 1 >= copy.log.first and bool(position or far_origins(copy.origins).keys() <= set(current))
         self._scan = 0 if not is_whole or sync_of(status.origins, origin) else None
         self._waits_for_page = not is_whole
-        # The first request is sent even if it is empty, or was merged: its reply says that a majority has it.
-        self._cursor, self._quiet_entries = max(seq, copy.log.first) - 1, QUIET_ENTRIES
+        self._cursor = max(seq, copy.log.first) - 1  # that entry too: its reply says that a majority has it
         self._in_flight_bytes = 0
         if self._scan is not None:
             log.info("shard %s: all keys are sent to datacenter %s", self._name, self.far.datacenter)
@@ -165,15 +171,13 @@ class Shipper:
         return waiting < IN_FLIGHT_REQUESTS and self._in_flight_bytes < IN_FLIGHT_BYTES
 
     def _request_for(self, entry: Entry, size_bytes: int) -> Pending | None:
+        if not entry.is_sent:
+            return None
         writes, page = self._writes_of(entry), None
         if self._pages and self._pages[0][0] == entry.seq:
             _, page, size_bytes = self._pages.popleft()
-        self._quiet_entries += 1
-        self._quiet_bytes += size_bytes
-        if not (writes or page) and self._quiet_entries < QUIET_ENTRIES and self._quiet_bytes < QUIET_BYTES:
-            return None
-        self._quiet_entries = self._quiet_bytes = 0
-        payload = (writes, entry.present, entry.absent, entry.seen, page) if writes else ((), {}, (), entry.seen, page)
+        states = (entry.present, entry.absent) if writes else ({}, ())
+        payload = writes, *states, entry.seen, page, moves_in(entry.origins)
         pending = Pending(FAR, AT_MAJORITY, 0, payload, since=entry.seq, timestamp=entry.clock)
         pending.number, pending.size_bytes = number_of(self._copy.log, entry.seq), size_bytes if writes or page else 0
         return pending
@@ -224,6 +228,7 @@ def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:
 
 
 def published(key: bytes, writes: Sequence[Write], is_needed: bool, contains: Mapping[int, int]) -> Write:
-    """`is_needed`: the receiver lacks the key, so it takes the value even if it has written the key meanwhile.
+    """Without writes it is an offer.
+    `is_needed`: the receiver lacks the key, so it takes the value even if it has written the key meanwhile.
     `contains`: see KeyWindow."""
     return PUBLISHED, 0, (key,), b"", pack((is_needed, writes, contains)), 0

@@ -88,13 +88,17 @@ class KeyWindow:
         if found is None or (found.seen != wanted and (found.uses + 1) * WRITES_READ_PER_USE > len(self.items)):
             found = self.by_origin[origin] = Concurrent(wanted, new())
         for item in reversed(list(islice(reversed(self.items), len(self.items) - found.read))):
-            if item.write[0] == CANCELLED:
+            if item.write[0] == CANCELLED and item.label is None:
                 found.conflicts.note(item.clock, item.write, item.origin == origin)
             elif item.label is not None and item.is_unseen(origin, found.seen or {}):
                 found.conflicts.note(item.clock, item.write, False)
                 found.latest[item.label] = max((item.clock, item.origin), found.latest.get(item.label, (0, 0)))
         found.read, found.uses = len(self.items), found.uses + 1
         return found
+
+    def has_unseen(self, origin: int, seen: Seen) -> bool:
+        """Whether one of its last few writes is concurrent with an entry. Only statistics rely on it."""
+        return any(item.label is not None and item.is_unseen(origin, seen) for item in islice(reversed(self.items), 8))
 
     def unseen(self, origin: int, seen: Seen) -> Iterator[Item]:
         return (item for item in self.items if item.label is not None and item.is_unseen(origin, seen))
@@ -143,6 +147,8 @@ class Window:
         self._until = entry.seq
 
     def _label_of(self, write: Write) -> str | None:
+        if write[0] == CANCELLED and not write[4]:  # see Arrivals.merge
+            return ""
         return None if write[0] in (EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED) else self._label(write)
 
     def _note_own(self, entry: Entry, key: bytes, item: Item) -> None:

@@ -45,6 +45,9 @@ class ItemConflicts:
             self._is_added, self._is_deleted, self._changes = kind == CREATE, name == b"mc:delete", []
             self._replaced = self._replaced if self._is_added else max(self._replaced, timestamp)
 
+    def kind(self, write: Write) -> str:
+        return "item"
+
     def label(self, write: Write) -> str:
         kind, _, _, command, increment, _ = write
         if kind == CREATE or words_in(command)[0] in MARKS:

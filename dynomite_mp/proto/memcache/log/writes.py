@@ -82,6 +82,12 @@ class MemcacheCommands:
     def keys_of(self, command: bytes) -> Sequence[bytes]:
         return keys_in(words_in(command))
 
+    def split_key(self, name: bytes) -> tuple[int, bytes]:
+        return 0, name
+
+    def writes_stream(self, command: bytes) -> bool:
+        return False
+
     def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
         if len(command) > BLIND_BYTES_MOST or not command.startswith((b"*4\r\n$6\r\nmc:set", b"*4\r\n$5\r\nmc:ms")):
             return None

@@ -1,16 +1,9 @@
 """The merge rules: what a write of the other side of a partition does to a key that the leader's side wrote too.
 
-    overwrite     the latest wins; later writes of other kinds are replayed on top of it, earlier ones are dropped
-    increment     all are added
-    SET NX        the earliest creates the value
-    field, member the latest write of each wins; later increments of it are replayed
-    list          all pushes are kept; a pop removes its element by value, unless the leader's side popped it too
-    expiry        the latest change wins
-    anything else no rule: the whole value of the side with the latest write wins
-
-docs/replication-log.md states the rules for users.
+RULES states them, and the manual's table is generated from it. MEANINGS says which commands each is for.
 """
 
+import re
 from bisect import bisect_right, insort
 from collections import Counter
 from operator import itemgetter
@@ -25,6 +18,8 @@ from dynomite_mp.proto.redis.unit_commands import words_in
 
 NEVER: Final = -1
 EXPIRY_MARGIN_MS: Final = 1000
+STREAM_ID: Final = re.compile(rb"\d+(-\d+)?")
+BOUNDS: Final = frozenset({b"maxlen", b"minid", b"limit", b"~", b"="})  # of XADD; a number follows
 ZADD_OPTIONS: Final = frozenset({b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"})
 
 
@@ -38,7 +33,7 @@ class Meaning(NamedTuple):
     """The place of the field or member in its group."""
 
 
-OTHER: Final = Meaning("other", "other")
+OTHER: Final = Meaning("other", "none")
 MEANINGS: Final = {
     **dict.fromkeys((b"incr", b"incrby", b"decr", b"decrby", b"incrbyfloat"), Meaning("counter", "commute")),
     b"pfadd": Meaning("hyperloglog", "commute"),
@@ -52,7 +47,29 @@ MEANINGS: Final = {
     **dict.fromkeys((b"lpush", b"rpush", b"lpushx", b"rpushx"), Meaning("list", "push")),
     **dict.fromkeys((b"lpop", b"rpop", b"lrem"), Meaning("list", "pop")),
     **dict.fromkeys((b"pexpireat", b"expireat", b"persist"), Meaning("expiry", "expire")),
+    b"xadd": Meaning("stream", "append"),
+    **dict.fromkeys(
+        (b"xack", b"xclaim", b"xdel", b"xgroup", b"xreadgroup", b"xsetid", b"xtrim"), Meaning("stream", "repeat")
+    ),
+    **dict.fromkeys((b"linsert", b"lset", b"ltrim"), Meaning("list", "other")),
+    **dict.fromkeys((b"zremrangebylex", b"zremrangebyrank", b"zremrangebyscore"), Meaning("zset", "other")),
+    **dict.fromkeys((b"hexpireat", b"hpexpireat", b"hpersist"), Meaning("hash", "other")),
 }
+RULES: Final = {
+    "overwrite": "The latest wins. Later writes of other kinds are applied on top of it, and earlier ones are dropped.",
+    "create": "The earliest creates the value. The others have no effect, so increments on both sides survive.",
+    "commute": "All are applied.",
+    "assign": "The latest write of each field or member wins.",
+    "add": "All are added. One that is earlier than the field's latest assignment is dropped.",
+    "push": "All elements are kept, in the same order everywhere.",
+    "pop": "The element is removed by its value. If both sides have popped it, nothing else is removed.",
+    "expire": "The latest change wins. A renewal that arrives after the key has expired brings the whole key back.",
+    "append": "All entries are kept. An entry of the other side may get a new id.",
+    "repeat": "It is repeated at the other side. A consumer group may get an entry again.",
+    "other": "The whole value of the side with the latest write wins. Elements that the other side added are kept.",
+    "none": "The whole value of the side with the latest write wins.",
+}
+"""By action. `overwrite` and `create` are kinds of write, and `none` is for all other commands and for two types."""
 
 Timed = tuple[int, Write]
 
@@ -127,6 +144,10 @@ class KeyConflicts:
         elif action == "push":
             self._popped.subtract(found.fields)
 
+    def kind(self, write: Write) -> str:
+        family, action = parsed(write).meaning[:2]
+        return "overwrite" if write[0] == OVERWRITE else "pop" if action == "pop" else family
+
     def label(self, write: Write) -> str:
         if write[0] == OVERWRITE:
             return "overwrite"
@@ -158,8 +179,10 @@ class KeyConflicts:
             return [] if self._expiry_set > timestamp else None if is_gone else [write]
         if timestamp < self._deadline * 1000 <= now_ms * 1000:
             return []  # it would have expired with the key
-        if self._families - {family} or (self._families and found.meaning is OTHER):
+        if self._families - {family} or (self._families and action in ("other", "none")):
             return None
+        if action == "append" and (self._families or not timestamp):
+            return [_with_new_id(write)]
         if action == "pop":
             return self._removed(write, found)
         if action in ("assign", "add"):
@@ -217,6 +240,14 @@ def by_key(write: Write) -> list[Write]:
     else:
         commands = [request(b"UNLINK", split_name(key)[1]) for key in keys]
     return [(kind, database, (key,), one, b"", 0) for key, one in zip(keys, commands, strict=True)]
+
+
+def _with_new_id(write: Write) -> Write:
+    """XADD refuses an id that is not above the stream's last one."""
+    words = words_in(write[3])
+    ids = (at for at in range(2, len(words)) if STREAM_ID.fullmatch(words[at]))
+    at = next(at for at in ids if at == 2 or words[at - 1].lower() not in BOUNDS)
+    return MODIFY, write[1], write[2], request(*words[:at], b"*", *words[at + 1 :]), b"", 0
 
 
 def _conditional(write: Write) -> Write:

@@ -8,6 +8,7 @@
 The rules are those of proto.redis.effects. This module adds what the log needs to check and to merge a write.
 """
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -18,7 +19,7 @@ from dynomite_mp.proto.redis.databases import named, unaddressed
 from dynomite_mp.proto.redis.effects import effect
 from dynomite_mp.proto.redis.expiry import absolute
 from dynomite_mp.proto.redis.framer import frame_keys, frame_requests
-from dynomite_mp.proto.redis.log.per_write import joins, plain_set
+from dynomite_mp.proto.redis.log.per_write import joins, plain_set, split_name
 from dynomite_mp.proto.redis.moves import moved
 from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line
 from dynomite_mp.proto.redis.requests import integer_of, request
@@ -36,6 +37,7 @@ AS_THEY_ARE: Final = frozenset({"setex", "psetex", "mset", "pfadd", "flushdb", "
 COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 """Equal datastores may reply differently to these, or the difference does not matter."""
 ROWS: Final = {spelling: row for row in COMMANDS for spelling in (row.name.encode(), row.name.upper().encode())}
+STREAM_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n[xX]")
 JOINING: Final = {
     spelling: row
     for spelling, row in ROWS.items()
@@ -142,6 +144,12 @@ class RedisCommands:
 
     def keys_of(self, command: bytes) -> Sequence[bytes]:
         return frame_keys(command).keys
+
+    def split_key(self, name: bytes) -> tuple[int, bytes]:
+        return split_name(name)
+
+    def writes_stream(self, command: bytes) -> bool:
+        return STREAM_COMMAND.match(command) is not None
 
     def joins(self, command: bytes) -> bool:
         return joins(command, JOINING)

@@ -1,7 +1,11 @@
-"""The first io worker's connections to the nodes of other datacenters. They carry only frames of the log."""
+"""The first io worker's connections to the nodes of other datacenters. They carry only frames of the log.
+
+A lost packet halves the speed of one TCP connection, so there are several to each node.
+"""
 
 import asyncio
 from collections.abc import Callable
+from itertools import product
 from typing import Final
 
 from dynomite_mp.cluster.topology import Topology
@@ -11,6 +15,7 @@ from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, PeerOrders
 
 NO_PLACE: Final = -1  # the route table has only the nodes of this datacenter
+CONNECTIONS: Final = 8  # unless remote_peer_connections asks for more than one
 
 
 class FarMesh:
@@ -20,7 +25,8 @@ class FarMesh:
         self._key = node_key(config)
         self._is_secured = secured_by(config.secure_server_option)
         self._on_change = on_change
-        self._links: dict[str, PeerLink] = {}
+        self._count = config.remote_peer_connections if config.remote_peer_connections > 1 else CONNECTIONS
+        self._links: dict[tuple[str, int], PeerLink] = {}
         self._orders = PeerOrders()
 
     @property
@@ -29,20 +35,20 @@ class FarMesh:
 
     def swap(self, topology: Topology) -> None:
         before, self._links = self._links, {}
-        for node in topology.nodes():
-            if node.dc == topology.local.dc:
-                continue
-            link = before.pop(node.address, None)
+        far = [node for node in topology.nodes() if node.dc != topology.local.dc]
+        for node, index in product(far, range(self._count)):
+            link = before.pop((node.address, index), None)
             if link is None:
                 key = self._key if self._is_secured(topology.local, node) else None
                 link = PeerLink(
-                    self._path, asyncio.get_running_loop(), node, 0, place=NO_PLACE, same_dc=False,
+                    self._path, asyncio.get_running_loop(), node, index, place=NO_PLACE, same_dc=False,
                     bind_host=self._bind_host, key=key, on_change=self._on_change,
                 )  # fmt: skip
                 link.on_ended = self._on_change
+                link.is_quiet = index > 0
                 self._orders.apply([link])
                 link.start()
-            link.node, self._links[node.address] = node, link
+            link.node, self._links[node.address, index] = node, link
         for link in before.values():
             link.close()
 

@@ -6,6 +6,7 @@ The other io workers pass every request with a key to the first one.
 import asyncio
 import gc
 import logging
+import math
 import secrets
 import time
 from collections.abc import Callable, Sequence
@@ -26,6 +27,7 @@ from dynomite_mp.proto.log.datastore import Datastore, Exchange, StoreOptions
 from dynomite_mp.proto.log.entries import RESERVED
 from dynomite_mp.store.log_stores import LOG_STORES
 from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.io.log.conflicts import ConflictTally
 from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles, log_directory
 from dynomite_mp.workers.io.log.members import remember
 from dynomite_mp.workers.io.log.report import replica_rows
@@ -50,7 +52,8 @@ LEADER_DIFFERS: Final = (
 def limits_of(config: Config) -> Limits:
     skew_ms = min(config.max_clock_skew_ms, SKEW_MS_MOST)
     limits = Limits(config.peer_silence_ms, config.timeout, skew_ms, config.hint_log_bytes_max)
-    return limits._replace(reads_far=config.read_other_datacenters)
+    homes = [(one.rule, one.datacenter) for one in config.homes]
+    return limits._replace(reads_far=config.read_other_datacenters, homes=homes)
 
 
 class LogService:
@@ -71,12 +74,14 @@ class LogService:
         self._files: dict[str, ShardFiles] = {}
         self._links: dict[str, StoreLink] = {}
         self._readable: dict[str, bool] = {}
-        self._peers: dict[str, PeerLink] = {}
+        self._peers: dict[str, list[PeerLink]] = {}
         self._racks: dict[str, int] = {}
         self._addresses: dict[str, str] = {}
         self._is_resting = self._is_leaving = self._is_closed = False
         self.commands = self._kind.commands
         self.reply = path.log.reply
+        self.conflicts = ConflictTally(self.commands.split_key)
+        self.note_conflict = self.conflicts.note
         self.on_written: Callable[[Sequence[bytes]], None] = lambda _keys: None
         self.publish: Callable[[Sequence[Sequence[bytes]]], None] = lambda _messages: None
         path.log.await_id = self._kind.await_id
@@ -121,8 +126,10 @@ class LogService:
         self._note_members(topology)
         for coordinator, shard in zip(self.node.coordinators, self.node.shards, strict=True):
             self.allow_reads(shard, coordinator.in_sync)
-        self._peers = {member_of(link.node): link for link in links if link.index == 0}
+        self._peers = {}
         for link in links:
+            if link.index == 0 or link.node.dc != topology.local.dc:
+                self._peers.setdefault(member_of(link.node), []).append(link)
             self.on_link(link)
 
     def _close(self) -> None:
@@ -201,6 +208,10 @@ class LogService:
             replica.is_forced = not replica.status().leader
         self._note_order()
 
+    def move_home(self, rule: str, datacenter: str, *, is_forced: bool) -> None:
+        self.node.move_home(rule, datacenter, is_forced=is_forced)
+        self._log_path.wake()
+
     def _note_order(self) -> None:
         self.node.note_order()
         self._log_path.wake()
@@ -267,9 +278,10 @@ class LogService:
         self._log_path.sample_mask = SAMPLED_READS - 1 if evicts else 2**64 - 1
         self._context.port.slab.set_gauge("log_outbox_writes", sum(one.outbox_writes for one in self.node.coordinators))
         self._on_readable(all(self._readable.values()))
-        for member, link in self._peers.items():
-            if link.is_up and member not in self.node.peers.hears_directly:
-                link.hurry()  # after a partition, TCP would wait for minutes before it sends again
+        for member, links in self._peers.items():
+            for link in links if member not in self.node.peers.hears_directly else ():
+                if link.is_up:
+                    link.hurry()  # after a partition, TCP would wait for minutes before it sends again
         return replica_rows(self.node, self._me, self._addresses)
 
     # ---- cluster.log.ports.Host
@@ -304,7 +316,9 @@ class LogService:
         self._links[shard.name].exchange(exchange)
 
     def send(self, member: str, frame: bytes) -> None:
-        self._log_path.send(self._peers[member].conn, log_request(frame, self._part_bytes))
+        links = self._peers[member]
+        link = links[0] if len(links) == 1 else min(links, key=_backlog_bytes)
+        self._log_path.send(link.conn, log_request(frame, self._part_bytes))
 
     def allow_reads(self, shard: Shard, members: Sequence[str]) -> None:
         racks = sum(1 << self._racks[member] for member in members if self._racks.get(member, 64) < 64)
@@ -325,6 +339,10 @@ class LogService:
 
     def count(self, name: str, amount: int = 1) -> None:
         self._context.port.slab.count(name, amount)
+
+
+def _backlog_bytes(link: PeerLink) -> float:
+    return link.conn.waiting_bytes if link.conn is not None and link.is_up else math.inf
 
 
 def _far_shards(topology: Topology) -> dict[str, list[Shard]]:

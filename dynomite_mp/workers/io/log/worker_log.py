@@ -12,7 +12,7 @@ from typing import Any, Final
 from dynomite_mp.cluster.log.shards import has_replicas
 from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.enums import NodeState
-from dynomite_mp.ipc.bulletin import Bulletin
+from dynomite_mp.ipc.bulletin import Bulletin, HomeRow
 from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.far_mesh import FarMesh
@@ -93,8 +93,11 @@ class WorkerLog:
             self._service.set_state(state)
 
     def take_order(self, key: str, value: str) -> None:
-        """An order about a single peer."""
-        if self._far is not None:
+        """An order about a single peer, or about a home."""
+        if key == "home" and self._service is not None:
+            verb, datacenter, rule = value.split("\n", 2)
+            self._service.move_home(rule, datacenter, is_forced=verb == "force")
+        elif self._far is not None:
             self._far.take_order(key, value)
 
     def force_election(self) -> None:
@@ -114,7 +117,12 @@ class WorkerLog:
         if self._service is None:
             return bulletin
         self._replication.log_state(self._is_in_sync)  # that process may have been restarted
-        return replace(bulletin, replicas=self._service.rows(), datacenters=lag_rows(self._service.node))
+        service = self._service
+        homes = tuple(HomeRow(rule, ", ".join(sorted(names))) for rule, names in service.node.homes().items())
+        return replace(
+            bulletin, replicas=service.rows(), datacenters=lag_rows(service.node), homes=homes,
+            conflict_counts=service.conflicts.counts(), conflicts=service.conflicts.latest(),
+        )  # fmt: skip
 
     def _on_readable(self, is_readable: bool) -> None:
         if is_readable != self._is_in_sync:

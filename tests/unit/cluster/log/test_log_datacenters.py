@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynomite_mp.cluster.log.datacenters import shipper
+from dynomite_mp.cluster.log.datacenters import exchange
 from dynomite_mp.cluster.log.ports import Limits
 from tests.kit.operations import Error
 from tests.sim.log.datacenters import FarPlan, FarRun, datacenter_of, far_differences, settle_all
@@ -159,7 +159,7 @@ def test_a_log_that_overflows_sends_whole_keys_and_reports_it():
 
 
 def test_the_log_is_trimmed_although_only_one_datacenter_writes(monkeypatch):
-    monkeypatch.setattr(shipper, "QUIET_ENTRIES", 20)
+    monkeypatch.setattr(exchange, "QUIET_ENTRIES", 20)
     world, one, other = datacenters(limits=Limits(recent_bytes=500))
     for _ in range(100):
         ask(one, "INCR", "n")

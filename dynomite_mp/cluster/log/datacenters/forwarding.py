@@ -1,0 +1,102 @@
+"""The requests of one shard's clients that another datacenter executes.
+
+    a write whose key has its home there       the reply waits until this datacenter has merged the write, so the
+    a write at DC_EACH_SAFE_QUORUM             client can read it here; the first datacenter orders these
+    any request while this shard has no data   its only replica is away, or it is still being filled
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, Protocol
+
+from dynomite_mp.cluster.log.datacenters.homes import Homes, moves_in
+from dynomite_mp.cluster.log.datacenters.origins import overlaps
+from dynomite_mp.cluster.log.shards import Shard, datacenter_of
+from dynomite_mp.cluster.log.stream import Pending
+from dynomite_mp.cluster.log.surroundings import Surroundings
+from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AWAIT, MOVED, READ, WRITE, FarStatus
+
+
+class Sender(Protocol):
+    """A coordinator."""
+
+    shard: Shard
+
+    @property
+    def leader(self) -> str: ...
+    def enqueue(self, pending: Pending) -> None: ...
+
+
+class Forwarding:
+    """`local` coordinates the shard, and `far` the shards of the other datacenters."""
+
+    def __init__(self, around: Surroundings, local: Sender, far: Sequence[Sender]) -> None:
+        self._around = around
+        self._commands = around.host.commands
+        self._local = local
+        self._far = [(one, around.host.keys_in(one.shard)) for one in far if overlaps(local.shard, one.shard)]
+        self.homes = Homes(around, local.shard)
+        self.moves: dict[int, int] = {}
+        self._moved: list[Pending] = []  # their home has said that it no longer is, or not yet
+
+    def note_status(self, status: FarStatus) -> None:
+        self.moves |= moves_in(status.origins)
+
+    def take_write(self, asker: Any, command: bytes, level: int, protocol: int) -> bool:
+        """Returns whether one datacenter orders the write, and it is on its way there."""
+        if level != AT_EVERY_DATACENTER and self.homes.rule_of(command) is None:
+            return False
+        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        self._send_home(Pending(WRITE, level, protocol, command, [asker], deadline_ms=deadline_ms))
+        return True
+
+    def _send_home(self, pending: Pending) -> None:
+        found = self.homes.rule_of(pending.payload)
+        home = self.homes.first if found is None else self.homes.home_of(*found, self.moves)
+        pending.then = partial(self._on_reply, pending)
+        if home == self._around.datacenter:
+            self._local.enqueue(pending)
+            return
+        keys = self._commands.keys_of(pending.payload)
+        for one, owns in self._far:
+            if datacenter_of(one.shard.members[0]) == home and all(map(owns, keys)):
+                one.enqueue(pending)
+                return
+        self._around.host.reply(pending.askers[0], self._commands.error("no_home"))
+
+    def _on_reply(self, pending: Pending, reply: bytes, after: Sequence[int]) -> None:
+        def give(*_: object) -> None:
+            self._around.host.reply(pending.askers[0], reply)
+
+        if reply == MOVED:
+            self._moved.append(replace(pending, number=0))
+        elif after and self._local.leader:
+            deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+            self._local.enqueue(Pending(AWAIT, AT_ANY, 0, after, deadline_ms=deadline_ms, then=give))
+        else:
+            give()
+
+    def tick(self) -> None:
+        moved, self._moved = self._moved, []
+        for pending in moved:
+            if self._around.now_ms < pending.deadline_ms:
+                self._send_home(pending)
+            else:
+                self._around.host.reply(pending.askers[0], self._commands.error("no_home"))
+
+    def close(self) -> None:
+        while self._moved:
+            self._around.host.reply(self._moved.pop().askers[0], self._commands.error("no_home"))
+
+    def stand_in(self, pending: Pending, has_no_data: bool) -> bool:
+        """Of a request that has no leader here. Returns whether another datacenter has taken it."""
+        if pending.then is not None or not (has_no_data or (self._around.limits.reads_far and pending.kind == READ)):
+            return False
+        commands = pending.payload if len(pending.askers) > 1 else [pending.payload]
+        keys = [key for command in commands for key in self._commands.keys_of(command)]
+        for one, owns in self._far:
+            if one.leader and all(map(owns, keys)):
+                one.enqueue(pending)
+                return True
+        return False
