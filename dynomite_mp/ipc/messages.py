@@ -344,9 +344,9 @@ _ROWS = (
         KEY_WANT,
         "key_want",
         "replication > io",
-        ("copy_id", "keys"),
+        ("copy_id", "keys", "datacenter"),
         1,
-        "the leads of these keys are asked to publish them; every io worker asks for those of its shard",
+        "these keys are reloaded from their leaders, by the io worker of each; if named, from another datacenter's",
     ),
     Message(
         KEY_CAME,

@@ -269,8 +269,8 @@ class IoProxy(WorkerProxy):
     def key_sum(self, copy_id: int, keys: list[bytes], bounds: list[list[int]]) -> bool:
         return self._send(messages.KEY_SUM, copy_id, keys, bounds)
 
-    def key_want(self, copy_id: int, keys: list[bytes]) -> bool:
-        return self._send(messages.KEY_WANT, copy_id, keys)
+    def key_want(self, copy_id: int, keys: list[bytes], datacenter: str) -> bool:
+        return self._send(messages.KEY_WANT, copy_id, keys, datacenter)
 
     def key_compared(self, keys: list[bytes]) -> bool:
         return self._send(messages.KEY_COMPARED, keys)

@@ -34,6 +34,7 @@ from dynomite_mp.supervisor import checks
 from dynomite_mp.supervisor.listeners import Listeners
 from dynomite_mp.supervisor.notify import Notifier
 from dynomite_mp.supervisor.process import raise_file_limit
+from dynomite_mp.supervisor.undelivered import check_undelivered
 
 _LEFTOVER_EXTRA_MS = 5_000
 _LEFTOVER_POLL_S = 0.05
@@ -124,6 +125,7 @@ def prepare(options: StartOptions) -> Boot:
         raise_file_limit()
         boot.paths.make()
         _take_locks(boot)
+        check_undelivered(config, boot.paths.data_dir)
         boot.identity = NodeIdentity.next(boot.paths.data_dir)
         user_file.begin(config, inherits_password=boot.identity.inherits_password)
         sweep_slabs()

@@ -17,8 +17,19 @@ from dynomite_mp.cluster.log.history import REPLY_BYTES_KEPT, Merge, Overwrites,
 from dynomite_mp.cluster.log.local_copy import ALL_KEYS, LocalCopy
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job, Work
-from dynomite_mp.proto.log.entries import AT_ONE, AT_QUORUM, RESERVED, RESTATE, Entry, Operation, pack
-from dynomite_mp.proto.log.messages import AT_ANY, BLIND, FAR, MERGE, MOVE_HOME, MOVED, VALUES, Asked, Request
+from dynomite_mp.proto.log.entries import AT_ONE, AT_QUORUM, RESERVED, RESTATE, Entry, Operation, Write, pack
+from dynomite_mp.proto.log.messages import (
+    AT_ANY,
+    BLIND,
+    FAR,
+    MERGE,
+    MOVE_HOME,
+    MOVED,
+    VALUES,
+    WANT_KEYS,
+    Asked,
+    Request,
+)
 
 WORKS_MOST: Final = 1024
 KEYS_MOST: Final = 4096
@@ -48,6 +59,8 @@ class Batch:
     size_bytes: int = 0
     entry: Entry | None = None
     messages: list[Sequence[bytes]] = field(default_factory=list)
+    notes: list[Write] = field(default_factory=list)
+    """Writes without a command, for the other datacenters."""
     arrivals: Arrivals | None = None
     last_far: tuple[int, Request] | None = None
     """The last request of another datacenter, behind its origin."""
@@ -150,6 +163,9 @@ class Batches:
             elif kind == MOVE_HOME:
                 moved = self._exchange.homes.move(payload, copy.origins | batch.origins) if self._exchange else {}
                 batch.origins |= {origin: number, **moved}
+            elif kind == WANT_KEYS:
+                batch.notes += self._exchange.wishes(*payload) if self._exchange else ()
+                batch.origins[origin] = number
             elif kind == FAR:
                 yield from self._add_far(batch, origin, asked[2])
             else:
@@ -241,8 +257,9 @@ class Batches:
             batch.answers.append((sender, origin, request[2], request[0], reply))
         if batch.arrivals is not None:
             refused = [key for work in batch.works for key in work.failed]
-            if notes := (yield from batch.arrivals.finish(executed, refused)):
-                operations.append((0, 0, batch.started_us, None, notes, AT_QUORUM))
+            batch.notes += yield from batch.arrivals.finish(executed, refused)
+        if batch.notes:
+            operations.append((0, 0, batch.started_us, None, batch.notes, AT_QUORUM))
         if record:
             keys = list(executed.keys)
             batch.entry = Entry(

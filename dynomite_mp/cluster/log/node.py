@@ -6,7 +6,7 @@
 The node has a Coordinator for every shard of its datacenter, and a Replica for each shard that it owns.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import Any
@@ -22,6 +22,7 @@ from dynomite_mp.proto.log.entries import RESET
 from dynomite_mp.proto.log.messages import (
     AT_MAJORITY,
     MOVE_HOME,
+    WANT_KEYS,
     Heartbeat,
     Message,
     Relay,
@@ -148,6 +149,12 @@ class LogNode:
             if coordinator.leader:
                 order = rule, datacenter, is_forced
                 coordinator.enqueue(Pending(MOVE_HOME, AT_MAJORITY, 0, order, deadline_ms=deadline_ms))
+
+    def want_keys(self, shard: Shard, datacenter: str, keys: Sequence[bytes], done: Callable[[bytes], None]) -> None:
+        """The shard's leader asks that datacenter for the whole values. `done` gets an error, or nothing."""
+        pending = Pending(WANT_KEYS, AT_MAJORITY, 0, (datacenter, keys), then=lambda reply, _: done(reply))
+        pending.deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        self.coordinators[list(self.shards).index(shard)].enqueue(pending)
 
     def homes(self) -> dict[str, set[str]]:
         """The home of each rule. There are several while it moves."""

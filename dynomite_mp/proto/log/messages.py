@@ -23,6 +23,7 @@ VALUES: Final = 4  # whole values of a former leader
 FAR: Final = 5  # an entry of another datacenter: writes, `present`, `absent`, `seen`, a Page or None, and moves
 AWAIT: Final = 6  # is answered when the shard has merged that origin up to that number
 MOVE_HOME: Final = 7  # a rule, the datacenter, and whether the move is forced
+WANT_KEYS: Final = 8  # a datacenter, and keys whose values a repair has found to be right there
 
 MOVED: Final = b"\0"
 """The reply to a write whose home is another datacenter."""

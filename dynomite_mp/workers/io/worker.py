@@ -397,8 +397,11 @@ class IoWorker(Worker):
             if not self._path.holds.apply_key(copy_id, key, known, commands):
                 self._applied_keys.add(copy_id, key, b"the hold of this key had ended")
 
-    def on_key_want(self, copy_id: int, keys: list[bytes]) -> None:
-        (self._log.reload if self.config.has_log else self._wanted_keys.want)(copy_id, keys)
+    def on_key_want(self, copy_id: int, keys: list[bytes], datacenter: str) -> None:
+        if self.config.has_log:
+            self._log.reload(copy_id, keys, datacenter)
+        else:
+            self._wanted_keys.want(copy_id, keys)
 
     def on_key_release(self, copy_id: int) -> None:
         self._path.holds.release_keys(copy_id)

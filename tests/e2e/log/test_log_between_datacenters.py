@@ -12,8 +12,12 @@ LAYOUT = {"dc1": {"r1": "o", "r2": "o", "r3": "o"}, "dc2": {"r1": "oo"}}
 
 @pytest.fixture(scope="module")
 def cluster():
-    with running_cluster(LAYOUT, replication="log") as running:
+    with running_cluster(LAYOUT, replication="log", homes=["dc1 database 1"]) as running:
         yield running
+
+
+def command(node, *words):
+    return node.command(*words, "--conf", str(node.write_conf()))
 
 
 def lag_rows(node):
@@ -72,6 +76,14 @@ def test_both_sides_of_a_partition_are_merged_and_the_lag_is_shown(cluster):
     assert (near.call("GET", "last"), near.call("GET", "text")) == (b"far", b"far")
     assert (near.call("ZCARD", "scores"), near.call("ZSCORE", "scores", "both")) == (3, b"3")
 
+    def conflicts():
+        return {(row["key"], row["outcome"]) for node in cluster.nodes[3:] for row in node.status()["conflicts"]}
+
+    wait_for(lambda: {("jobs", "popped twice"), ("count", "merged")} <= conflicts(), 10, "the conflicts in status")
+    owner = cluster.owners(b"jobs", "dc2")[0]
+    assert "give the queue a home" in command(owner, "status").stdout
+    assert 'log_conflicts_total{kind="pop",outcome="popped twice"} 1' in rest(owner, "/metrics")
+
 
 def test_the_other_datacenter_stands_in_for_a_node_and_fills_it_when_it_returns_empty(cluster):
     asked, absent = cluster.nodes[-2:]
@@ -84,3 +96,46 @@ def test_the_other_datacenter_stands_in_for_a_node_and_fills_it_when_it_returns_
     wait_for(lambda: is_normal(absent), 30, "the node to be filled")
     assert asked.call("INCR", key) == 3
     cluster.wait_equal()
+
+
+def test_no_entry_of_a_stream_vanishes_whether_it_is_added_directly_or_by_a_script(cluster):
+    near, far = cluster.nodes[0], cluster.nodes[-1]
+    ids = [node.call("XADD", "direct", "*", "n", number) for number in range(5) for node in (near, far)]
+    assert [entry[0] for entry in far.call("XRANGE", "direct", "-", "+")] == ids
+    add = "return redis.call('XADD', KEYS[1], 'MAXLEN', '~', 1000, '*', 'n', ARGV[1])"
+    with partitioned(cluster):
+        assert "home datacenter" in str(far.call("XADD", "direct", "*", "n", "refused"))
+        for number in range(10):
+            (near, far)[number % 2].call("EVAL", add, 1, "scripted", number)
+    wait_for(lambda: near.call("XLEN", "scripted") == far.call("XLEN", "scripted") == 10, 20, "all entries")
+    cluster.wait_equal()
+    assert sorted(int(fields[1]) for _, fields in far.call("XRANGE", "scripted", "-", "+")) == list(range(10))
+
+
+def test_the_command_moves_a_home(cluster):
+    def increment(node):
+        with node.connect() as client:
+            client.call("SELECT", 1)
+            return client.call("INCR", "exact")
+
+    near, far = cluster.nodes[0], cluster.nodes[-1]
+    assert [increment(node) for node in (near, far, near)] == [1, 2, 3]
+    assert command(far, "home", "list").stdout.splitlines() == ["streams: dc1", "database 1: dc1"]
+    assert "choose from" in command(far, "home", "move", "database 2", "dc2").stderr
+    assert "known are dc1, dc2" in command(far, "home", "move", "database 1", "dc9").stderr
+    assert command(far, "home", "move", "database 1", "dc2").stdout == "database 1: dc2\n"
+    with partitioned(cluster):
+        assert increment(far) == 4
+    wait_for(lambda: not isinstance(increment(near), Exception), 20, "the partition to end")
+    assert increment(far) == 6
+
+
+def test_a_repair_brings_a_key_that_one_datacenter_lacks(cluster):
+    near, far = cluster.nodes[0], cluster.owners(b"damaged", "dc2")[0]
+    near.call("HSET", "damaged", "f", "v")
+    wait_for(lambda: far.call("EXISTS", "damaged"), 10, "the key")
+    with far.store() as store:
+        assert store.call("DEL", "damaged") == 1
+    assert "1 mended" in command(near, "repair").stdout
+    cluster.wait_equal()
+    assert far.call("HGET", "damaged", "f") == b"v"

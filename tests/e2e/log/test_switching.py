@@ -91,3 +91,11 @@ def test_a_cluster_that_forms_by_gossip_from_one_seed_has_one_log_for_each_shard
     assert [node.call("INCR", cluster.key_of(node, f"n{node.host}")) for node in cluster.nodes] == [1] * 6
     cluster.wait_equal()
     assert [node.call("DBSIZE") for node in cluster.nodes] == [6] * 6
+
+
+def test_a_node_without_the_log_is_named_in_the_status_of_those_with_it(nodes):
+    first, second, other = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="log")
+    other.conf["replication"] = "fanout"
+    for node in (first, second, other):
+        node.start()
+    wait_for(lambda: any(other.host in text and "replication: log" in text for text in first.status()["problems"]), 20)

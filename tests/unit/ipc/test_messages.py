@@ -34,7 +34,7 @@ EXAMPLES = {
     messages.KEY_ASK: (9, [b"k", b"l"], 1024),
     messages.KEY_SUM: (9, [b"k", b"l"], [[1, 2], []]),
     messages.KEY_APPLY: (9, [[b"k", None, [b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n"]]]),
-    messages.KEY_WANT: (9, [b"k", b"l"]),
+    messages.KEY_WANT: (9, [b"k", b"l"], "dc2"),
     messages.KEY_CAME: (9, [b"k"]),
     messages.KEY_COMPARED: ([b"k", b"l"],),
     messages.KEY_SETTLED: ([b"k", b"l"],),

@@ -222,7 +222,7 @@ class Arrivals:
                 writes.append(published(key, () if is_offer else own, is_needed, contains))
         for key, wish in self._to_want.items():
             self.host.count("log_merge_conflicts")
-            writes.append((WANTED, 0, (key,), b"", pack(wish), 0))
+            writes.append(wanted(key, wish))
         return writes
 
     def _is_refused_again(self, key: bytes) -> bool:
@@ -233,6 +233,11 @@ class Arrivals:
             self.host.count("log_incomplete_merges")
             return True
         return False
+
+
+def wanted(key: bytes, wish: tuple[int, bool, int]) -> Write:
+    """`wish`: the place that is asked, whether the value is needed, and how it is wanted."""
+    return WANTED, 0, (key,), b"", pack(wish), 0
 
 
 def _outcome(merged: Sequence[Write] | None) -> str:

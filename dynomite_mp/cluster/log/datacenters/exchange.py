@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from dynomite_mp.cluster.log.datacenters.arrivals import Arrivals, Arrived, Merged
+from dynomite_mp.cluster.log.datacenters.arrivals import WHOLE, Arrivals, Arrived, Merged, wanted
 from dynomite_mp.cluster.log.datacenters.homes import Homes
 from dynomite_mp.cluster.log.datacenters.origins import (
     FarShard,
@@ -32,7 +32,7 @@ from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job
-from dynomite_mp.proto.log.entries import FROM_FAR, FROM_FAR_VALUE, HOME, RESET, Entry, entry_of
+from dynomite_mp.proto.log.entries import FROM_FAR, FROM_FAR_VALUE, HOME, RESET, Entry, Write, entry_of
 from dynomite_mp.proto.log.messages import AWAIT, Asked, FarStatus, Replies, Request
 
 RANKS: Final = 16  # the lowest digits of a clock are its datacenter's, so two datacenters never have the same one
@@ -219,6 +219,11 @@ class Exchange:
         if shipper is not None and is_mutual and self._around.datacenter < shipper.far.datacenter:
             sync = Sync.ADDS  # else the two would swap their values
         return arrivals.take_page(entry, values, sync)
+
+    def wishes(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
+        far = [one.far for one in self.shippers if one.far.datacenter == datacenter]
+        owners = [(one.place, self._around.host.keys_in(one.shard)) for one in far]
+        return [wanted(key, (place, True, WHOLE)) for key in keys for place, owns in owners if owns(key)]
 
     def on_merged(self, origin: int, request: Request, entry: Entry) -> None:
         """The log has the transaction that ended with this request."""

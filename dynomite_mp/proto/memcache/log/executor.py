@@ -72,7 +72,11 @@ class MemcacheExecutor:
             return Work(False, (), [Step(command, words)], len(command))
         return Work(True, keys, [Step(command, words)], len(command), is_overwrite=name in OVERWRITES)
 
+    def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
+        raise AssertionError("MemcacheCommands.joins accepts no command")
+
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
+        writes = [write for write in writes if write[3]]
         steps = [Step(write[3], words_in(write[3]), write[0]) for write in writes]
         is_overwrite = all(write[0] == OVERWRITE for write in writes)
         size_bytes = sum(len(write[3]) for write in writes)

@@ -85,6 +85,9 @@ class MemcacheCommands:
     def split_key(self, name: bytes) -> tuple[int, bytes]:
         return 0, name
 
+    def joins(self, command: bytes) -> bool:
+        return False
+
     def writes_stream(self, command: bytes) -> bool:
         return False
 

@@ -1,15 +1,21 @@
 """What `status` and /metrics show of the replication log: one row for each replica of each shard."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from typing import Final
 
 from dynomite_mp.cluster.log.leader import Leader
 from dynomite_mp.cluster.log.node import LogNode
 from dynomite_mp.ipc.bulletin import LagRow, ReplicaRow
 from dynomite_mp.proto.log.messages import Contents, Status
 
+WITHOUT_LOG: Final = "it is connected and sends no heartbeat; check that it has `replication: log` too"
 
-def replica_rows(node: LogNode, me: str, addresses: Mapping[str, str]) -> tuple[ReplicaRow, ...]:
-    """This node's own shards come first, since a board that is full leaves out the last rows."""
+
+def replica_rows(
+    node: LogNode, me: str, addresses: Mapping[str, str], strangers: Collection[str]
+) -> tuple[ReplicaRow, ...]:
+    """This node's own shards come first, since a board that is full leaves out the last rows.
+    `strangers` answer on their peer port, and have never sent a heartbeat."""
     rows = []
     skews = node.clock_skews_us()
     for shard in sorted(node.shards, key=lambda one: me not in one.members):
@@ -22,6 +28,7 @@ def replica_rows(node: LogNode, me: str, addresses: Mapping[str, str]) -> tuple[
             trouble = node.replicas[shard.name].trouble if member == me else ""
             if skew_us := skews.get(member, 0):
                 trouble = f"its clock differs from this node's by {abs(skew_us) / 1e6:.1f} s"
+            trouble = WITHOUT_LOG if member in strangers else trouble
             role = _role(member, status, leader)
             epoch = status.epoch if status else 0
             rows.append(ReplicaRow(shard.name, addresses[member], role, epoch, *lags.get(member, (0, 0)), trouble))

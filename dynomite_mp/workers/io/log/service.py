@@ -41,6 +41,7 @@ SKEW_MS_MOST: Final = 1000  # the default of max_clock_skew_ms is too wide for l
 COLLECT_EVERY: Final = 50_000  # objects: an entry has thousands for a moment, and no cycles
 POLL_S: Final = 0.002
 LEAVE_S: Final = 1.0
+STRANGER_S: Final = 3
 RELOAD_S: Final = 20.0
 SAMPLED_READS: Final = 16
 LEADER_DIFFERS: Final = (
@@ -75,6 +76,7 @@ class LogService:
         self._links: dict[str, StoreLink] = {}
         self._readable: dict[str, bool] = {}
         self._peers: dict[str, list[PeerLink]] = {}
+        self._silent: dict[str, int] = {}  # for how many seconds each has been connected without a heartbeat
         self._racks: dict[str, int] = {}
         self._addresses: dict[str, str] = {}
         self._is_resting = self._is_leaving = self._is_closed = False
@@ -254,6 +256,17 @@ class LogService:
         await self._until(lambda: all(one.has_reloaded(own) for one, own in owned.items()), end_s)
         return failed + [key for one, own in owned.items() if not one.has_reloaded(own) for key in own]
 
+    async def reload_from(self, datacenter: str, keys: Sequence[bytes]) -> list[bytes]:
+        """Asks another datacenter for its values, which follow within a round trip. Returns the keys for which no
+        leader has logged that."""
+        owned, failed = self._by_replica(keys)
+        for replica, own in owned.items():
+            reply: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+            self.node.want_keys(replica.shard, datacenter, own, reply.set_result)
+            self._log_path.wake()
+            failed += own if await reply else ()
+        return failed
+
     async def _step_aside(self, replica: Replica) -> None:
         replica.is_leaving = True
         self._note_order()
@@ -282,7 +295,10 @@ class LogService:
             for link in links if member not in self.node.peers.hears_directly else ():
                 if link.is_up:
                     link.hurry()  # after a partition, TCP would wait for minutes before it sends again
-        return replica_rows(self.node, self._me, self._addresses)
+        silent = (one for one, links in self._peers.items() if links[0].is_up and not self.node.peers.all[one].statuses)
+        self._silent = {member: self._silent.get(member, 0) + 1 for member in silent}
+        strangers = [member for member, seconds in self._silent.items() if seconds > STRANGER_S]
+        return replica_rows(self.node, self._me, self._addresses, strangers)
 
     # ---- cluster.log.ports.Host
 

@@ -104,11 +104,14 @@ class WorkerLog:
         if self._service is not None:
             self._service.force_election()
 
-    def reload(self, copy_id: int, keys: list[bytes]) -> None:
-        """A repair has found that this node's values of these keys differ."""
+    def reload(self, copy_id: int, keys: list[bytes], datacenter: str) -> None:
+        """A repair has found that this node's values differ from those of that other datacenter, or of its own."""
 
         async def reload() -> None:
-            self._replication.key_came(copy_id, await self._service.reload(keys) if self._service else [])
+            service, failed = self._service, []
+            if service is not None:
+                failed = await (service.reload_from(datacenter, keys) if datacenter else service.reload(keys))
+            self._replication.key_came(copy_id, failed)
 
         self._spawn(reload())
 

@@ -35,13 +35,13 @@ class KeysFromLeads:
         self._ids = itertools.count(1)
         self._questions: dict[int, _Question] = {}
 
-    async def fetch(self, keys: Sequence[bytes]) -> list[bytes]:
+    async def fetch(self, keys: Sequence[bytes], datacenter: str = "") -> list[bytes]:
         """Returns when they are as their leads have them; those that could not be had."""
         copy_id = next(self._ids)
         question = self._questions[copy_id] = _Question(self._io_workers)
         try:
             for index in range(self._io_workers):
-                self._io(index).key_want(copy_id, keys)
+                self._io(index).key_want(copy_id, keys, datacenter)
             async with asyncio.timeout(ANSWER_S):
                 await question.is_done.wait()
         except TimeoutError:  # an io worker has been restarted

@@ -55,6 +55,7 @@ class Repairs:
             return hash_key(config.hash, hashed) if hashed else 0
 
         self._calls = calls
+        self._far: dict[str, str] = {}  # the datacenter of each node of another one, by its address
         self._copy: Callable[..., Awaitable[Collection[bytes]]] = copies.on_call
         self._silent = Rests(DOUBT_S, DOUBT_MAX_S)
         self._restless = Rests(DOUBT_S, DOUBT_MAX_S)
@@ -76,9 +77,14 @@ class Repairs:
         calls.handlers[COMPARE_VERB] = self.rounds.compare
         calls.handlers[LACKING_VERB] = self.dirty.on_lacking
 
-    def mend_by(self, reload: Callable[[Sequence[bytes]], Awaitable[Collection[bytes]]]) -> None:
-        """With the replication log, a key that differs is reloaded from its leader, whichever replicas have it."""
-        self._copy = self._calls.handlers[COPY_VERB] = lambda keys, *_: reload(keys)
+    def mend_by(self, reload: Callable[[Sequence[bytes], str], Awaitable[Collection[bytes]]]) -> None:
+        """With the replication log, a key that differs is reloaded from its leader. If only other datacenters have the
+        right value, `reload` gets the name of one."""
+
+        def copy(keys: Sequence[bytes], sources: Sequence[str], *_: object) -> Awaitable[Collection[bytes]]:
+            return reload(keys, min((self._far.get(source, "") for source in sources), default=""))
+
+        self._copy = self._calls.handlers[COPY_VERB] = copy
 
     async def _mend(
         self, address: str, keys: Sequence[bytes], sources: Sequence[str], loses_nothing: bool
@@ -115,6 +121,7 @@ class Repairs:
             self.doubted.want_when_still(found.unproven, self._restless.next(now_s))
 
     def swap(self, topology: Topology) -> None:
+        self._far = {node.address: node.dc for node in topology.nodes() if node.dc != topology.local.dc}
         self.rounds.swap(topology)
         self.dirty.swap(topology)
         self.reads.swap(topology)

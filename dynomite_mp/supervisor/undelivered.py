@@ -1,0 +1,28 @@
+"""Acknowledged writes in the data directory that only the other value of `replication` can deliver."""
+
+from pathlib import Path
+
+from dynomite_mp.config.reading import Config
+from dynomite_mp.errors import ConfigError
+
+
+def check_undelivered(config: Config, data_dir: Path) -> None:
+    """Raises ConfigError if the node would start without them. To be called with the data directory locked."""
+    if config.has_log:
+        from dynomite_mp.workers.replication.write_log import HintLog  # the supervisor else has no use for it
+
+        hints = 0
+        for path in filter(Path.is_dir, (data_dir / "hints").glob("*")):
+            log = HintLog(path, config.hint_log_bytes_max)
+            hints += log.records
+            log.close()
+        if hints:
+            raise ConfigError(
+                f"{data_dir / 'hints'} has {hints} hints, which `replication: log` cannot deliver",
+                "start all nodes with `replication: fanout`, and switch when `status` shows no hints",
+            )
+    elif any(path.stat().st_size for path in (data_dir / "log").glob("*/outbox-*")):
+        raise ConfigError(
+            f"{data_dir / 'log'} has acknowledged writes that no leader has confirmed",
+            "start all nodes with `replication: log`, stop the clients, and switch when log_outbox_writes is 0",
+        )
