@@ -6,7 +6,7 @@
 The node has a Coordinator for every shard of its datacenter, and a Replica for each shard that it owns.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import Any
@@ -150,9 +150,9 @@ class LogNode:
                 order = rule, datacenter, is_forced
                 coordinator.enqueue(Pending(MOVE_HOME, AT_MAJORITY, 0, order, deadline_ms=deadline_ms))
 
-    def want_keys(self, shard: Shard, datacenter: str, keys: Sequence[bytes], done: Callable[[bytes], None]) -> None:
-        """The shard's leader asks that datacenter for the whole values. `done` gets an error, or nothing."""
-        pending = Pending(WANT_KEYS, AT_MAJORITY, 0, (datacenter, keys), then=lambda reply, _: done(reply))
+    def want_keys(self, shard: Shard, datacenter: str, keys: Sequence[bytes]) -> None:
+        """The shard's leader asks that datacenter for the whole values."""
+        pending = Pending(WANT_KEYS, AT_MAJORITY, 0, (datacenter, keys))
         pending.deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
         self.coordinators[list(self.shards).index(shard)].enqueue(pending)
 

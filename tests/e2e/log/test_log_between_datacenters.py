@@ -136,6 +136,6 @@ def test_a_repair_brings_a_key_that_one_datacenter_lacks(cluster):
     wait_for(lambda: far.call("EXISTS", "damaged"), 10, "the key")
     with far.store() as store:
         assert store.call("DEL", "damaged") == 1
-    assert "1 mended" in command(near, "repair").stdout
+    assert "1 differed, 1 mended" in command(near, "repair").stdout
     cluster.wait_equal()
     assert far.call("HGET", "damaged", "f") == b"v"

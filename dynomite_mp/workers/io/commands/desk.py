@@ -105,7 +105,7 @@ class Desk:
         path.forms.connect(self._execution)
 
     def serve_log(self, service: LogService) -> None:
-        service.on_written, service.publish = self._execution.written, self._execution.publish
+        service.tell_written, service.publish = self._execution.written, self._execution.publish
         self.reach.hearing.handlers["copies"] = service.copies
 
     def attend(self, session: Session, command_id: int, words: list[bytes]) -> Verdict:

@@ -84,7 +84,8 @@ class LogService:
         self.reply = path.log.reply
         self.conflicts = ConflictTally(self.commands.split_key)
         self.note_conflict = self.conflicts.note
-        self.on_written: Callable[[Sequence[bytes]], None] = lambda _keys: None
+        self._awaited: set[bytes] = set()  # keys that another datacenter has been asked for
+        self.tell_written: Callable[[Sequence[bytes]], None] = lambda _keys: None
         self.publish: Callable[[Sequence[Sequence[bytes]]], None] = lambda _messages: None
         path.log.await_id = self._kind.await_id
         path.conversations.log = self
@@ -257,14 +258,15 @@ class LogService:
         return failed + [key for one, own in owned.items() if not one.has_reloaded(own) for key in own]
 
     async def reload_from(self, datacenter: str, keys: Sequence[bytes]) -> list[bytes]:
-        """Asks another datacenter for its values, which follow within a round trip. Returns the keys for which no
-        leader has logged that."""
-        owned, failed = self._by_replica(keys)
-        for replica, own in owned.items():
-            reply: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-            self.node.want_keys(replica.shard, datacenter, own, reply.set_result)
-            self._log_path.wake()
-            failed += own if await reply else ()
+        """Asks another datacenter for its values. Returns the keys that have not come."""
+        self._awaited.update(keys)
+        for replica, own in self._by_replica(keys)[0].items():
+            self.node.want_keys(replica.shard, datacenter, own)
+        self._log_path.wake()
+        end_s = asyncio.get_running_loop().time() + self._context.config.timeout / 1000
+        await self._until(lambda: self._awaited.isdisjoint(keys), end_s)
+        failed = [key for key in keys if key in self._awaited]
+        self._awaited.difference_update(keys)
         return failed
 
     async def _step_aside(self, replica: Replica) -> None:
@@ -344,6 +346,11 @@ class LogService:
         self._readable[shard.name] = is_readable
         self._log_path.serve_reads(self._indexes[shard.name], is_readable)
         self._on_readable(all(self._readable.values()))
+
+    def on_written(self, keys: Sequence[bytes]) -> None:
+        if self._awaited:
+            self._awaited.difference_update(keys)
+        self.tell_written(keys)
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
         config = self._context.config
