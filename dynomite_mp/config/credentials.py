@@ -48,6 +48,13 @@ class TlsFiles:
     name: str = ""
     """The name that the other side's certificate must carry."""
     expiries: tuple[Expiry, ...] = ()
+    issuers: bytes = b""
+    """The known CAs that have signed the certificate."""
+
+    @property
+    def trust(self) -> tuple[bytes, bytes, str]:
+        """What open links depend on. It stays the same when a CA renews the certificate."""
+        return self.issuers, self.ca, self.name
 
     def authorities(self) -> list[bytes]:
         """Return the trusted certificates as DER."""
@@ -214,14 +221,27 @@ def _read_files(config: Config, prefix: str, name: str, *, with_key: bool = True
     if ca_file:
         trusted = _certificates(ca_file)
         expiries.append(_first_to_expire(ca_file, trusted))
-    chain_pem, ca_pem = (b"".join(one.public_bytes(Encoding.PEM) for one in group) for group in (chain, trusted))
-    files = TlsFiles(chain_pem, key, ca_pem, name, tuple(expiries))
+    issuers = [*chain[1:], *(one for one in trusted if chain and _has_signed(one, chain[-1]))]
+    chain_pem, ca_pem, issuers_pem = (
+        b"".join(one.public_bytes(Encoding.PEM) for one in group) for group in (chain, trusted, issuers)
+    )
+    files = TlsFiles(chain_pem, key, ca_pem, name, tuple(expiries), issuers_pem)
     if cert_file and key:
         try:
             files.context(is_server=True)
         except ssl.SSLError as failure:  # for example a key that is too short for the system's policy
             raise _unusable(cert_file, f"OpenSSL refuses it ({failure.reason})", "issue another certificate") from None
     return files
+
+
+def _has_signed(issuer: "x509.Certificate", certificate: "x509.Certificate") -> bool:
+    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
 
 
 def _unusable(file: NamedFile, why: str, hint: str) -> ConfigError:

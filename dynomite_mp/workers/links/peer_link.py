@@ -6,8 +6,8 @@ Before a link is up, the nodes check each other's cluster identity (proto/dnode/
 `peer_tls: prefer` the link first asks in plain text whether the other node takes TLS, and then connects again. A failed
 TLS handshake never falls back to plain text.
 
-When credentials change, a `Renewal` opens a second connection. The link takes over its socket between two requests, so
-no request fails and the data path sees no change.
+When a CA, a key, a name or `peer_tls` changes, a `Renewal` opens a second connection. The link takes over its
+socket between two requests, so no request fails and the data path sees no change.
 
 What it is: the cold side of `PeerOutConn`. Not here: to which nodes a process is connected (io.peer_mesh,
 replication.calls, replication.datacenters.mesh).
@@ -367,7 +367,7 @@ class PeerLink:
         if (self.is_outdated and (is_due or self._reviewed != SECURITY.generation)) or (wants_tls and is_due):
             self._reviewed = SECURITY.generation
             self._renewal = Renewal(self)
-            self._renewal.start()
+            self._renewal._timer = self._loop.call_later(SECURITY.renewal_delay_s(), self._renewal.start)
 
     def _on_renewed(self, renewal: "Renewal", fresh: PeerOutConn) -> None:
         conn = self.conn

@@ -26,6 +26,7 @@ log = logging.getLogger("dynomite_mp.security")
 
 HANDSHAKE_S: Final = 10.0
 PUBLISH_S: Final = 0.05
+RENEWAL_GAP_S: Final = 0.05  # handshakes on all links at once could make a busy node look unresponsive
 LOG_AGAIN_S: Final = 60.0
 SHOWN_S: Final = 15.0  # in `status`; a refused node tries again every second
 REFUSALS_KEPT: Final = 64
@@ -84,6 +85,7 @@ class LinkSecurity:
         self.links: weakref.WeakSet[Link] = weakref.WeakSet()
         self._slab: SlabWriter | None = None
         self._publishing: asyncio.TimerHandle | None = None
+        self._next_renewal_s = 0.0
         self._is_derived = False
         self._trusted: frozenset[bytes] = frozenset()
         self._contexts: dict[str, ssl.SSLContext] = {}
@@ -95,7 +97,8 @@ class LinkSecurity:
         place = config.datacenter, config.rack
         identity = ClusterIdentity(credentials.cluster_names, credentials.cluster_keys, place)
         self._contexts = {}
-        if (old.peers, old.peer_tls, self.identity) != (credentials.peers, credentials.peer_tls, identity):
+        was, now = ((one.peers and one.peers.trust, one.peer_tls) for one in (old, credentials))
+        if was != now or self.identity != identity:
             self.identity = identity
             self.generation += 1
             self._is_derived = credentials.peers is not None and not credentials.peers.expiries
@@ -107,6 +110,13 @@ class LinkSecurity:
         for link in list(self.links):
             link.review()
         self._publish()
+
+    def renewal_delay_s(self) -> float:
+        """Return how long a link has to wait before it opens its new connection, and reserve that turn."""
+        now_s = time.monotonic()
+        turn_s = max(now_s, self._next_renewal_s)
+        self._next_renewal_s = turn_s + RENEWAL_GAP_S
+        return turn_s - now_s
 
     def publish_soon(self, loop: asyncio.AbstractEventLoop) -> None:
         """Update the gauges once for all links that are replaced at about the same time."""

@@ -11,7 +11,7 @@ from dynomite_mp.proto.redis.requests import request
 from tests.kit.certificates import PEER_NAME, Authority
 from tests.kit.cluster import Cluster, figures
 from tests.kit.nodes import PEER_PORT, Resp, wait_for
-from tests.kit.tls import client_of, issue, load_on, reload, secure, switch_over
+from tests.kit.tls import client_of, is_settled, issue, load_on, reload, secure, switch_over
 
 OLD_KEY, NEW_KEY = "o" * 32, "n" * 32
 
@@ -79,6 +79,27 @@ def test_only_a_certificate_of_a_node_opens_the_peer_port(nodes, tmp_path):
     reload(node, peer_tls="require")
     reload(stranger, **issue(stranger, ca), peer_tls_name=PEER_NAME)
     stranger.logged("is connected (dynomite-mp, TLS)")
+
+
+def test_links_are_replaced_for_a_new_ca_and_not_for_a_renewed_certificate(nodes, tmp_path):
+    ca, next_ca = Authority(tmp_path), Authority(tmp_path, "next")
+    (tmp_path / "both.crt").write_bytes(ca.file.read_bytes() + next_ca.file.read_bytes())
+    cluster = Cluster(nodes.cluster({"dc": {"r1": 2}}, datastore_persistence="none"))
+    for node in cluster.nodes:
+        secure(node, ca)
+        node.conf["tls_ca_file"] = tmp_path / "both.crt"
+    cluster.start()
+    node = cluster.nodes[0]
+
+    def handshakes_after(authority, days):
+        issue(node, authority, seconds=days * 86400)
+        expiry = wait_for(lambda: node.status()["certificates"], what="the certificates")
+        reload(node)
+        wait_for(lambda: node.status()["certificates"] != expiry and is_settled(node, "require"), 30, "the reload")
+        return figures(node)["tls_handshakes"]
+
+    before = handshakes_after(ca, 40)  # by now all links are up
+    assert handshakes_after(ca, 50) == before < handshakes_after(next_ca, 60)
 
 
 def test_plain_text_is_refused_where_dynomites_encryption_is_configured(nodes, tmp_path):
