@@ -1,4 +1,4 @@
-"""Installs the client beside Celery 5.5, which needs redis-py 5.2, and runs jobs and the client's tests there."""
+"""Installs the client beside Celery 5.5, which needs redis-py 5, and runs jobs and the client's tests there."""
 
 import os
 import shutil
