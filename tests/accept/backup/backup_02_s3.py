@@ -28,7 +28,8 @@ TOPIC = "backup"
 TITLE = "2: Redis and memcached clusters make the round trip through an S3 server"
 SOURCE = {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}}
 TARGET = {"dc1": {"r1": "ooo", "r2": "ooo"}}
-S3_PORT = 8333
+PORTS = {"master": 11331, "volume": 11332, "filer": 11333, "s3": 11334}  # each also uses the port 10,000 higher
+S3_PORT = PORTS["s3"]
 ITEMS = 5000
 
 
@@ -43,8 +44,8 @@ def s3_server(directory: Path) -> Iterator[None]:
         (directory / "users.json").write_text(json.dumps({"identities": [user]}))
         command = [
             "weed", "server", f"-dir={directory}", f"-ip={host}", f"-ip.bind={host}", "-master.telemetry=false",
-            "-master.volumeSizeLimitMB=256", "-volume.max=20", "-s3", f"-s3.port={S3_PORT}", "-s3.port.iceberg=0",
-            f"-s3.config={directory / 'users.json'}",
+            "-master.volumeSizeLimitMB=256", "-volume.max=20", "-s3", "-s3.port.iceberg=0",
+            f"-s3.config={directory / 'users.json'}", *(f"-{part}.port={port}" for part, port in PORTS.items()),
         ]  # fmt: skip
         server = Child(command, directory / "weed.log", end_signal=signal.SIGKILL)
         others = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
@@ -54,11 +55,14 @@ def s3_server(directory: Path) -> Iterator[None]:
                 yield
         finally:
             server.stop()
+            for part, port in PORTS.items():  # it leaves its unix sockets behind
+                for name in (f"{part}-{port}", f"{part}-grpc-{port + 10_000}"):
+                    Path(f"/tmp/seaweedfs-{name}.sock").unlink(missing_ok=True)
 
 
 def make_bucket(host: str) -> bool:
     """A bucket of SeaweedFS is a directory of its filer."""
-    request = urllib.request.Request(f"http://{host}:8888/buckets/backups/", method="POST")
+    request = urllib.request.Request(f"http://{host}:{PORTS['filer']}/buckets/backups/", method="POST")
     with contextlib.suppress(OSError):
         urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=5).close()
     with contextlib.suppress(OSError), socket.create_connection((host, S3_PORT), 1):
