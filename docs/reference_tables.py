@@ -1,7 +1,7 @@
 """A Sphinx extension that fills the reference pages from the project's own tables.
 
 A page asks for a table with the line `<!-- table: NAME -->`, where NAME is a key of `TABLES`. The line is replaced at
-every build, so a new setting, metric, error, command or route appears in the manual without further work.
+every build, so a new setting, metric, error, command, merge rule or route appears in the manual without further work.
 """
 
 import re
@@ -20,6 +20,7 @@ from dynomite_mp.ipc.counter_table import histogram_names
 from dynomite_mp.ipc.layout import HISTOGRAM_BUCKETS
 from dynomite_mp.ipc.slab import HistogramValues
 from dynomite_mp.proto.redis.commands import COMMANDS, MOST_COMMANDS, WITH_SLOTS, Command, key_spec
+from dynomite_mp.proto.redis.log.merge import MEANINGS, RULES
 from dynomite_mp.workers.admin.routes import ROUTES
 from dynomite_mp.workers.io.commands.administration import PASSED_ON
 
@@ -111,6 +112,22 @@ def commands() -> str:
     return "".join(f"**{where}.**\n: {', '.join(sorted(names[where]))}\n\n" for where in order)
 
 
+WITHOUT_MEANING: Final = {
+    "overwrite": "SET, MSET, DEL, RESTORE and other overwrites",
+    "create": "SET NX, HSETNX",
+    "none": "Any other write, and writes of different data types",
+}
+"""The merge rules that no command of MEANINGS selects."""
+
+
+def merge_rules() -> str:
+    def writes(action: str) -> str:
+        names = [name.decode().upper() for name, meaning in MEANINGS.items() if meaning.action == action]
+        return ", ".join(names) or WITHOUT_MEANING[action]
+
+    return table(("Concurrent writes", "Result"), ((writes(action), rule) for action, rule in RULES.items()))
+
+
 def routes() -> str:
     rows = ((f"`{route.shown}`", "yes" if route.mutating else "", sentence(route.help)) for route in ROUTES)
     return table(("Path", "Changes the node", "Meaning"), rows)
@@ -134,6 +151,7 @@ TABLES: Final[dict[str, Callable[[], str]]] = {
     "metrics": metrics,
     "errors": errors,
     "commands": commands,
+    "merge-rules": merge_rules,
     "routes": routes,
     "command-line": command_line,
 }

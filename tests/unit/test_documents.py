@@ -12,6 +12,7 @@ from dynomite_mp.config.settings import SETTINGS
 from dynomite_mp.errors import RETIRED_ERRORS, WIRE_ERRORS
 from dynomite_mp.figures.metrics import METRICS, SCALES
 from dynomite_mp.ipc import counter_table
+from dynomite_mp.proto.redis.log.merge import MEANINGS, RULES
 from dynomite_mp.workers.admin.routes import ROUTES
 
 ROOT = Path(__file__).parents[2]
@@ -34,6 +35,7 @@ def test_links_and_files_that_are_named_exist():
         ("reference/metrics.md", [f"`dynomite_mp_{name}" for name in [*METRICS.values(), "memcached_requests_total"]]),
         ("reference/errors.md", sorted(WIRE_ERRORS.keys() - RETIRED_ERRORS)),
         ("reference/command-line.md", ["## dynomite-mp start", "## dynomite-mp cluster up", "--daemonize"]),
+        ("datacenters.md", [*RULES.values(), *(name.decode().upper() for name in MEANINGS)]),
         ("cluster.md", [route.path.partition("{")[0] for route in ROUTES]),
     ],
 )

@@ -1,4 +1,4 @@
-"""What clients have asked and heard, with the times, and what in it no promise of docs/durability.md allows.
+"""What clients have asked and heard, with the times, and what in it no promise of docs/fanout.md allows.
 
 One operation is before another if it was answered before that was asked; those that overlap may count in any order.
 Each checker takes the operations on one key, all of them answered, and yields what it has against them.
