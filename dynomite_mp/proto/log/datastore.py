@@ -112,6 +112,9 @@ class Conflicts(Protocol):
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
         """Takes the key's next write in the leader's log. `is_merged`: it came from the other side."""
 
+    def outdate(self, timestamp: int, write: Write) -> None:
+        """Takes a write that the other side has seen, and forgets the concurrent writes that it has replaced."""
+
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         """The writes that merge one of the other side, where the key had `deadline`. None: no rule applies.
 

@@ -27,6 +27,8 @@ RESTATE: Final = 6  # a new leader's value of a key that differed from its log
 CANCELLED: Final = 7  # no command: a merged pop whose element the other side had popped too
 PUBLISHED: Final = 8  # no command: a key's whole value, for the other datacenters
 WANTED: Final = 9  # no command: another datacenter is asked for a key's whole value
+REMINDER: Final = RESERVED + b"reminder:"
+"""Begins the reply of a CANCELLED write that is no pop. The rest is a merged write, which the merge rules keep."""
 
 Write = tuple[int, int, tuple[bytes, ...], bytes, bytes, int]
 """Kind, database, keys (as in proto.key_names), command, the reply that a follower must get or nothing, and the

@@ -25,15 +25,17 @@ from dynomite_mp.cluster.log.datacenters.window import KeyWindow, Seen, Window
 from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.ports import Host
 from dynomite_mp.enums import POPPED_TWICE
-from dynomite_mp.proto.log.datastore import Executed, Job
+from dynomite_mp.proto.log.datastore import Conflicts, Executed, Job
 from dynomite_mp.proto.log.entries import (
     CANCELLED,
+    CREATE,
     EXPECT,
     FROM_FAR,
     FROM_FAR_VALUE,
     MODIFY,
     OVERWRITE,
     PUBLISHED,
+    REMINDER,
     REPLAY,
     WANTED,
     Write,
@@ -81,6 +83,8 @@ class Arrivals:
     """Whether each key existed at the sender; None: that says nothing about this datacenter."""
     _values: dict[bytes, bool] = field(default_factory=dict)
     """The keys whose whole values were written, and whether only if they were absent."""
+    _merged: dict[bytes, list[tuple[int, Write]]] = field(default_factory=dict)
+    """The writes to keys of the window, with their clocks. The window gets them only after the transaction."""
     _sender: Arrived | None = None
 
     def merge(self, entry: Arrived, writes: Sequence[Write]) -> list[Merged]:
@@ -131,6 +135,7 @@ class Arrivals:
             conflicts, is_concurrent = concurrent.conflicts, bool(concurrent.latest)
             rivals = (one for other, one in concurrent.latest.items() if other != label or not label)
             rival = None if kind == EXPECT else max(rivals, default=None)
+            self._recall(key, entry.clock, write, conflicts)
         merged = None if kind == REPLAY else conflicts.merge(entry.clock, write, deadline, self.now_ms)
         if merged is None and len(write[2]) > 1 and write[3] and not any(map(self.window.keys.get, write[2])):
             merged = [write]
@@ -146,6 +151,16 @@ class Arrivals:
         elif rival is not None and (latest := max(rival, (entry.clock, entry.origin))[1]) != self.own:
             self._want(entry, key, place_of(latest), is_needed=False)
         return merged or []
+
+    def _recall(self, key: bytes, clock: int, write: Write, conflicts: Conflicts) -> None:
+        """The rules for a CREATE must know the deletion before it, which may be in the same transaction."""
+        if write[0] == OVERWRITE:
+            self._merged[key] = [(clock, write)]
+        elif write[0] == MODIFY:
+            self._merged.setdefault(key, []).append((clock, write))
+        elif write[0] == CREATE:
+            for earlier in self._merged.get(key, ()):
+                conflicts.outdate(*earlier)
 
     # ---- whole values
 
@@ -243,6 +258,6 @@ def wanted(key: bytes, wish: tuple[int, bool, int]) -> Write:
 def _outcome(merged: Sequence[Write] | None) -> str:
     if merged is None:
         return "the later value wins"
-    if any(write[0] == CANCELLED for write in merged):
+    if any(write[0] == CANCELLED and not write[4].startswith(REMINDER) for write in merged):
         return POPPED_TWICE
     return "merged" if merged else "dropped"

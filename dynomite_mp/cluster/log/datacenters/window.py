@@ -18,6 +18,8 @@ from dynomite_mp.proto.log.entries import (
     EXPECT,
     FROM_FAR,
     FROM_FAR_VALUE,
+    MODIFY,
+    OVERWRITE,
     PUBLISHED,
     REPLAY,
     RESTATE,
@@ -39,7 +41,9 @@ class Item(NamedTuple):
     clock: int
     write: Write
     label: str | None
-    """See Conflicts.label. None: it is no write of a client."""
+    """See Conflicts.label. None: it is concurrent with no entry, or it is no write of a client."""
+    is_write: bool = True
+    """False for a part of a whole value."""
 
     def is_unseen(self, origin: int, seen: Seen) -> bool:
         return self.origin != origin and self.number > seen.get(self.origin, 0)
@@ -93,6 +97,8 @@ class KeyWindow:
             elif item.label is not None and item.is_unseen(origin, found.seen or {}):
                 found.conflicts.note(item.clock, item.write, False)
                 found.latest[item.label] = max((item.clock, item.origin), found.latest.get(item.label, (0, 0)))
+            elif item.write[0] in (OVERWRITE, MODIFY) and item.is_write:
+                found.conflicts.outdate(item.clock, item.write)
         found.read, found.uses = len(self.items), found.uses + 1
         return found
 
@@ -139,11 +145,13 @@ class Window:
                     if source not in (FROM_FAR, FROM_FAR_VALUE):
                         self._note_own(entry, key, Item(own, number, entry.clock, write, self._label_of(write)))
                     elif source == FROM_FAR_VALUE and self._has_third and write[0] != REPLAY:
-                        window = self._add(entry.seq, key, Item(origin, far_number, clock, write, None))
+                        window = self._add(entry.seq, key, Item(origin, far_number, clock, write, None, False))
                         window.note_value(Value(origin, far_number, clock))
                         window.contains = unpack(reply or b"")
                     elif source == FROM_FAR and (self._has_third or write[0] == CANCELLED):
                         self._add(entry.seq, key, Item(origin, far_number, clock, write, self._label_of(write)))
+                    elif source == FROM_FAR and key in self.keys and write[0] in (OVERWRITE, MODIFY):
+                        self._add(entry.seq, key, Item(origin, far_number, clock, write, None))
         self._until = entry.seq
 
     def _label_of(self, write: Write) -> str | None:

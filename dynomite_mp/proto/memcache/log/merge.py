@@ -45,6 +45,9 @@ class ItemConflicts:
             self._is_added, self._is_deleted, self._changes = kind == CREATE, name == b"mc:delete", []
             self._replaced = self._replaced if self._is_added else max(self._replaced, timestamp)
 
+    def outdate(self, timestamp: int, write: Write) -> None:
+        """These rules repeat no write that is earlier than the one they merge, so there is nothing to forget."""
+
     def kind(self, write: Write) -> str:
         return "item"
 

@@ -9,7 +9,20 @@ from collections import Counter
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from dynomite_mp.proto.log.entries import CANCELLED, CREATE, EXPECT, MODIFY, OVERWRITE, RELOAD, REPLAY, RESTATE, Write
+from dynomite_mp.proto.log.entries import (
+    CANCELLED,
+    CREATE,
+    EXPECT,
+    MODIFY,
+    OVERWRITE,
+    RELOAD,
+    REMINDER,
+    REPLAY,
+    RESTATE,
+    Write,
+    pack,
+    unpack,
+)
 from dynomite_mp.proto.redis.log.per_write import split_name
 from dynomite_mp.proto.redis.log.writes import Words
 from dynomite_mp.proto.redis.replies import elements_of, text_of
@@ -17,6 +30,8 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.unit_commands import words_in
 
 NEVER: Final = -1
+UNASSIGNED: Final = NEVER, False
+REMOVALS: Final = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
 EXPIRY_MARGIN_MS: Final = 1000
 STREAM_ID: Final = re.compile(rb"\d+(-\d+)?")
 BOUNDS: Final = frozenset({b"maxlen", b"minid", b"limit", b"~", b"="})  # of XADD; a number follows
@@ -34,6 +49,7 @@ class Meaning(NamedTuple):
 
 
 OTHER: Final = Meaning("other", "none")
+HASH_ASSIGNS: Final = Meaning("hash", "assign", 2), Meaning("hash", "assign", 1)
 MEANINGS: Final = {
     **dict.fromkeys((b"incr", b"incrby", b"decr", b"decrby", b"incrbyfloat"), Meaning("counter", "commute")),
     b"pfadd": Meaning("hyperloglog", "commute"),
@@ -103,46 +119,86 @@ def popped(write: Write, found: Parsed) -> list[bytes]:
 
 
 class KeyConflicts:
-    """See proto.log.datastore.Conflicts. The writes of the leader's side are called concurrent."""
+    """See proto.log.datastore.Conflicts. The writes of the leader's side are called concurrent.
+
+    The result must not depend on the order of arrival. A string or a field has the value of its latest assignment. If
+    that is a deletion, the earliest later SET NX or HSETNX gives the value. All later increments are added to it.
+    """
 
     def __init__(self) -> None:
         self._last = self._overwritten = self._expiry_set = NEVER
         self._deadline = 0  # that the last overwrite or change of the expiry has set
+        self._is_set = False  # the last overwrite has left a value
         self._writes: list[Timed] = []  # since the last overwrite, by timestamp
         self._families: set[str] = set()
-        self._assigned: dict[bytes, tuple[int, bool]] = {}  # field: when, and whether HSETNX created it
-        self._added: dict[bytes, list[Timed]] = {}
+        self._assigned: dict[bytes, tuple[int, bool]] = {}  # field: when, and whether that has left a value
+        self._added: dict[bytes, list[Timed]] = {}  # field: its increments and HSETNX since then, by timestamp
         self._popped: Counter[bytes] = Counter()  # elements from before the partition that this side has popped
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
+        if write[0] == CANCELLED and write[4].startswith(REMINDER):
+            write = _remembered(write)
         kind = write[0]
         if kind == CANCELLED and is_merged:
             self._popped[write[4]] -= 1
-        if is_merged or kind in (EXPECT, REPLAY, CANCELLED, RESTATE):
+        if kind in (EXPECT, REPLAY, CANCELLED, RESTATE):
+            return
+        if is_merged:
+            self.outdate(timestamp, write)
             return
         self._last = max(self._last, timestamp)
         if kind == OVERWRITE:
             self._deadline = write[5] if timestamp >= self._overwritten else self._deadline
             self._overwritten = max(self._overwritten, timestamp)
-            self._writes, self._families, self._assigned, self._added = [], set(), {}, {}
+            self._forget_until(timestamp, write)
             return
-        insort(self._writes, (timestamp, write), key=itemgetter(0))
         found = parsed(write)
-        family, action = found.meaning[:2]
+        action = found.meaning.action
+        if timestamp >= self._overwritten or kind != CREATE:
+            self._keep(timestamp, write, found)
         if action == "expire":
             self._deadline = write[5] if timestamp >= self._expiry_set else self._deadline
             self._expiry_set = max(self._expiry_set, timestamp)
-        elif kind != CREATE or found.meaning is not OTHER:
-            self._families.add(family)
-        for field in found.fields if action in ("assign", "add") else ():
-            if action == "add":
-                self._added.setdefault(field, []).append((timestamp, write))
-            elif timestamp >= self._assigned.get(field, (NEVER,))[0]:
-                self._assigned[field] = timestamp, kind == CREATE
-        if action == "pop":
+        elif action == "pop":
             self._popped.update(popped(write, found))
         elif action == "push":
             self._popped.subtract(found.fields)
+
+    def _keep(self, timestamp: int, write: Write, found: Parsed) -> None:
+        insort(self._writes, (timestamp, write), key=itemgetter(0))
+        family, action = found.meaning[:2]
+        if action != "expire" and (write[0] != CREATE or found.meaning is not OTHER):
+            self._families.add(family)
+        for field in found.fields if action in ("assign", "add") else ():
+            if timestamp < self._assigned.get(field, UNASSIGNED)[0]:
+                continue
+            if action == "add" or write[0] == CREATE:
+                insort(self._added.setdefault(field, []), (timestamp, write), key=itemgetter(0))
+            else:
+                self._assigned[field] = timestamp, found.head[0].lower() not in REMOVALS
+                self._added[field] = _later(self._added.get(field, []), timestamp)
+
+    def outdate(self, timestamp: int, write: Write) -> None:
+        if write[0] == OVERWRITE and timestamp >= self._overwritten:
+            self._forget_until(timestamp, write)
+        elif write[0] == MODIFY and "hash" in self._families and (found := parsed(write)).meaning in HASH_ASSIGNS:
+            for field in found.fields:
+                self._outdate_field(field, timestamp, found)
+
+    def _outdate_field(self, field: bytes, timestamp: int, found: Parsed) -> None:
+        assigned = self._assigned.get(field, UNASSIGNED)[0]
+        if timestamp >= assigned:
+            self._assigned[field] = assigned, found.head[0].lower() not in REMOVALS
+            self._added[field] = _later(self._added.get(field, []), timestamp)
+
+    def _forget_until(self, timestamp: int, overwrite: Write) -> None:
+        """An overwrite that arrived late has had the later writes replayed on top of it, so those still count."""
+        self._is_set = words_in(overwrite[3])[0].lower() not in REMOVALS
+        if self._writes and self._writes[0][0] <= timestamp:
+            later = _later(self._writes, timestamp)
+            self._writes, self._families, self._assigned, self._added = [], set(), {}, {}
+            for when, write in later:
+                self._keep(when, write, parsed(write))
 
     def kind(self, write: Write) -> str:
         family, action = parsed(write).meaning[:2]
@@ -185,21 +241,42 @@ class KeyConflicts:
             return [_with_new_id(write)]
         if action == "pop":
             return self._removed(write, found)
+        if kind == CREATE:
+            return self._field_created(timestamp, write, found)
         if action in ("assign", "add"):
             return self._fields(timestamp, write, found)
         return [write]
 
     def _replaced(self, timestamp: int, write: Write) -> list[Write] | None:
         """An overwrite, and on top of it the concurrent writes that are later."""
-        later = [one for _, one in self._writes[bisect_right(self._writes, timestamp, key=itemgetter(0)) :]]
-        if any(len(one[2]) != 1 or not one[3] for one in later):
+        again = _replayed(_later(self._writes, timestamp))
+        if again is None:
             return None
-        return [write, *(again for one in later for again in _replayed(one))]
+        self._forget_until(timestamp, write)
+        return [write, *again]
 
     def _created(self, timestamp: int, write: Write) -> list[Write] | None:
-        if self._overwritten == NEVER and self._writes and self._writes[0][0] > timestamp:
-            return self._replaced(timestamp, (OVERWRITE, *write[1:]))
-        return [_conditional(write)]
+        """Of a SET NX. Its sender had no value, so every write that the key holds here is a concurrent one."""
+        kept = [_reminder(write), _conditional(write)] if self._last != NEVER else [_conditional(write)]
+        earlier = (one for when, one in self._writes if when <= timestamp)
+        if self._is_set or not self._writes or any(one[0] == CREATE or self._families - {"counter"} for one in earlier):
+            return kept
+        again = _replayed(self._writes)
+        _, database, keys, _, _, _ = write
+        removal = REPLAY, database, keys, request(b"UNLINK", split_name(keys[0])[1]), b"", 0
+        return None if again is None else [removal, *kept, *again]
+
+    def _field_created(self, timestamp: int, write: Write, found: Parsed) -> list[Write]:
+        """Of an HSETNX, by the same rule."""
+        (field,) = found.fields
+        (assigned, is_set), added = self._assigned.get(field, UNASSIGNED), self._added.get(field, [])
+        if assigned > timestamp:
+            return []
+        kept = [_reminder(write), _conditional(write)] if self._last != NEVER else [_conditional(write)]
+        if is_set or not added or any(one[0] == CREATE and when <= timestamp for when, one in added):
+            return kept
+        removal = REPLAY, write[1], write[2], request(b"HDEL", found.head[1], field), b"", 0
+        return [removal, *kept, *(_replayed(added) or ())]
 
     def _removed(self, write: Write, found: Parsed) -> list[Write]:
         _, database, keys, _, _, _ = write
@@ -215,18 +292,19 @@ class KeyConflicts:
         return writes
 
     def _fields(self, timestamp: int, write: Write, found: Parsed) -> list[Write]:
-        kind, database, keys, _, _, _ = write
         kept, again = list[bytes](), list[Write]()
         for field, group in zip(found.fields, found.groups, strict=True):
-            assigned, was_created = self._assigned.get(field, (NEVER, False))
-            if kind == CREATE and assigned <= timestamp and (assigned != NEVER or field not in self._added):
-                return [_conditional(write)]
-            if assigned > timestamp and not (was_created and (kind == CREATE or found.meaning.action == "add")):
+            if self._assigned.get(field, UNASSIGNED)[0] > timestamp:
                 continue
             kept += group
-            if found.meaning.action == "assign":
-                again += [(REPLAY, *one[1:]) for when, one in self._added.get(field, ()) if when > timestamp]
-        return [(MODIFY, database, keys, request(*found.head, *kept), b"", 0), *again] if kept else []
+            if found.meaning.action == "assign" and field in self._added:
+                self._outdate_field(field, timestamp, found)
+                again += _replayed(self._added[field]) or ()
+        if not kept:
+            return []
+        merged = MODIFY, write[1], write[2], request(*found.head, *kept), b"", 0
+        may_find_nothing = self._last != NEVER and found.head[0].lower() in (b"hdel", b"zrem")
+        return [_reminder(merged), merged, *again] if may_find_nothing else [merged, *again]
 
 
 def by_key(write: Write) -> list[Write]:
@@ -257,10 +335,34 @@ def _conditional(write: Write) -> Write:
     return CREATE, write[1], write[2], command, b"", write[5]
 
 
-def _replayed(write: Write) -> list[Write]:
-    found = parsed(write)
-    if found.meaning.action == "pop":
-        commands = [request(b"LREM", found.head[1], 1, element) for element in popped(write, found)]
-    else:
-        commands = [_conditional(write)[3] if write[0] == CREATE else write[3]]
-    return [(REPLAY, write[1], write[2], command, b"", write[5]) for command in commands]
+def _reminder(write: Write) -> Write:
+    """Keep a write in the log even if it changes nothing here. It may outdate a third datacenter's earlier write, or
+    take effect after a third datacenter's deletion."""
+    return CANCELLED, write[1], write[2], b"", REMINDER + pack((write[0], write[3], write[5])), 0
+
+
+def _remembered(reminder: Write) -> Write:
+    kind, command, deadline = unpack(reminder[4].removeprefix(REMINDER))
+    return kind, reminder[1], reminder[2], command, b"", deadline
+
+
+def _later(writes: list[Timed], timestamp: int) -> list[Timed]:
+    return writes[bisect_right(writes, timestamp, key=itemgetter(0)) :]
+
+
+def _replayed(writes: list[Timed]) -> list[Write] | None:
+    """Repeat the writes in their order, but each SET NX or HSETNX before the increments. None: one has no command."""
+    assigned: dict[bytes, int] = {}
+    placed: list[tuple[int, Write]] = []
+    for at, (_, write) in enumerate(writes):
+        if len(write[2]) != 1 or not write[3]:
+            return None
+        found, place, commands = parsed(write), at, [write[3]]
+        if write[0] == CREATE:
+            place, commands = assigned.get(found.fields[0], -1), [_conditional(write)[3]]
+        elif found.meaning.action == "assign":
+            assigned |= dict.fromkeys(found.fields, at)
+        elif found.meaning.action == "pop":
+            commands = [request(b"LREM", found.head[1], 1, element) for element in popped(write, found)]
+        placed += [(place, (REPLAY, write[1], write[2], command, b"", write[5])) for command in commands]
+    return [write for _, write in sorted(placed, key=itemgetter(0))]
