@@ -148,7 +148,7 @@ class LocalCluster:
             "dyn_seeds": seeds,
             "data_dir": str(self.directory / place.name / "data"),
             **DEFAULTS,
-            **self.config,
+            **as_in_file(self.config),
         }
 
     def _make_nodes(self, rows: Iterable[Mapping[str, Any]]) -> None:
@@ -351,7 +351,15 @@ def check_settings(config: Mapping[str, str]) -> None:
     taken = sorted(NODE_KEYS & config.keys())
     if taken:
         raise LocalClusterError(f"the cluster sets {', '.join(taken)} itself", "leave it out")
-    read_settings({"listen": "127.0.0.1:1", "dyn_listen": "127.0.0.1:2", **config})
+    read_settings({"listen": "127.0.0.1:1", "dyn_listen": "127.0.0.1:2", **as_in_file(config)})
+
+
+def as_in_file(config: Mapping[str, str]) -> dict[str, str | Sequence[str]]:
+    """`homes` is a list, whose entries are given here with commas between them."""
+    found: dict[str, str | Sequence[str]] = dict(config)
+    if "homes" in config:
+        found["homes"] = [entry.strip() for entry in config["homes"].split(",") if entry.strip()]
+    return found
 
 
 def read_settings(settings: Mapping[str, str | Sequence[str]]) -> configuration.Config:

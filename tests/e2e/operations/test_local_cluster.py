@@ -199,7 +199,7 @@ def test_the_life_of_a_cluster_on_the_command_line(tmp_path):
     assert not directory.exists()
 
 
-def test_up_puts_a_distance_between_datacenters(tmp_path):
+def test_up_puts_a_distance_between_datacenters_and_gives_database_1_a_home(tmp_path):
     directory = tmp_path / "c"
     refused = cluster_command(directory, "up", "--dc-delay", "far")
     assert refused.returncode and "80ms" in refused.stderr and not directory.exists()
@@ -213,6 +213,8 @@ def test_up_puts_a_distance_between_datacenters(tmp_path):
         with Resp(made.nodes[0].host, timeout_s=30) as near, Resp(made.nodes[1].host, timeout_s=30) as far:
             wait_for(lambda: near.call("SET", "k", 1) == b"OK", 30, "a first write")
             wait_for(lambda: far.call("GET", "k") == b"1", 30, "the key to be replicated")
+            assert (near.call("SELECT", 1), far.call("SELECT", 1)) == (b"OK", b"OK")
+            assert (near.call("SET", "lock", 1, "NX"), far.call("SET", "lock", 2, "NX")) == (b"OK", None)
     finally:
         cluster_command(directory, "down", "--purge")
 
