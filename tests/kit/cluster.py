@@ -131,7 +131,7 @@ class Cluster:
     def _wait_peers(self, node: Node, group: Sequence[Node], timeout_s: float) -> None:
         """Every io worker connects to the nodes of its datacenter, the replication process to all others."""
         near = setting(node, "local_peer_connections", 1) * setting(node, "io_workers", 1)
-        far = setting(node, "remote_peer_connections", 1)
+        far = 1 if node.has_log else setting(node, "remote_peer_connections", 1)  # the log's own are not counted
         here = node.conf["datacenter"]
         wanted = sum(near if other.conf["datacenter"] == here else far for other in group if other is not node)
         wait_for(lambda: figures(node)["peer_connections"] >= wanted, timeout_s, f"{wanted} peers of {node}")

@@ -139,7 +139,7 @@ def run(cluster: Cluster, name: str, jobs: int, folder: Path, with_kills: bool) 
                 stdout=log, stderr=log, preexec_fn=die_with_parent, start_new_session=True,
             )  # fmt: skip
             stack.enter_context(process)
-            stack.callback(_end_group, process.pid)
+            stack.callback(end_group, process.pid)
             return process
 
         def undone() -> int:
@@ -184,7 +184,7 @@ def held_by_dramatiq(node: Node) -> set[str]:
     return {str(json.loads(message)["args"][0]) for message in messages if message}
 
 
-def _end_group(pid: int) -> None:
+def end_group(pid: int) -> None:
     with contextlib.suppress(ProcessLookupError):
         os.killpg(pid, signal.SIGKILL)
 

@@ -11,18 +11,19 @@ import pytest
 
 from tests.kit.cluster import running_cluster
 from tests.kit.faults import signal_all
-from tests.kit.nodes import wait_for
+from tests.kit.nodes import PEER_PORT, wait_for
 
 from .stage import PATIENT, at_level, is_error
 
 LAYOUT = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
-DELAY_MS = 200
+CONNECTIONS = 12
+SETTINGS = {"debug_dc_delay_ms": 200, "homes": ["dc1 database 1"], "remote_peer_connections": CONNECTIONS}
 LIBRARY = "#!lua name=library\nredis.register_function('one', function() return 1 end)"
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with running_cluster(LAYOUT, replication="log", debug_dc_delay_ms=DELAY_MS, **PATIENT) as running:
+    with running_cluster(LAYOUT, replication="log", **SETTINGS, **PATIENT) as running:
         yield running
         assert not [node.tail(40) for node in running.nodes if "Traceback" in node.log()]
 
@@ -66,3 +67,57 @@ def test_only_a_global_level_counts_the_subscribers_of_other_datacenters(cluster
         wait_for(lambda: client.call("PUBSUB", "NUMSUB", level) == [level.encode(), count], 10, "the count")
         assert client.call("PUBLISH", level, "message") == count
         assert subscriber.reply() == [b"message", level.encode(), b"message"]
+
+
+def in_both(clients, *words):
+    """Send the command in both datacenters before either has replied."""
+    for client in clients:
+        client.send(*words)
+    return [client.reply() for client in clients]
+
+
+def test_stream_entries_of_both_datacenters_are_all_kept_with_their_ids(cluster, clients):
+    for client in clients:
+        for number in range(5):
+            client.send("XADD", "events", "*", "number", number)
+    ids = [client.reply() for client in clients for _ in range(5)]
+    wait_for(lambda: in_both(clients, "XLEN", "events") == [10, 10], 10, "all entries")
+    for entries in in_both(clients, "XRANGE", "events", "-", "+"):
+        assert sorted(entry[0] for entry in entries) == sorted(ids)
+
+
+def test_a_lock_for_every_datacenter_has_one_winner(cluster):
+    one, other = (at_level(node, "DC_EACH_SAFE_QUORUM") for node in cluster.nodes)
+    with one, other:
+        for number in range(3):
+            assert sorted(in_both((one, other), "SET", f"lock:{number}", "me", "NX"), key=bool) == [None, b"OK"]
+
+
+def test_a_queue_with_a_home_gives_each_job_to_one_worker(clients):
+    assert in_both(clients, "SELECT", 1) == [b"OK", b"OK"]
+    clients[0].call("RPUSH", "jobs", *range(6))
+    wait_for(lambda: clients[1].call("LLEN", "jobs") == 6, 10, "the jobs")
+    taken = [job for _ in range(3) for _, job in in_both(clients, "BLPOP", "jobs", 10)]
+    assert sorted(map(int, taken)) == list(range(6))
+
+
+def test_concurrent_creations_and_scores_are_merged_by_the_rules(cluster, clients):
+    for client, start in zip(clients, (100, 200), strict=True):
+        client.call("MULTI")
+        for words in (("SET", "n", start, "NX"), ("INCR", "n"), ("HSETNX", "h", "f", start), ("HINCRBY", "h", "f", 1)):
+            client.call(*words)
+        client.call("ZINCRBY", "z", 1.5, "m")
+        client.call("EXEC")
+    for words, expected in ((("GET", "n"), b"102"), (("HGET", "h", "f"), b"102"), (("ZSCORE", "z", "m"), b"3")):
+        wait_for(lambda words=words, expected=expected: in_both(clients, *words) == [expected] * 2, 10, str(words))
+    cluster.wait_equal()
+
+
+def test_nodes_open_several_connections_to_another_datacenter(cluster):
+    near, far = cluster.nodes
+
+    def count():
+        opened = (one for process in near.processes() for one in process.net_connections("tcp"))
+        return len({one.laddr for one in opened if one.raddr == (far.host, PEER_PORT)})
+
+    wait_for(lambda: count() >= CONNECTIONS, 10, "the connections")

@@ -11,6 +11,7 @@ from dynomite_mp.cluster.log.ports import Limits
 from tests.kit.operations import Outcome
 
 from .runs import FAULTS, SETTLE_S, described, partition, send, started
+from .world import Link
 
 KEYS = 3  # of each kind
 
@@ -24,11 +25,17 @@ def _two_datacenters(world, machine):
     return partition(world, datacenter_of(world, machine), datacenter_of(world, other))
 
 
+def _stall(world, machine):
+    world.stall(datacenter_of(world, machine), world.machines.keys() - datacenter_of(world, machine), 0.5)
+    return lambda: None
+
+
 FAR_FAULTS = {
     **FAULTS,
     "none": lambda world, machine: lambda: None,
     "datacenter": lambda world, machine: partition(world, datacenter_of(world, machine)),
     "two_datacenters": _two_datacenters,
+    "stall": _stall,
 }
 WRITES = {
     "counter": lambda rng, key, unique: ("INCR", key),
@@ -55,11 +62,31 @@ class FarPlan:
     )  # fmt: skip
     rounds: int = 3
     delay_ms: int = 80
+    link: Link = field(default_factory=Link)
     think_ms: float = 60
     kinds: tuple[str, ...] = tuple(WRITES)
     limits: Limits = field(default_factory=Limits)
     may_lose: bool = False
     """The faults lose data, so only equality is checked."""
+
+
+def datacenters(count=2, racks=1, limits=None, seed=0, **others):
+    """Return a settled world, and one machine of each of its datacenters."""
+    world = started(seed, racks, 1, limits, far=[(racks, 1)] * (count - 1), **others)
+    settle_all(world)
+    machines = world.machines.values()
+    return world, *(next(one for one in machines if one.datacenter == name) for name in world.shards_by_datacenter)
+
+
+def call(machine, *words, level="DC_QUORUM"):
+    """Like runs.ask, but the world stops within a millisecond of the reply, long before another datacenter knows."""
+    replies = []
+    send(machine, tuple(str(word).encode() for word in words), level, lambda _, reply: replies.append(reply))
+    for _ in range(10_000):
+        machine.world.run(0.001)
+        if replies:
+            return replies[0]
+    raise AssertionError(f"no reply to {words}")
 
 
 def far_differences(world):
@@ -95,6 +122,7 @@ class FarRun:
     def __init__(self, plan, seed):
         self.plan = plan
         self.world = started(seed, *plan.sizes[0], plan.limits, far=plan.sizes[1:], delay_ms=plan.delay_ms)
+        self.world.link = plan.link
         self.events, self.problems, self.history = [], [], []
         self._is_over = False
         self._asking = self._asked = 0

@@ -8,7 +8,7 @@ import copy
 import heapq
 import itertools
 from collections import Counter, deque
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from random import Random
 
 from dynomite_mp.cluster.log.node import LogNode
@@ -26,6 +26,7 @@ from dynomite_mp.proto.redis.units import words_of
 from .store import Connection, Store
 
 UNIX_START_US = 1_800_000_000_000_000
+PACKET_BYTES, RETRANSMIT_US = 1400, 200_000
 BUSY_TICK_US, IDLE_TICK_US = 10_000, 100_000
 
 
@@ -74,8 +75,22 @@ class MemoryDisk:
             self.synced[name] = content
 
 
+@dataclass
+class Link:
+    """What the network between two datacenters adds to their delay. A test may change it while the world runs."""
+
+    jitter_ms: float = 0
+    loss: float = 0
+    """Of each packet. TCP sends a lost one again, so its connection stalls for a round trip and a timeout."""
+    bytes_per_s: float = 0
+    """In each direction; 0: no limit."""
+
+
 class World:
-    """`far` has the racks and the nodes per rack of each further datacenter. `shards` are those of all of them."""
+    """`far` has the racks and the nodes per rack of each further datacenter. `shards` are those of all of them.
+
+    `delay_ms` is the delay between datacenters in each direction, so a round trip takes twice as long.
+    """
 
     def __init__(self, seed, racks, nodes_per_rack=1, limits=None, far=(), delay_ms=80):
         self.rng = Random(seed)
@@ -99,6 +114,9 @@ class World:
         self._maps = {dc: ShardMap(shards) for dc, shards in self.shards_by_datacenter.items()}
         self.machines = {member_of(node): Machine(self, member_of(node)) for node in nodes}
         self._arrivals = {}
+        self.link = Link()
+        self.far_bytes = 0  # that were sent between datacenters
+        self._free_us = {}  # by pair of datacenters: when the link has sent all that it was given
 
     def at(self, delay_us, call, *arguments):
         heapq.heappush(self._events, (self.now_us + int(delay_us), next(self._order), call, arguments))
@@ -128,10 +146,29 @@ class World:
     def latency_us(self):
         return self.rng.choice((50, 100, 100, 200, 200, 400, 3000))
 
-    def carry(self, sender, target, call, *arguments):
+    def far_delay_us(self, way, size_bytes):
+        """Send so many bytes from the first datacenter of `way` to the second, and return how long they take."""
+        link, delay_us = self.link, self.delay_us
+        self.far_bytes += size_bytes
+        if link.bytes_per_s:
+            self._free_us[way] = max(self._free_us.get(way, 0), self.now_us) + size_bytes * 1e6 / link.bytes_per_s
+            delay_us += self._free_us[way] - self.now_us
+        if link.jitter_ms:
+            delay_us += self.rng.random() * link.jitter_ms * 1000
+        if link.loss and self.rng.random() > (1 - link.loss) ** (1 + size_bytes // PACKET_BYTES):
+            delay_us += 2 * self.delay_us + RETRANSMIT_US
+        return int(delay_us)
+
+    def stall(self, senders, targets, seconds):
+        """Hold back what the senders send to the targets during that time. Nothing is lost."""
+        for pair in itertools.product(senders, targets):
+            self._arrivals[pair] = max(self._arrivals.get(pair, 0), self.now_us + int(seconds * 1e6))
+
+    def carry(self, sender, target, call, *arguments, size_bytes=0):
         """In order between two nodes, as on a connection."""
         if (sender, target) not in self.cut:
-            delay_us = self.latency_us() + self.delay_us * (datacenter_of(sender) != datacenter_of(target))
+            way = datacenter_of(sender), datacenter_of(target)
+            delay_us = self.latency_us() + (self.far_delay_us(way, size_bytes) if way[0] != way[1] else 0)
             arrival_us = max(self._arrivals.get((sender, target), 0), self.now_us + delay_us)
             self._arrivals[sender, target] = arrival_us
             self.at(arrival_us - self.now_us, call, *arguments)
@@ -388,7 +425,8 @@ class Machine:
     def send(self, member, frame):
         target = self.world.machines[member]
         if self.node.peers.all[member].is_linked:
-            self.world.carry(self.member, member, target.happen, target._life, lambda: target.node.on_frame(frame))
+            event = target.happen, target._life, lambda: target.node.on_frame(frame)
+            self.world.carry(self.member, member, *event, size_bytes=len(frame))
 
     def reply(self, asker, reply):
         if asker in self.askers:

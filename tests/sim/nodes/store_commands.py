@@ -1,11 +1,12 @@
 """The commands of a simulated datastore: what Redis does with one key, as far as nodes and the load ask for it.
 
-Values are bytes, lists, dicts (hashes) and frozensets; a value's DUMP is its repr. What it is not: it knows no
+Values are bytes, lists, dicts (hashes), frozensets and Scores; a value's DUMP is its repr. It knows no
 connection and no time but the one it is given. A command that is not here is an error that the run complains about.
 """
 
 import ast
-from collections.abc import Callable, Sequence
+from collections import UserDict
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import msgpack
@@ -27,6 +28,10 @@ COMMANDS: dict[bytes, Callable[..., bytes]] = {}
 
 class Unsupported(Exception):
     """Nobody has taught the simulated datastore this."""
+
+
+class Scores(UserDict[bytes, int]):
+    """A sorted set whose scores are whole numbers."""
 
 
 class Keys:
@@ -235,6 +240,20 @@ def _hset(keys: Keys, key: bytes, *pairs: bytes) -> bytes:
     return number(added)
 
 
+@command("HSETNX")
+def _hsetnx(keys: Keys, key: bytes, field: bytes, value: bytes) -> bytes:
+    return number(0) if field in (keys.get(key, dict) or {}) else _hset(keys, key, field, value)
+
+
+@command("HINCRBY")
+def _hincrby(keys: Keys, key: bytes, field: bytes, step: bytes) -> bytes:
+    text = (keys.get(key, dict) or {}).get(field, b"0")
+    if not text.lstrip(b"-").isdigit():
+        return b"-ERR hash value is not an integer\r\n"
+    _hset(keys, key, field, b"%d" % (int(text) + int(step)))
+    return number(int(text) + int(step))
+
+
 @command("HGET")
 def _hget(keys: Keys, key: bytes, field: bytes) -> bytes:
     value = (keys.get(key, dict) or {}).get(field)
@@ -278,6 +297,28 @@ def _scard(keys: Keys, key: bytes) -> bytes:
     return number(len(keys.get(key, frozenset) or ()))
 
 
+@command("ZADD")
+def _zadd(keys: Keys, key: bytes, *pairs: bytes) -> bytes:
+    value = keys.get(key, Scores) or Scores()
+    new = dict(zip(pairs[1::2], map(int, pairs[::2]), strict=True))
+    keys.set(key, value | new)
+    return number(len(new.keys() - value.keys()))
+
+
+@command("ZINCRBY")
+def _zincrby(keys: Keys, key: bytes, step: bytes, member: bytes) -> bytes:
+    score = b"%d" % ((keys.get(key, Scores) or Scores()).get(member, 0) + int(step))
+    _zadd(keys, key, score, member)
+    return bulk(score)
+
+
+@command("ZREM")
+def _zrem(keys: Keys, key: bytes, *members: bytes) -> bytes:
+    value = keys.get(key, Scores) or Scores()
+    keys.set(key, Scores({member: score for member, score in value.items() if member not in members}))
+    return number(len(value.keys() & set(members)))
+
+
 # ---- time to live
 
 
@@ -314,7 +355,7 @@ def _persist(keys: Keys, key: bytes) -> bytes:
 # ---- whole values
 
 
-TYPES = {bytes: b"string", list: b"list", dict: b"hash", frozenset: b"set", type(None): b"none"}
+TYPES = {bytes: b"string", list: b"list", dict: b"hash", frozenset: b"set", Scores: b"zset", type(None): b"none"}
 
 
 @command("TYPE")
@@ -327,7 +368,8 @@ def _dump(keys: Keys, key: bytes) -> bytes:
     value = keys.get(key)
     if value is None:
         return NIL[keys.protocol]
-    plain = value if isinstance(value, bytes | list) else sorted(value.items() if isinstance(value, dict) else value)
+    elements = value.items() if isinstance(value, Mapping) else value
+    plain = value if isinstance(value, bytes | list) else sorted(elements)
     return bulk(repr((TYPES[type(value)], plain)).encode())
 
 
