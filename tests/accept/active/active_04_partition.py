@@ -1,6 +1,7 @@
 """Partitions two datacenters while both write the same keys of every type, and measures how soon they are equal again.
 
 Anti-entropy repair is off. Increments and pushes are also counted, so equal replicas that have lost writes fail.
+Streams have their home in dc1, so dc2 refuses XADD during the partition.
 """
 
 import argparse
@@ -105,7 +106,10 @@ def main(argv: Sequence[str]) -> int:
                     load.note(words, reply)
         strike.mend()
         seconds, problems = seconds_until_equal(cluster)
-        print(f"{load.acknowledged} writes were acknowledged in {options.partition_seconds:.0f} s; {dict(load.errors)}")
+        rate = (load.acknowledged + load.errors.total()) / options.partition_seconds / 2
+        findings.check(rate > 0.98 * options.partition_rate, f"{rate:.0f} writes a second were sent to each side")
+        is_expected = all(error.startswith("XADD") and "home" in error for error in load.errors)
+        findings.check(is_expected, f"{load.acknowledged} writes were acknowledged; errors: {dict(load.errors)}")
         findings.check(not problems, f"{len(problems)} keys differ {problems[:3] or ''}")
         findings.check(seconds <= LIMIT_S, f"the comparison ended {seconds:.1f} s after the partition")
         counts, elements = load.losses(cluster)

@@ -96,18 +96,21 @@ def check_steady(findings: Findings, kind: str, seconds: float, settings: dict[s
 
 
 def check_full_sync(findings: Findings, keys: int, loss: float, settings: dict[str, str]) -> None:
-    """dc2 stops, loses its files and its keys, and starts again. The time includes its start."""
+    """dc2 stops, loses its files and its keys, and starts again. The rate counts from the first key that arrives."""
     with linked(loss, settings) as (cluster, _):
         near, far = cluster.nodes
         far.stop()
         with near.connect(60) as client:
             assert set(many(client, list(itertools.islice(writes("text"), keys)))) == {b"OK"}
         far.conf["data_dir"] = str(far.directory / "new")
+        started_s = time.monotonic()
+        far.start(wait=False)
+        wait_for(lambda: size_of(far) > 0, 30, "the first keys")
         began_s = time.monotonic()
-        far.start()
         wait_for(lambda: size_of(far) >= keys and is_normal(far), 30 + keys / 3000, "the full sync", poll_s=0.1)
         rate = keys / (time.monotonic() - began_s)
         line = f"{loss * 100:.0f} % loss: a new datacenter got {keys} keys at {rate:.0f} a second"
+        line += f", the first {began_s - started_s:.1f} s after its start"
         if loss:  # Reno limits each connection to about 90 kB/s
             print("    ", line)
         else:
