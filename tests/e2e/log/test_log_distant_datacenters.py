@@ -121,3 +121,21 @@ def test_nodes_open_several_connections_to_another_datacenter(cluster):
         return len({one.laddr for one in opened if one.raddr == (far.host, PEER_PORT)})
 
     wait_for(lambda: count() >= CONNECTIONS, 10, "the connections")
+
+
+def test_fractions_that_are_added_in_different_orders_are_rounded_alike(clients):
+    def add(client, step):
+        client.call("ZINCRBY", "score", step, "m")
+        client.call("INCRBYFLOAT", "amount", step)
+        client.call("HINCRBYFLOAT", "amounts", "f", step)
+
+    def has_equal_sums(expected):
+        reads = (("ZSCORE", "score", "m"), ("GET", "amount"), ("HGET", "amounts", "f"))
+        pairs = [in_both(clients, *words) for words in reads]
+        return all(one == other and float(one or 0) == pytest.approx(expected) for one, other in pairs)
+
+    add(clients[0], "0.3")
+    wait_for(lambda: has_equal_sums(0.3), 10, "the first values")
+    add(clients[0], "0.1")
+    add(clients[1], "0.2")
+    wait_for(lambda: has_equal_sums(0.6), 10, "equal sums")

@@ -32,6 +32,7 @@ from dynomite_mp.proto.redis.unit_commands import words_in
 NEVER: Final = -1
 UNASSIGNED: Final = NEVER, False
 REMOVALS: Final = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
+FLOAT_STEP_AT: Final = {b"incrbyfloat": 0, b"hincrbyfloat": 1, b"zincrby": 0}  # in the group of arguments
 EXPIRY_MARGIN_MS: Final = 1000
 STREAM_ID: Final = re.compile(rb"\d+(-\d+)?")
 BOUNDS: Final = frozenset({b"maxlen", b"minid", b"limit", b"~", b"="})  # of XADD; a number follows
@@ -210,7 +211,7 @@ class KeyConflicts:
         found = parsed(write)
         family, action = found.meaning[:2]
         is_plain = write[0] == MODIFY and len(found.head) == 2 and action in ("commute", "assign", "add")
-        return f"{family} {action}" if is_plain else ""
+        return f"{family} {action}" if is_plain and not _adds_fraction(found) else ""
 
     def merge_value(self, timestamp: int) -> bool:
         return timestamp > self._last
@@ -333,6 +334,12 @@ def _conditional(write: Write) -> Write:
     name, *arguments = words_in(write[3])
     command = request(b"HSETNX", *arguments) if name.lower() == b"hset" else request(name, *arguments, b"NX")
     return CREATE, write[1], write[2], command, b"", write[5]
+
+
+def _adds_fraction(found: Parsed) -> bool:
+    """Sums of fractions are rounded, so their order matters."""
+    at = FLOAT_STEP_AT.get(found.head[0].lower())
+    return at is not None and not found.groups[0][at].lstrip(b"-").isdigit()
 
 
 def _reminder(write: Write) -> Write:
