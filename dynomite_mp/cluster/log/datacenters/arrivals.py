@@ -130,7 +130,7 @@ class Arrivals:
         if window is None:
             conflicts = new()
         else:
-            label = "" if kind == EXPECT else new().label(write)
+            label = "" if kind == EXPECT else self.window.label(write)
             concurrent = window.concurrent(entry.origin, entry.seen, label, new)
             conflicts, is_concurrent = concurrent.conflicts, bool(concurrent.latest)
             rivals = (one for other, one in concurrent.latest.items() if other != label or not label)

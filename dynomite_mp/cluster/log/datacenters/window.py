@@ -91,7 +91,8 @@ class KeyWindow:
         found = self.by_origin.get(origin)
         if found is None or (found.seen != wanted and (found.uses + 1) * WRITES_READ_PER_USE > len(self.items)):
             found = self.by_origin[origin] = Concurrent(wanted, new())
-        for item in reversed(list(islice(reversed(self.items), len(self.items) - found.read))):
+        unread = len(self.items) - found.read
+        for item in reversed(list(islice(reversed(self.items), unread))) if unread else ():
             if item.write[0] == CANCELLED and item.label is None:
                 found.conflicts.note(item.clock, item.write, item.origin == origin)
             elif item.label is not None and item.is_unseen(origin, found.seen or {}):
@@ -116,7 +117,7 @@ class Window:
     def __init__(self, copy: LocalCopy, has_third: bool) -> None:
         self._copy = copy
         self._has_third = has_third
-        self._label = copy.datastore.conflicts().label
+        self.label = copy.datastore.conflicts().label
         self.keys: dict[bytes, KeyWindow] = {}
         self._order: deque[tuple[int, int, int, bytes]] = deque()  # sequence number, origin, number and key of each
         self._since = self._until = copy.log.last  # the entries behind `_since` up to `_until` have been read
@@ -157,7 +158,7 @@ class Window:
     def _label_of(self, write: Write) -> str | None:
         if write[0] == CANCELLED and not write[4]:  # see Arrivals.merge
             return ""
-        return None if write[0] in (EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED) else self._label(write)
+        return None if write[0] in (EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED) else self.label(write)
 
     def _note_own(self, entry: Entry, key: bytes, item: Item) -> None:
         kind = item.write[0]

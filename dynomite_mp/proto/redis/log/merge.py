@@ -6,6 +6,7 @@ RULES states them, and the manual's table is generated from it. MEANINGS says wh
 import re
 from bisect import bisect_right, insort
 from collections import Counter
+from functools import lru_cache
 from operator import itemgetter
 from typing import Final, NamedTuple
 
@@ -33,6 +34,7 @@ NEVER: Final = -1
 UNASSIGNED: Final = NEVER, False
 REMOVALS: Final = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
 FLOAT_STEP_AT: Final = {b"incrbyfloat": 0, b"hincrbyfloat": 1, b"zincrby": 0}  # in the group of arguments
+CACHED_BYTES: Final = 4096
 EXPIRY_MARGIN_MS: Final = 1000
 STREAM_ID: Final = re.compile(rb"\d+(-\d+)?")
 BOUNDS: Final = frozenset({b"maxlen", b"minid", b"limit", b"~", b"="})  # of XADD; a number follows
@@ -102,9 +104,16 @@ class Parsed(NamedTuple):
 
 
 def parsed(write: Write) -> Parsed:
-    words = words_in(write[3]) if write[3] and len(write[2]) == 1 else [b""]
-    meaning, first = MEANINGS.get(words[0].lower(), OTHER), 2
-    while words[0].lower() == b"zadd" and words[first].lower() in ZADD_OPTIONS:
+    command = write[3] if len(write[2]) == 1 else b""
+    return _parsed(command) if len(command) < CACHED_BYTES else _parsed.__wrapped__(command)
+
+
+@lru_cache(256)  # a merge looks at each write several times in a row
+def _parsed(command: bytes) -> Parsed:
+    words = words_in(command) if command else [b""]
+    name = words[0].lower()
+    meaning, first = MEANINGS.get(name, OTHER), 2
+    while name == b"zadd" and words[first].lower() in ZADD_OPTIONS:
         meaning = meaning._replace(action="add") if words[first].lower() == b"incr" else meaning
         first += 1
     step = meaning.step or 1
