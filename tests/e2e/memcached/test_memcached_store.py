@@ -212,3 +212,11 @@ def test_the_writes_of_two_sides_are_merged(connect, before, turns, merged):
         for made in work.writes:
             conflicts.note(when, made, True)
     assert leader.client.get([b"k"]).get(b"k") == merged
+
+
+def test_records_of_any_length_take_few_pages_from_the_items(connect):
+    replica = connect()
+    for length in (int(1.2**power) for power in range(20, 68)):
+        replica.run(replica.store.save(b"r " * (length // 2)))
+    assert replica.client.call(b"stats slabs").count(b":total_pages") == 4
+    assert connect(server=replica.server).record == b"r " * (length // 2)

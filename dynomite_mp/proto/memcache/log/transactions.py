@@ -25,6 +25,8 @@ from dynomite_mp.proto.memcache.items import item_in, line_of
 
 ITEMS_PER_SHARD: Final = 2
 NO_OP: Final = b"mn\r\n"
+RECORD_SIZES: Final = (1 << 10, 16 << 10, 256 << 10)
+"""memcached gives each size class that it meets a page of 1 MiB, so a record of any length would waste dozens."""
 FIRST_COUNT: Final = 10**15  # the counter keeps its length, so memcached never has to allocate for it
 
 
@@ -54,7 +56,7 @@ class Transactions:
             raise trouble(reply if counter.startswith((b"VA ", b"NF")) else counter, "use memcached 1.6.10 or later")
         count, item = _count_in(counter), item_in(reply, 0)
         self._count = FIRST_COUNT if count is None else count
-        self._record = None if count is None or item is None else item.value
+        self._record = None if count is None or item is None else item.value[: item.flags]
         return InterruptedRecord(self._record) if self._record and self._count % 2 else self._record
 
     def read(self, commands: Sequence[bytes]) -> Job[list[bytes]]:
@@ -68,7 +70,7 @@ class Transactions:
         """
         self._record = record or self._record
         begin = 1 + self._count % 2
-        head = [self._add[begin], _put(self._record_key, record)] if record else [self._add[begin]]
+        head = [self._add[begin], self._put_record(record)] if record else [self._add[begin]]
         replies = yield Exchange(b"".join((*head, *commands, self._add[is_last])), len(head) + len(commands) + 1)
         first, last = _count_in(replies[0]), _count_in(replies[-1])
         expected, self._count = self._count + begin, self._count + begin + is_last
@@ -85,17 +87,22 @@ class Transactions:
         if replies[0].startswith(b"EN"):
             yield from self._store_position()
 
+    def _put_record(self, record: bytes) -> bytes:
+        """Return the command that stores the padded record. The item's flags are the record's length."""
+        size_bytes = next((size for size in RECORD_SIZES if size >= len(record)), len(record))
+        return _put(self._record_key, record.ljust(size_bytes), len(record))
+
     def _store_position(self) -> Job[None]:
         """Store both items again. A record that memcached refuses costs only a full sync after the next restart."""
         if self._record is None:
             return
-        (reply,) = yield Exchange(_put(self._record_key, self._record), 1)
+        (reply,) = yield Exchange(self._put_record(self._record), 1)
         removal = b"" if reply.startswith(b"HD") else line_of(b"md", self._record_key)
         yield Exchange(removal + _put(self._counter_key, b"%d" % self._count), 2 if removal else 1)
 
 
-def _put(key: bytes, value: bytes) -> bytes:
-    return b"%b%b\r\n" % (line_of(b"ms", key, b"%d" % len(value)), value)
+def _put(key: bytes, value: bytes, flags: int = 0) -> bytes:
+    return b"%b%b\r\n" % (line_of(b"ms", key, b"%d F%d" % (len(value), flags)), value)
 
 
 def _count_in(reply: bytes) -> int | None:
