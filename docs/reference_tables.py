@@ -14,11 +14,11 @@ import click
 from dynomite_mp import cli
 from dynomite_mp.config.settings_text import describe_markdown
 from dynomite_mp.errors import RETIRED_ERRORS, WIRE_ERRORS, Fate, WireError
-from dynomite_mp.figures.metrics import MetricsInput, SlabCollector
-from dynomite_mp.figures.node import NodeFigures, NodeIdentity
 from dynomite_mp.ipc.counter_table import histogram_names
 from dynomite_mp.ipc.layout import HISTOGRAM_BUCKETS
 from dynomite_mp.ipc.slab import HistogramValues
+from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics
+from dynomite_mp.metrics.prometheus import MetricsInput, SlabCollector
 from dynomite_mp.proto.redis.commands import COMMANDS, MOST_COMMANDS, WITH_SLOTS, Command, key_spec
 from dynomite_mp.proto.redis.log.merge import MEANINGS, RULES
 from dynomite_mp.workers.admin.routes import ROUTES
@@ -38,7 +38,7 @@ def sentence(text: str) -> str:
 
 def metrics() -> str:
     """List the metrics that the real collector yields for a node that has counted every command once."""
-    node = NodeFigures(NodeIdentity(), commands=(1,) * (MOST_COMMANDS + 1))
+    node = NodeMetrics(NodeIdentity(), commands=(1,) * (MOST_COMMANDS + 1))
     histograms = dict.fromkeys(histogram_names(), HistogramValues((0,) * HISTOGRAM_BUCKETS, 0, 0))
     families = SlabCollector(lambda: MetricsInput(node, histograms, {}, {}, 0)).collect()
     entries = {}
@@ -94,7 +94,7 @@ def served_by(row: Command) -> str:
     if row.routing in BY_ROUTING:
         return BY_ROUTING[row.routing]
     where = BY_CLASS.get(row.conflict, "Write: the key's leader")
-    if row.conflict == "overwrite" and row.lead_if:
+    if row.conflict == "overwrite" and row.leader_if:
         where += ", or the key's leader if the write depends on the old value"
     if row.split != "none":
         return f"{where}. Split if the keys have several owners"

@@ -4,7 +4,7 @@
     L6  local_cluster
     L5  supervisor
     L4  workers         io, replication, gossip, admin: none imports another; all use links and base
-    L3  figures  client  disk  backup
+    L3  metrics  client  disk  backup
     L2  cluster  store  node
     L1  proto  ipc  config
     L0  errors, enums, log
@@ -34,7 +34,7 @@ LAYERS = {
     "errors": 0, "enums": 0, "log": 0, "joined_parts": 0,
     "proto": 1, "ipc": 1, "config": 1,
     "cluster": 2, "store": 2, "node": 2,
-    "figures": 3, "client": 3, "disk": 3, "backup": 3,
+    "metrics": 3, "client": 3, "disk": 3, "backup": 3,
     "workers": 4,
     "supervisor": 5,
     "local_cluster": 6,

@@ -13,10 +13,10 @@ from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
 
 if TYPE_CHECKING:
-    from dynomite_mp.figures.status import NodeStatus
     from dynomite_mp.local_cluster.cluster import LocalCluster
     from dynomite_mp.local_cluster.layout import Layout
     from dynomite_mp.local_cluster.node import LocalNode
+    from dynomite_mp.metrics.status import NodeStatus
 
 DIRECTORY = click.Path(file_okay=False, path_type=Path)
 UP_COLUMNS = ("node", "clients", "http", "pid")
@@ -217,7 +217,7 @@ def show_json(
 ) -> None:
     import json
 
-    from dynomite_mp.figures.status import as_document
+    from dynomite_mp.metrics.status import as_document
 
     nodes = [
         {

@@ -22,7 +22,7 @@ from dynomite_mp.errors import DynomiteError
 from dynomite_mp.node.lock import LOCK_NAME, holder
 
 if TYPE_CHECKING:
-    from dynomite_mp.figures.status import NodeStatus
+    from dynomite_mp.metrics.status import NodeStatus
     from dynomite_mp.supervisor.boot import StartOptions
 
 STOP_EXTRA_S = 70.0  # beyond drain_timeout_ms: the other workers, then the datastore
@@ -161,8 +161,8 @@ def status(conf: str | None, as_json: bool, watch: bool, interval: float | None,
 
 
 def look(conf: str | None, interval_s: float) -> "list[NodeStatus]":
-    from dynomite_mp.figures import status as reading
     from dynomite_mp.ipc.slab import SlabError
+    from dynomite_mp.metrics import status as reading
 
     names: Iterable[str] = reading.find_all()
     if conf is not None:
@@ -186,7 +186,7 @@ def exit_code_of(nodes: "list[NodeStatus]") -> ExitCode:
 def show_json(nodes: "list[NodeStatus]", *, single: bool) -> None:
     import json
 
-    from dynomite_mp.figures.status import as_document
+    from dynomite_mp.metrics.status import as_document
 
     documents = [as_document(node) for node in nodes]
     click.echo(json.dumps(documents[0] if single and documents else {"nodes": documents}, indent=2, default=str))
@@ -323,8 +323,8 @@ def lock_of(conf: str | None, pid_file: str | None) -> tuple[Path, float]:
 
     Without --conf it is the node that was started without --conf, else the only node there is.
     """
-    from dynomite_mp.figures import status as reading
     from dynomite_mp.ipc.slab import Slab
+    from dynomite_mp.metrics import status as reading
     from dynomite_mp.node.paths import NodePaths
 
     config = load(conf)

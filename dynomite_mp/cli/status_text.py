@@ -4,9 +4,9 @@ import time
 from collections.abc import Sequence
 
 from dynomite_mp.enums import POPPED_TWICE
-from dynomite_mp.figures.cluster import DatacenterStatus, PeerStatus
-from dynomite_mp.figures.status import NodeStatus, ProcessRow, RingRow
 from dynomite_mp.ipc.bulletin import HintRow, RepairRow, ReplicaRow
+from dynomite_mp.metrics.cluster import DatacenterStatus, PeerStatus
+from dynomite_mp.metrics.status import NodeStatus, ProcessRow, RingRow
 
 WIDTH = 80  # of a terminal
 PROCESS_COLUMNS = ("process", "pid", "state", "cpu%", "memory", "restarts", "up", "note")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 import click
 
 from dynomite_mp.cli.status_text import node_text
-from dynomite_mp.figures.status import NodeStatus
+from dynomite_mp.metrics.status import NodeStatus
 
 EMPTY_PAUSE_S = 1.0
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from dynomite_mp.proto.redis.commands import CONTAINERS, Command, KeySpec, LeadIf, command_of, key_spec
+from dynomite_mp.proto.redis.commands import CONTAINERS, Command, KeySpec, LeaderIf, command_of, key_spec
 
 KEPT_MOST: Final = 2000
 OF_ALL_KEYS: Final = frozenset({"dbsize", "keys", "scan", "randomkey"})
@@ -28,7 +28,7 @@ class Shape:
     is_write: bool = False
     may_resend: bool = False
     merge: str = "none"
-    unless: LeadIf | None = None
+    unless: LeaderIf | None = None
     """With these options it depends on what was there."""
 
     @property
@@ -84,4 +84,4 @@ def _of_row(row: Command, shift: int) -> Shape:
     is_write = row.access == "write" or row.name in CHANGING
     may_resend = row.resend == "always" or row.name in HARMLESS
     name = row.name.replace("|", " ").upper()
-    return Shape(name, spec, may_resend and not is_write, is_write, may_resend, row.merge, row.lead_if)
+    return Shape(name, spec, may_resend and not is_write, is_write, may_resend, row.merge, row.leader_if)

@@ -27,7 +27,7 @@ from dynomite_mp.local_cluster.addresses import CLIENT_PORT, PEER_PORT, STATS_PO
 from dynomite_mp.node.lock import holder
 
 if TYPE_CHECKING:
-    from dynomite_mp.figures.status import NodeStatus
+    from dynomite_mp.metrics.status import NodeStatus
 
 STOP_TIMEOUT_S = 30.0  # longer than drain_timeout_ms by default and the shutdown of a datastore
 KILL_TIMEOUT_S = 10.0
@@ -104,7 +104,7 @@ class LocalNode:
 
     def status(self) -> "NodeStatus | None":
         """What `status` knows of it, without rates; None if there is nothing to read."""
-        from dynomite_mp.figures import status
+        from dynomite_mp.metrics import status
 
         with contextlib.suppress(SlabError):
             return status.collect(self.slab_name, interval_s=0.0)

@@ -19,7 +19,7 @@ from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.node import user_file
 from dynomite_mp.node.user_file import Users
-from dynomite_mp.proto.redis.users import users_of
+from dynomite_mp.proto.redis.acl import users_of
 
 
 @dataclass(slots=True)

@@ -41,7 +41,7 @@ cdef enum:
     SESSION_NONE = 0
     SESSION_LEASE = 1           # needs a datastore connection of its own while it runs
     SESSION_PIN = 2             # changes the state of the client's connection
-    SESSION_DESK = 3            # the desk says what becomes of it (workers.io.path.conversations)
+    SESSION_DISPATCHER = 3            # the desk says what becomes of it (workers.io.path.conversations)
 
     # CommandRow.split
     SPLIT_NONE = 0
@@ -110,7 +110,7 @@ cdef enum:
     LOCAL_CLIENT_SETINFO = 48
     LOCAL_CLIENT_SETNAME = 49
     LOCAL_CLIENT_CAPA = 50
-    LOCAL_DESK = 59             # by its name, at the desk
+    LOCAL_DISPATCHER = 59             # by its name, at the desk
     LOCAL_ALL_NODES = 60        # the same; and of another node's, this node's datastore is asked
 
 

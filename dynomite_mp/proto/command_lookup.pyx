@@ -197,7 +197,7 @@ cdef _fill(CommandRow* out, uint32_t id, row):
     out.refuse_code = WIRE_ERRORS[row.refusal].code if row.refusal else 0
     out.routing = _ROUTING[row.routing.partition(":")[0]]
     if out.routing == ROUTING_ANSWERED:
-        out.local_code = _LOCAL.get(row.name, LOCAL_DESK) if row.session == "desk" else _LOCAL[row.name]
+        out.local_code = _LOCAL.get(row.name, LOCAL_DISPATCHER) if row.session == "desk" else _LOCAL[row.name]
     out.container = table.COMMAND_IDS[row.container] if row.container else 0
     # The words of these columns stand in commands.py in the order of the enums.
     out.access = table.ACCESSES.index(row.access)
@@ -210,15 +210,15 @@ cdef _fill(CommandRow* out, uint32_t id, row):
     out.is_unordered = row.resp3_shape in ("set", "set_opt")
     out.is_planned = row.name in table.PLANNED
     out.has_ids = row.name in memcache.WITH_IDS
-    out.is_plain = out.routing not in (ROUTING_REFUSED, ROUTING_ANSWERED) and out.session != SESSION_DESK
+    out.is_plain = out.routing not in (ROUTING_REFUSED, ROUTING_ANSWERED) and out.session != SESSION_DISPATCHER
     out.is_container = row.name in table.CONTAINERS
     out.effect = table.EFFECTS.index(row.replicate)
-    if row.lead_if is not None:
-        words = b"".join(word.encode() + b"\0" for word in row.lead_if.words) + b"\0"
+    if row.leader_if is not None:
+        words = b"".join(word.encode() + b"\0" for word in row.leader_if.words) + b"\0"
         _NAMES.append(words)
         out.lead_words = words
-        out.lead_at = row.lead_if.first
-        out.lead_unless = row.lead_if.is_unless
+        out.lead_at = row.leader_if.first
+        out.lead_unless = row.leader_if.is_unless
 
 
 cdef _enter(uint32_t id, uint32_t container, bytes word):

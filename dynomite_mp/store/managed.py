@@ -256,7 +256,7 @@ def command_line(
         "supervised": "no",
         "save": "",
         "appendonly": "yes" if append_only else "no",
-        "appendfsync": "no",  # replication.log_sync does it
+        "appendfsync": "no",  # replication.file_sync does it
         # Every io worker has a few connections and no client reaches it, so idle ones are never to be closed.
         "timeout": "0",
         "repl-diskless-sync-delay": "0",  # a backup's snapshot would wait 5 s for other replicas

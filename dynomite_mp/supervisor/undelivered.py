@@ -9,7 +9,7 @@ from dynomite_mp.errors import ConfigError
 def check_undelivered(config: Config, data_dir: Path) -> None:
     """Raises ConfigError if the node would start without them. To be called with the data directory locked."""
     if config.has_log:
-        from dynomite_mp.workers.replication.write_log import HintLog  # the supervisor else has no use for it
+        from dynomite_mp.workers.replication.hint_log import HintLog  # the supervisor else has no use for it
 
         hints = 0
         for path in filter(Path.is_dir, (data_dir / "hints").glob("*")):

@@ -14,7 +14,7 @@ from dynomite_mp.proto.memcache import binary, command_lines
 from dynomite_mp.proto.memcache.client_text import requests_in
 from dynomite_mp.proto.memcache.commands import COMMANDS, Manner
 from dynomite_mp.proto.memcache.forms import text_of
-from dynomite_mp.proto.redis.units import words_of
+from dynomite_mp.proto.redis.transactions import words_of
 from tests.fuzz.fuzz_proto import mutated
 from tests.kit.load.memcache_mix import CAS, MemcacheMix
 from tests.kit.load.memcache_packets import random_packet

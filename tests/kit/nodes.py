@@ -30,11 +30,11 @@ import hiredis
 import psutil
 
 from dynomite_mp.enums import ProcessState
-from dynomite_mp.figures import status
 from dynomite_mp.ipc.segment import forget, slab_name
 from dynomite_mp.ipc.slab import Slab, SlabError
 from dynomite_mp.local_cluster.addresses import CLIENT_PORT, PEER_PORT, STATS_PORT, port_is_free
 from dynomite_mp.local_cluster.addresses import LOCKS as BLOCKS
+from dynomite_mp.metrics import status
 from tests.kit.preloaded import Adopted, Preloaded
 
 T = TypeVar("T")

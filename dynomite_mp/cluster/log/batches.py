@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from dynomite_mp.cluster.log.datacenters.arrivals import Arrivals
 from dynomite_mp.cluster.log.datacenters.exchange import Exchange
-from dynomite_mp.cluster.log.datacenters.origins import far_origins
+from dynomite_mp.cluster.log.datacenters.origins import remote_origins
 from dynomite_mp.cluster.log.history import REPLY_BYTES_KEPT, Merge, Overwrites, StoredReplies
 from dynomite_mp.cluster.log.local_copy import ALL_KEYS, LocalCopy
 from dynomite_mp.cluster.log.surroundings import Surroundings
@@ -21,10 +21,10 @@ from dynomite_mp.proto.log.entries import AT_ONE, AT_QUORUM, RESERVED, RESTATE, 
 from dynomite_mp.proto.log.messages import (
     AT_ANY,
     BLIND,
-    FAR,
     MERGE,
     MOVE_HOME,
     MOVED,
+    REMOTE,
     VALUES,
     WANT_KEYS,
     Asked,
@@ -62,7 +62,7 @@ class Batch:
     notes: list[Write] = field(default_factory=list)
     """Writes without a command, for the other datacenters."""
     arrivals: Arrivals | None = None
-    last_far: tuple[int, Request] | None = None
+    last_remote: tuple[int, Request] | None = None
     """The last request of another datacenter, behind its origin."""
 
     def add(self, work: Work, origin: int, number: int, timestamp: int, reply: bytes | None, source: int) -> None:
@@ -148,7 +148,7 @@ class Batches:
             elif number <= batch.origins.get(origin, 0):
                 continue  # it was sent twice
             elif number <= copy.origins.get(origin, 0):
-                reply = b"" if kind in (BLIND, FAR) else (yield from self._stored.find(origin, number, since))
+                reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.find(origin, number, since))
                 batch.answers.append((asked[0], origin, asked[2][2], number, reply))
                 continue
             elif work is not None and self._is_elsewhere(payload):
@@ -166,8 +166,8 @@ class Batches:
             elif kind == WANT_KEYS:
                 batch.notes += self._exchange.wishes(*payload) if self._exchange else ()
                 batch.origins[origin] = number
-            elif kind == FAR:
-                yield from self._add_far(batch, origin, asked[2])
+            elif kind == REMOTE:
+                yield from self._add_remote(batch, origin, asked[2])
             else:
                 yield from self._add_merged(batch, origin, asked[2])
             batch.asked.append((asked, first, len(batch.works)))
@@ -219,14 +219,14 @@ class Batches:
             self._around.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 
-    def _add_far(self, batch: Batch, origin: int, request: Request) -> Job[None]:
+    def _add_remote(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         assert self._exchange is not None
         if batch.arrivals is None:
             batch.arrivals = yield from self._exchange.arrivals(request)
         for writes, reply, source in (yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)):
             batch.add(self._executor.prepare_writes(writes), origin, request[0], request[6], reply, source)
         batch.journal |= dict.fromkeys(batch.arrivals.to_publish)  # so that a restart publishes them too
-        batch.origins[origin], batch.last_far = request[0], (origin, request)
+        batch.origins[origin], batch.last_remote = request[0], (origin, request)
 
     def _run(self, batch: Batch) -> Job[None]:
         copy, host = self._copy, self._around.host
@@ -267,5 +267,5 @@ class Batches:
             )
             if self._exchange is not None:
                 batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=False)
-            elif self._around.far:  # an isolated leader's entries are sent if it is elected later
-                batch.entry = batch.entry._replace(clock=batch.started_us, seen=far_origins(origins), is_sent=True)
+            elif self._around.remote:  # an isolated leader's entries are sent if it is elected later
+                batch.entry = batch.entry._replace(clock=batch.started_us, seen=remote_origins(origins), is_sent=True)

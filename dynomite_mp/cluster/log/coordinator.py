@@ -24,7 +24,7 @@ from dynomite_mp.proto.log.messages import (
     BLIND,
     READ,
     WRITE,
-    FarStatus,
+    RemoteStatus,
     Replies,
     Status,
     known,
@@ -71,20 +71,20 @@ class Coordinator:
         shard: Shard,
         outboxes: Outboxes | None,
         statuses: Callable[[], dict[str, Status]],
-        far: Sequence["Coordinator"] = (),
+        remote: Sequence["Coordinator"] = (),
     ) -> None:
         self._around = around
         self._host = around.host
         self.shard = shard
-        self._is_far = outboxes is None
+        self._is_remote = outboxes is None
         self._outboxes = outboxes = outboxes or Outboxes()
-        self.forwarding = Forwarding(around, self, far) if far else None
+        self.forwarding = Forwarding(around, self, remote) if remote else None
         self._after: Sequence[int] = ()
         self._is_filling = False
         self._statuses = statuses
-        patience_ms = 2 * around.limits.silence_ms if self._is_far else 0
+        patience_ms = 2 * around.limits.silence_ms if self._is_remote else 0
         self._stream = Stream(around, shard.name, around.host.nonce(), self._done, patience_ms)
-        self._outbox = None if self._is_far else around.host.disk(shard).records("outbox")
+        self._outbox = None if self._is_remote else around.host.disk(shard).records("outbox")
         self._earlier = self._recover()  # streams of earlier processes go first
         self._commands = around.host.commands
         self._run: Pending | None = None  # the blind overwrites of this turn
@@ -291,7 +291,9 @@ class Coordinator:
 
     def choose_leader(self) -> None:
         statuses, stream = self._statuses(), self._stream
-        filling = [one for one, status in statuses.items() if status.far and known(FarStatus, status.far).is_filling]
+        filling = [
+            one for one, status in statuses.items() if status.remote and known(RemoteStatus, status.remote).is_filling
+        ]
         taking = {member: status for member, status in statuses.items() if status.term and member not in filling}
         self._is_filling = bool(filling)
         leader = max(taking, key=lambda one: (max(taking[one].term, 0), one == stream.leader), default="")
@@ -306,8 +308,8 @@ class Coordinator:
             stream.aim("", 0)
             self._leaderless_ms = self._around.now_ms if self._leaderless_ms is None else self._leaderless_ms
             return
-        if self.forwarding is not None and status.far:
-            self.forwarding.note_status(known(FarStatus, status.far))
+        if self.forwarding is not None and status.remote:
+            self.forwarding.note_status(known(RemoteStatus, status.remote))
         self._leaderless_ms = None
         self._since = status.commit[1]
         stream.aim(leader, status.term)
@@ -317,7 +319,7 @@ class Coordinator:
                 self._give_up(pending)
 
     def _set_in_sync(self, members: Sequence[str]) -> None:
-        if members != self.in_sync and not self._is_far:
+        if members != self.in_sync and not self._is_remote:
             self.in_sync = members
             self._host.allow_reads(self.shard, members)
 
@@ -362,7 +364,7 @@ class Coordinator:
                 self._refuse(self._stream.unsent.popleft())
 
     def _refuse(self, pending: Pending) -> None:
-        self._reply_all(pending, self._commands.error("no_home" if self._is_far and pending.then else "no_leader"))
+        self._reply_all(pending, self._commands.error("no_home" if self._is_remote and pending.then else "no_leader"))
 
     def _give_up(self, pending: Pending) -> None:
         del self._stream.sent[pending.number]
@@ -382,5 +384,7 @@ class Coordinator:
 
 
 def _can_commit(leader: Status, level: int) -> bool:
-    reaches_all = level != AT_EVERY_DATACENTER or leader.far is None or known(FarStatus, leader.far).reaches_all
+    reaches_all = (
+        level != AT_EVERY_DATACENTER or leader.remote is None or known(RemoteStatus, leader.remote).reaches_all
+    )
     return leader.has_quorum and reaches_all

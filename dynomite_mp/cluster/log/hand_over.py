@@ -17,7 +17,7 @@ from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.stream import Pending, Stream
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job
-from dynomite_mp.proto.log.entries import AT_QUORUM, CANCELLED, FROM_FAR, FROM_FAR_VALUE, Entry, Operation, unpack
+from dynomite_mp.proto.log.entries import AT_QUORUM, CANCELLED, FROM_REMOTE, FROM_REMOTE_VALUE, Entry, Operation, unpack
 from dynomite_mp.proto.log.messages import AT_ANY, MERGE, VALUES, Contents, Replies
 
 log = logging.getLogger("dynomite_mp.io")
@@ -25,7 +25,7 @@ log = logging.getLogger("dynomite_mp.io")
 REQUESTS_IN_FLIGHT: Final = 1024
 VALUES_IN_FLIGHT: Final = 4
 KEYS_AT_ONCE: Final = 100
-NEVER_EARLY: Final = (AT_QUORUM, FROM_FAR, FROM_FAR_VALUE)  # their senders send them again
+NEVER_EARLY: Final = (AT_QUORUM, FROM_REMOTE, FROM_REMOTE_VALUE)  # their senders send them again
 
 
 class HandOver:

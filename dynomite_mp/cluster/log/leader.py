@@ -27,7 +27,7 @@ from dynomite_mp.proto.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
     AWAIT,
-    FAR,
+    REMOTE,
     Ack,
     Append,
     Asked,
@@ -88,7 +88,7 @@ class Leader:
         self._shard = shard
         self._copy = copy
         self.term = term
-        self.exchange = Exchange(around, shard, copy) if around.far and term > 0 else None
+        self.exchange = Exchange(around, shard, copy) if around.remote and term > 0 else None
         self._batches = Batches(around, copy, term, self.exchange)
         self._followers = {
             member: Progress(current_ms=around.now_ms) for member in shard.members if member != around.me
@@ -239,8 +239,8 @@ class Leader:
             copy.origins = copy.origins_with((entry.origins,))
             self._uncommitted.append((entry.seq, now_ms))
             self._around.host.on_written(entry.keys)
-            if self.exchange is not None and batch.last_far is not None:
-                self.exchange.on_merged(*batch.last_far, entry)
+            if self.exchange is not None and batch.last_remote is not None:
+                self.exchange.on_merged(*batch.last_remote, entry)
         self._round += 1
         sent = self.exchange.last_sent if self.exchange is not None else 0
         for level, waiting in enumerate(self._waiting):
@@ -282,7 +282,7 @@ class Leader:
         while following is not None:
             self._received[origin] = max(following.requests[-1][0], self._received.get(origin, 0))
             for request in following.requests:
-                if request[1] not in (FAR, AWAIT):
+                if request[1] not in (REMOTE, AWAIT):
                     self._batches.waiting.append((sender, origin, request))
                 elif self.exchange is not None:
                     self.exchange.hold((sender, origin, request))
@@ -312,7 +312,7 @@ class Leader:
             outline = Outline(self.term, copy.log.terms, copy.log.first, copy.log.last, number)
             self._around.send(member, self._shard.name, outline)
 
-    def on_far_replies(self, sender: str, shard: str, message: Replies) -> None:
+    def on_remote_replies(self, sender: str, shard: str, message: Replies) -> None:
         if self.exchange is not None:
             self.exchange.on_replies(sender, shard, message)
             self._answer()
@@ -359,7 +359,7 @@ class Leader:
     def _keep_from(self) -> int:
         first = min([self._copy.commit, *(progress.applied for progress in self._followers.values())]) + 1
         if self.exchange is None:  # an isolated leader does not know what other datacenters have
-            return 0 if self._around.far else first
+            return 0 if self._around.remote else first
         return min(first, self.exchange.keep_from)
 
     def tick(self) -> None:

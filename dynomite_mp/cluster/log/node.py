@@ -46,25 +46,27 @@ class LogNode:
         host: Host,
         limits: Limits,
         has_crashed: bool,
-        far: Mapping[str, Sequence[Shard]] = MappingProxyType({}),
+        remote: Mapping[str, Sequence[Shard]] = MappingProxyType({}),
     ) -> None:
         self._me = me
         self._host = host
         self.shards = shards
-        self.far = far
-        far_shards = [shard for own in far.values() for shard in own]
-        self.peers = Peers(me, sorted({member for shard in (*shards, *far_shards) for member in shard.members}), limits)
-        self._around = around = Surroundings(me, self.peers, host, limits, far)
+        self.remote = remote
+        remote_shards = [shard for own in remote.values() for shard in own]
+        self.peers = Peers(
+            me, sorted({member for shard in (*shards, *remote_shards) for member in shard.members}), limits
+        )
+        self._around = around = Surroundings(me, self.peers, host, limits, remote)
         self._boot = host.nonce()
         self.replicas = {shard.name: Replica(around, shard, has_crashed) for shard in shards if me in shard.members}
         self.outboxes = Outboxes()
-        others = [Coordinator(around, shard, None, partial(self.statuses, shard)) for shard in far_shards]
+        others = [Coordinator(around, shard, None, partial(self.statuses, shard)) for shard in remote_shards]
         self.coordinators = [
             Coordinator(around, shard, self.outboxes, partial(self.statuses, shard), others) for shard in shards
         ]
         self._all = [*self.coordinators, *others]
         self._by_name: dict[str, list[Coordinator]] = {}  # shards of two datacenters may have the same name
-        for shard, coordinator in zip((*shards, *far_shards), self._all, strict=True):
+        for shard, coordinator in zip((*shards, *remote_shards), self._all, strict=True):
             self._by_name.setdefault(shard.name, []).append(coordinator)
         self._beat_ms = 0.0
         self._has_changed = True  # what this node knows of the others
@@ -118,7 +120,7 @@ class LogNode:
         if type(message) is Replies:
             if message.origin > RESET:  # to a leader at this node, from another datacenter
                 for one in self.replicas.values():
-                    one.on_far_replies(sender, shard, message)
+                    one.on_remote_replies(sender, shard, message)
                 return
             for coordinator in self._by_name.get(shard, ()):
                 coordinator.on_replies(sender, message)
@@ -235,5 +237,5 @@ class LogNode:
         for member, messages in outgoing.items():
             if route := self.peers.routes.get(member):
                 frame = frame_of(self._me, messages)
-                frame = compressed(frame) if self.peers.all[member].is_far else frame
+                frame = compressed(frame) if self.peers.all[member].is_remote else frame
                 self._host.send(route, frame if route == member else frame_of(self._me, [("", Relay(member, frame))]))

@@ -18,12 +18,12 @@ from dynomite_mp.cluster.log.shards import datacenter_of
 from dynomite_mp.proto.log.messages import Heartbeat, Status, known
 
 CLOCK_SAMPLES: Final = 8
-FAR_SILENCES: Final = 4  # a lost packet stalls a link between datacenters for several round trips
+REMOTE_SILENCES: Final = 4  # a lost packet stalls a link between datacenters for several round trips
 
 
 @dataclass(slots=True)
 class Peer:
-    is_far: bool
+    is_remote: bool
     """It is in another datacenter."""
     silence_ms: float
     is_linked: bool = False
@@ -45,8 +45,11 @@ class Peers:
     def __init__(self, me: str, members: Iterable[str], limits: Limits) -> None:
         self._me = me
         self._limits = limits
-        are_far = {member: datacenter_of(member) != datacenter_of(me) for member in members if member != me}
-        self.all = {one: Peer(far, limits.silence_ms * (FAR_SILENCES if far else 1)) for one, far in are_far.items()}
+        are_remote = {member: datacenter_of(member) != datacenter_of(me) for member in members if member != me}
+        self.all = {
+            one: Peer(remote, limits.silence_ms * (REMOTE_SILENCES if remote else 1))
+            for one, remote in are_remote.items()
+        }
         self.routes: dict[str, str] = {}
         """For each node that this one hears and is heard by: the node to which its frames are sent."""
         self.hears: tuple[str, ...] = ()
@@ -96,10 +99,10 @@ class Peers:
         if member in self.hears_directly and self._me in self.all[member].hears_directly:
             return member
         # Two nodes of one datacenter do not go through another datacenter, whose delay would be in every write.
-        is_far = self.all[member].is_far
+        is_remote = self.all[member].is_remote
         for one in self.hears_directly:
             peer = self.all[one]
-            if peer.is_far <= is_far and self._me in peer.hears_directly and member in peer.hears_directly:
+            if peer.is_remote <= is_remote and self._me in peer.hears_directly and member in peer.hears_directly:
                 return one
         return ""
 

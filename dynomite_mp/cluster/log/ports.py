@@ -18,7 +18,7 @@ class Limits(NamedTuple):
     """The most that a shard keeps for replicas that lag."""
     recent_bytes: int = 16 << 20
     """The least that it keeps, for retried requests."""
-    reads_far: bool = False
+    reads_remote: bool = False
     """Another datacenter answers the reads of a shard that has no leader."""
     homes: Sequence[tuple[str, str]] = ()
     """Each rule, such as "database 1", with its first home datacenter."""

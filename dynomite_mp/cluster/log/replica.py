@@ -87,7 +87,7 @@ class Replica:
             has_quorum=role.has_quorum,
             is_full=copy.datastore.is_full,
             lags=role.lags(),
-            far=role.exchange.status() if role.exchange else None,
+            remote=role.exchange.status() if role.exchange else None,
         )
 
     @property
@@ -230,9 +230,9 @@ class Replica:
     def on_message(self, sender: str, message: Any) -> None:
         self._guarded(self._on_message, sender, message)
 
-    def on_far_replies(self, sender: str, shard: str, message: messages.Replies) -> None:
+    def on_remote_replies(self, sender: str, shard: str, message: messages.Replies) -> None:
         if isinstance(self.role, Leader):
-            self._guarded(self.role.on_far_replies, sender, shard, message)
+            self._guarded(self.role.on_remote_replies, sender, shard, message)
 
     def _on_message(self, sender: str, message: Any) -> None:
         role, kind = self.role, type(message)

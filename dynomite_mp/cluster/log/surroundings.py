@@ -15,8 +15,10 @@ HEARTBEATS: Final = 5  # in `silence_ms`
 class Surroundings:
     """`far` has the shards of each other datacenter."""
 
-    def __init__(self, me: str, peers: Peers, host: Host, limits: Limits, far: Mapping[str, Sequence[Shard]]) -> None:
-        self.far = far
+    def __init__(
+        self, me: str, peers: Peers, host: Host, limits: Limits, remote: Mapping[str, Sequence[Shard]]
+    ) -> None:
+        self.remote = remote
         self.datacenter = datacenter_of(me)
         self.me = me
         self.peers = peers

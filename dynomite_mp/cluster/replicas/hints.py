@@ -7,7 +7,7 @@ until the replica has it. This module says how a record is brought there, when a
     record --replay_action--> RESEND: the write itself, with its stamp; a replica that has it, or a newer one, skips it
                           \\-> COPY:   its keys are fetched by the replica from another one, once a key
 
-Not here: the log (replication.write_log), sending (replication.hint_lane), comparing (replicas.comparison).
+Not here: the log (replication.hint_log), sending (replication.hint_lane), comparing (replicas.comparison).
 
 Invariants: only what may be done twice is re-sent; a lane that lost a record is DIRTY.
 """

@@ -2,7 +2,7 @@
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 
-cdef class Mend:
+cdef class Repair:
     cdef bytes key
     cdef uint32_t token
     cdef int in_vain                # times that it was asked for, or refused, since it came last
@@ -28,9 +28,9 @@ cdef class KeyMends:
     cdef public int64_t queued_from_ns  # what has set out for other datacenters since then still waits; 0: none lags
     cdef public int64_t late_ns     # when a write of another datacenter that came late last met a newer one; 0: never
 
-    cdef Mend find(self, bytes key)
-    cdef bint is_queued(self, Mend mend, int64_t now_ns) noexcept
-    cdef bint is_early(self, Mend mend, int64_t now_ns) noexcept
+    cdef Repair find(self, bytes key)
+    cdef bint is_queued(self, Repair mend, int64_t now_ns) noexcept
+    cdef bint is_early(self, Repair mend, int64_t now_ns) noexcept
     cpdef bint want(self, bytes key, uint32_t token, int64_t now_ns, bint is_refused=*, bint is_lacking=*,
                     uint64_t racks=*, bint is_far=*) except -1
     cpdef bint is_wanted(self, bytes key) except -1
@@ -48,4 +48,4 @@ cdef class KeyMends:
     cpdef int hasten(self, bytes key, int64_t now_ns) except -1
     cpdef bint is_compared(self, bytes key) except -1
     cpdef int done(self, bytes key, int64_t now_ns, int64_t size=*, bint goes_far=*) except -1
-    cdef int look_at(self, Mend mend, int64_t at_ns) except -1
+    cdef int look_at(self, Repair mend, int64_t at_ns) except -1

@@ -10,7 +10,7 @@ LATE_NS: Final[int]
 TURN_NS: Final[int]
 SLOT_NS: Final[int]
 
-class Mend:
+class Repair:
     """One key."""
 
 class KeyMends:

@@ -52,7 +52,7 @@ cdef int64_t LATE = LATE_NS
 cdef int64_t TURN = TURN_NS
 
 
-cdef class Mend:
+cdef class Repair:
     """One key."""
 
 
@@ -66,21 +66,21 @@ cdef class KeyMends:
     def __len__(self):
         return len(self.mends)
 
-    cdef inline Mend find(self, bytes key):
-        return <Mend>self.mends.get(key)
+    cdef inline Repair find(self, bytes key):
+        return <Repair>self.mends.get(key)
 
     cpdef bint want(self, bytes key, uint32_t token, int64_t now_ns, bint is_refused=False, bint is_lacking=False,
                     uint64_t racks=<uint64_t>-1, bint is_far=False) except -1:
         """False: it was already. `is_refused`: a datastore has answered an error to a write, and may do so again.
         `is_lacking`: this node does not have a write that others have. `racks`: a bit for each that is to have it.
         `is_far`: for no other reason than a write of another datacenter."""
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         cdef bint is_new
         if mend is None:
             if not self.mends:
                 self.slots.clear()
                 self.first_slot = now_ns >> SLOT_SHIFT
-            mend = self.mends[key] = Mend.__new__(Mend)
+            mend = self.mends[key] = Repair.__new__(Repair)
             mend.key, mend.token, mend.rest_ns, mend.slot = key, token, FIRST_REST, NO_SLOT
             self.look_at(mend, now_ns)
         is_new = not mend.is_wanted
@@ -97,29 +97,29 @@ cdef class KeyMends:
         return is_new
 
     def wanted(self):
-        return [key for key, mend in self.mends.items() if (<Mend>mend).is_wanted]
+        return [key for key, mend in self.mends.items() if (<Repair>mend).is_wanted]
 
     def wanted_tokens(self):
-        return ((<Mend>mend).token for mend in self.mends.values() if (<Mend>mend).is_wanted)
+        return ((<Repair>mend).token for mend in self.mends.values() if (<Repair>mend).is_wanted)
 
     cpdef bint is_wanted(self, bytes key) except -1:
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         return mend is not None and mend.is_wanted
 
     cpdef uint64_t racks(self, bytes key) except? 0:
         """Those that are to have a wanted key."""
-        return (<Mend>self.mends[key]).racks
+        return (<Repair>self.mends[key]).racks
 
     cpdef list due(self, int64_t now_ns, Py_ssize_t most):
         """Keys with their tokens, at most so many."""
         cdef list found = []
         cdef list slot
-        cdef Mend mend
+        cdef Repair mend
         cdef int64_t now_slot = now_ns >> SLOT_SHIFT
         while self.mends and self.first_slot <= now_slot:
             slot = <list>self.slots.get(self.first_slot)
             while slot and len(found) < most:
-                mend = <Mend>slot.pop()
+                mend = <Repair>slot.pop()
                 if mend.slot != self.first_slot:
                     continue                        # it has another time
                 if self.is_early(mend, now_ns) or (
@@ -144,22 +144,22 @@ cdef class KeyMends:
             self.first_slot += 1
         return found
 
-    cdef bint is_queued(self, Mend mend, int64_t now_ns) noexcept:
+    cdef bint is_queued(self, Repair mend, int64_t now_ns) noexcept:
         return 0 < self.queued_from_ns <= mend.far_ns and now_ns < mend.far_ns + QUEUED_MOST
 
-    cdef bint is_early(self, Mend mend, int64_t now_ns) noexcept:
+    cdef bint is_early(self, Repair mend, int64_t now_ns) noexcept:
         return (mend.is_wanted and not (mend.is_near or mend.is_lacking) and self.late_ns != 0
                 and now_ns < min(self.late_ns + LATE, mend.since_ns + QUEUED_MOST))
 
     cpdef int shared(self, bytes key) except -1:
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         if mend is not None:
             mend.is_near = False
         return 0
 
     cpdef int unasked(self, bytes key) except -1:
         """Nobody was there who could publish it, so it need not wait for longer the next time."""
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         if mend is not None:
             mend.in_vain = max(0, mend.in_vain - 1)
             mend.rest_ns = min(mend.rest_ns, MOST_REST)
@@ -167,36 +167,36 @@ cdef class KeyMends:
 
     cpdef bint doubted(self, bytes key) except -1:
         """This node may not publish it yet. True, once: it has waited so long that perhaps nobody is clearing that."""
-        cdef Mend mend = <Mend>self.mends[key]
+        cdef Repair mend = <Repair>self.mends[key]
         self.unasked(key)
         mend.doubts += 1
         return mend.doubts == DOUBTS
 
     cpdef bint is_vain(self, bytes key) except -1:
         """Whether it was asked for often, for seconds, and has not come as it was wanted."""
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         return mend is not None and mend.in_vain > VAIN
 
     cpdef int overfull(self, bytes key) except -1:
         """Of a wanted key."""
-        cdef Mend mend = <Mend>self.mends[key]
+        cdef Repair mend = <Repair>self.mends[key]
         mend.is_overfull = True
         mend.is_copying = mend.is_compared = False
         return 0
 
     cpdef bint lacks(self, bytes key) except -1:
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         return mend is not None and (mend.is_lacking or mend.is_overfull) and not mend.is_compared
 
     cpdef int copying(self, bytes key) except -1:
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         if mend is not None:
             mend.is_copying = True
         return 0
 
     cpdef int copied(self, bytes key, int64_t now_ns) except -1:
         """This node has what the others had. If it lacked no more than that, it was due in vain until now."""
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         if mend is not None and (mend.is_lacking or mend.is_overfull) and mend.is_copying:
             mend.is_lacking = mend.is_overfull = mend.is_copying = False
             mend.in_vain, mend.rest_ns = 0, FIRST_REST
@@ -205,25 +205,25 @@ cdef class KeyMends:
 
     cpdef int compared(self, bytes key, int64_t now_ns) except -1:
         """It is due now."""
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         if mend is not None and mend.is_wanted:
             mend.is_compared = True
         return self.hasten(key, now_ns)
 
     cpdef int hasten(self, bytes key, int64_t now_ns) except -1:
         """It is due now, if it is wanted."""
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         if mend is not None and mend.is_wanted:
             self.look_at(mend, now_ns)
         return 0
 
     cpdef bint is_compared(self, bytes key) except -1:
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         return mend is not None and mend.is_compared
 
     cpdef int done(self, bytes key, int64_t now_ns, int64_t size=0, bint goes_far=False) except -1:
         """`size`: bytes that were sent to each replica."""
-        cdef Mend mend = self.find(key)
+        cdef Repair mend = self.find(key)
         if mend is not None:
             self.wanted_count -= mend.is_wanted
             mend.is_wanted = mend.is_compared = mend.is_lacking = mend.is_overfull = False
@@ -233,7 +233,7 @@ cdef class KeyMends:
             self.look_at(mend, now_ns + max(mend.rest_ns // 2, size * BYTE_NS))
         return 0
 
-    cdef int look_at(self, Mend mend, int64_t at_ns) except -1:
+    cdef int look_at(self, Repair mend, int64_t at_ns) except -1:
         """Then, and not before: what stands in an earlier slot counts no more."""
         cdef int64_t slot = max(at_ns >> SLOT_SHIFT, self.first_slot)
         cdef list others

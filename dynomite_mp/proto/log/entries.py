@@ -37,8 +37,8 @@ deadline in ms that the command gives its key or 0."""
 # The source of an operation; any other value is the origin of the hand-over that it was merged from
 AT_QUORUM: Final = 0
 AT_ONE: Final = 1
-FROM_FAR: Final = 2  # another datacenter
-FROM_FAR_VALUE: Final = 3  # the same, for whole values
+FROM_REMOTE: Final = 2  # another datacenter
+FROM_REMOTE_VALUE: Final = 3  # the same, for whole values
 
 RESET: Final = 1 << 62
 """Origins from here on are about other datacenters, and are never forgotten. See cluster.log.datacenters.origins."""

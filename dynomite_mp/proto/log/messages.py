@@ -20,7 +20,7 @@ WRITE: Final = 1
 BLIND: Final = 2  # an overwrite that its coordinator has already acknowledged; the payload is its writes
 MERGE: Final = 3  # one entry of a former leader whose replies did not wait for a majority
 VALUES: Final = 4  # whole values of a former leader
-FAR: Final = 5  # an entry of another datacenter: writes, `present`, `absent`, `seen`, a Page or None, and moves
+REMOTE: Final = 5  # an entry of another datacenter: writes, `present`, `absent`, `seen`, a Page or None, and moves
 AWAIT: Final = 6  # is answered when the shard has merged that origin up to that number
 MOVE_HOME: Final = 7  # a rule, the datacenter, and whether the move is forced
 WANT_KEYS: Final = 8  # a datacenter, and keys whose values a repair has found to be right there
@@ -54,7 +54,7 @@ class Contents(IntEnum):
     UNKNOWN = 4  # it has keys and no position; they are never deleted unless they were merged
 
 
-class FarStatus(NamedTuple):
+class RemoteStatus(NamedTuple):
     """What an elected leader says about the other datacenters."""
 
     origin: int
@@ -93,8 +93,8 @@ class Status(NamedTuple):
     """Of a leader: its datastore is out of memory."""
     lags: Sequence[tuple[str, int, int]] = ()
     """Of a leader: each follower, and how many entries and milliseconds it is behind."""
-    far: Sequence[Any] | None = None
-    """A FarStatus."""
+    remote: Sequence[Any] | None = None
+    """A RemoteStatus."""
 
 
 class Heartbeat(NamedTuple):

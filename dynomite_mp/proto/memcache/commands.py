@@ -21,7 +21,7 @@ _REMOVAL: Final = "write", "normal", "overwrite", "as_is"
 _LED: Final = "write", "normal", "lead", "effect:expire_at"
 _BY_VALUE: Final = "write", "normal", "lead", "effect:keys"
 _OWN_RACK: Final = "read", "rack_owner", "none", "none"
-_DESK: Final = "none", "answered", "none", "none"
+_DISPATCHER: Final = "none", "answered", "none", "none"
 _ROWS: Final = (
     # names, arity, keys, (access, routing, conflict, replicate)
     ("get", -2, "1:-1:1", _READ),
@@ -36,10 +36,10 @@ _ROWS: Final = (
     ("md", 3, "1:1:1", _REMOVAL),
     ("mg", 3, "1:1:1", _READ),
     ("me", 3, "1:1:1", _OWN_RACK),
-    ("stats flush_all quit gat.long", -1, "none", _DESK),
+    ("stats flush_all quit gat.long", -1, "none", _DISPATCHER),
     # Of nodes: a reply that is known already, a request whose key is added to its reply here, a line for the own
     # datastore, a value and its reading, "publish this key"
-    ("say echoing", -2, "none", _DESK),
+    ("say echoing", -2, "none", _DISPATCHER),
     ("local", 2, "none", ("none", "local_node", "none", "none")),
     ("put", 4, "1:1:1", _REMOVAL),
     ("peek publish.here", -2, "1:1:1", _OWN_RACK),

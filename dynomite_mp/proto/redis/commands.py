@@ -20,7 +20,7 @@ Columns
   replicate    as_is | effect:<function> | none: what the other replicas are sent (expire_at: expiry.pyx, the others
                effects.pyx)
   session      none | lease (a datastore connection of its own) | pin (state of the connection) | desk (what becomes
-               of it depends on that state or on its arguments: workers.io.commands.desk)
+               of it depends on that state or on its arguments: workers.io.commands.dispatcher)
   resend       never | before_send | always: may the Python client send it a second time
   resp3_shape  same, or how a RESP2 reply becomes the RESP3 one: map, maps, set, sets, double, doubles, scores,
                scores_in (one level down), coords, verbatim, script; `_opt`: only with the option that asks for it
@@ -72,7 +72,7 @@ SPECIAL_KEYS = frozenset({"sort", "sort_ro", "georadius", "georadiusbymember"})
 
 
 @dataclass(frozen=True, slots=True)
-class LeadIf:
+class LeaderIf:
     """When a command of another class is one of class lead: one of the words, or the lack of it, from argument `first`
     on; behind the word FIELDS there are no options."""
 
@@ -98,7 +98,7 @@ class Command:
     resend: str
     resp3_shape: str
     tested_by: str
-    lead_if: LeadIf | None = None
+    leader_if: LeaderIf | None = None
 
     @property
     def refusal(self) -> str | None:
@@ -144,15 +144,15 @@ def _served() -> Iterator[Command]:
     columns = SERVED.splitlines()[0].lstrip("# ").split()
     for family, cells in _rows(SERVED):
         row = {c: DEFAULTS.get(c, "none") if v == "-" else v for c, v in zip(columns, cells, strict=True)}
-        lead_if = _lead_if(row["name"]) if row["conflict"].endswith("?") else None
+        leader_if = _lead_if(row["name"]) if row["conflict"].endswith("?") else None
         row["conflict"] = row["conflict"].rstrip("?")
-        cells_of_row = {**row, "arity": int(row["arity"]), "tested_by": family, "lead_if": lead_if}
+        cells_of_row = {**row, "arity": int(row["arity"]), "tested_by": family, "leader_if": leader_if}
         yield Command(**cells_of_row)  # type: ignore[arg-type]
 
 
-def _lead_if(name: str) -> LeadIf:
+def _lead_if(name: str) -> LeaderIf:
     first, words = LEAD_IF[name]
-    return LeadIf(first, tuple(words.lstrip("!").split()), words.startswith("!"))
+    return LeaderIf(first, tuple(words.lstrip("!").split()), words.startswith("!"))
 
 
 def _refused() -> Iterator[Command]:
@@ -191,7 +191,7 @@ def _check(row: Command) -> None:
     wrong = [word for word, allowed in words if word not in allowed]
     if row.refusal is not None and row.refusal not in WIRE_ERRORS:
         wrong.append(row.refusal)
-    if row.replicate not in EFFECTS or (row.lead_if is not None and row.access != "write"):
+    if row.replicate not in EFFECTS or (row.leader_if is not None and row.access != "write"):
         wrong.append(row.replicate)
     if row.key_spec == "special" and row.name not in SPECIAL_KEYS:
         wrong.append("special")

@@ -149,7 +149,7 @@ _RULES = {
 def _build_rules():
     cdef Rule* rule
     lead = {row.name for row in COMMANDS if row.routing == "normal" and (
-        row.conflict in ("lead", "ordered", "commute") or row.lead_if)} - _APART
+        row.conflict in ("lead", "ordered", "commute") or row.leader_if)} - _APART
     if lead != _RULES.keys() - _APART:
         raise InternalError(f"effects: no rule of {sorted(lead ^ _RULES.keys())}", "compare redis/command_rows.py")
     for name, (form, happened, word, extra, step, names_key, first, last) in _RULES.items():

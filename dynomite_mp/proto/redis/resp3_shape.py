@@ -14,7 +14,7 @@ nested deeper than any reply, is left as it came, which is valid RESP3 too.
 
 from collections.abc import Callable, Sequence
 
-from dynomite_mp.proto.redis import units
+from dynomite_mp.proto.redis import transactions
 from dynomite_mp.proto.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.proto.redis.framer import frame_requests
 from dynomite_mp.proto.redis.replies import NULLS, array_of, elements_of
@@ -67,11 +67,11 @@ def _of_unit(words: Words, reply: bytes) -> bytes:
     """Each reply by the command that it answers."""
 
     def shaped(asked: bytes, answer: bytes) -> bytes:
-        command = command_of(inner := units.words_of(asked))
+        command = command_of(inner := transactions.words_of(asked))
         return reshape(command, inner, answer) if command else answer
 
     how, _watch, *requests = words[2 + int(words[1]) :]
-    if how in (units.SINGLE, units.READ):
+    if how in (transactions.SINGLE, transactions.READ):
         return shaped(requests[0], reply)
     if reply[:1] != b"*" or reply in NULLS:
         return reply

@@ -21,8 +21,8 @@ import msgpack  # type: ignore[import-untyped]
 from dynomite_mp.proto.redis.commands import COMMANDS
 from dynomite_mp.proto.redis.function_scripts import LINES_BEHIND, READ_ONLY, function_of
 from dynomite_mp.proto.redis.replies import elements_of, encode_reply, is_error, text_of
-from dynomite_mp.proto.redis.unit_commands import note_calls
-from dynomite_mp.proto.redis.units import Done
+from dynomite_mp.proto.redis.transaction_commands import note_calls
+from dynomite_mp.proto.redis.transactions import Done
 
 READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "read") | {b"ping", b"echo", b"time"}
 QUOTED: Final = re.compile(rb"""(?<=['"])\w+(?=['"])""")

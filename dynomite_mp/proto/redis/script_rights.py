@@ -11,10 +11,10 @@ users refuses the whole transaction, and a rule that it does not know leaves a u
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from dynomite_mp.proto.redis.acl import ANY, User
 from dynomite_mp.proto.redis.replies import array_of, elements_of, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.units import words_of
-from dynomite_mp.proto.redis.users import ANY, User
+from dynomite_mp.proto.redis.transactions import words_of
 
 LIMITED: Final = b"DYNO:LIMITED"
 HEAD: Final = request(LIMITED, b"", b"").partition(LIMITED)[0] + LIMITED

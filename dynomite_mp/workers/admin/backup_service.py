@@ -18,8 +18,8 @@ from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import Address, ClientAuth
 from dynomite_mp.enums import ClusterMode, DataStore
-from dynomite_mp.figures.health import node_state
-from dynomite_mp.figures.node import NodeFigures
+from dynomite_mp.metrics.health import node_state
+from dynomite_mp.metrics.node import NodeMetrics
 from dynomite_mp.node import last_backup
 from dynomite_mp.store.backup_filters import Forbidden
 from dynomite_mp.workers.base import WorkerContext
@@ -105,7 +105,7 @@ class BackupService:
         self._context = context
         self._relays: set[asyncio.Task[None]] = set()
 
-    def report(self, view: ClusterView, figures: NodeFigures) -> dict[str, Any]:
+    def report(self, view: ClusterView, figures: NodeMetrics) -> dict[str, Any]:
         config, nodes = self._context.config, list(view.topology.nodes())
         stats_ports = {(row.host, row.port): row.stats_port or config.stats_listen.port for row in view.rows}
         ids = {node.address: _id_of(node) for node in nodes}

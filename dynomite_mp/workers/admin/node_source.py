@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from dynomite_mp.cluster.view import ClusterView
-from dynomite_mp.figures import info as info_document
-from dynomite_mp.figures.command_kinds import CLASS_OF_COMMAND, COMMAND_NAMES
-from dynomite_mp.figures.histograms import HistogramWindow
-from dynomite_mp.figures.node import NodeFigures, NodeIdentity, read_histograms, read_node
-from dynomite_mp.figures.processes import ProcessTable, SystemFigures
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.metrics import info as info_document
+from dynomite_mp.metrics.command_kinds import CLASS_OF_COMMAND, COMMAND_NAMES
+from dynomite_mp.metrics.histograms import HistogramWindow
+from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics, read_histograms, read_node
+from dynomite_mp.metrics.processes import ProcessTable, SystemMetrics
 from dynomite_mp.node import last_backup
 
 
@@ -35,7 +35,7 @@ class SlabSource:
         """The clock of the heartbeats."""
         return time.monotonic_ns()
 
-    def figures(self) -> NodeFigures:
+    def figures(self) -> NodeMetrics:
         return read_node(self._slab, self._identity)
 
     def tick(self) -> None:
@@ -61,7 +61,7 @@ class SlabSource:
         )
 
     def metrics(self) -> tuple[bytes, str]:
-        from dynomite_mp.figures import metrics  # several MB that a node without a scraper need not have
+        from dynomite_mp.metrics import prometheus as metrics  # several MB that a node without a scraper need not have
 
         node = self.figures()
         given = metrics.MetricsInput(
@@ -71,7 +71,7 @@ class SlabSource:
             given = replace(given, last_backup_s=last_backup.read(Path(data_dir)), now_s=time.time())
         return metrics.metrics_text(given), metrics.CONTENT_TYPE
 
-    def _system(self, node: NodeFigures) -> dict[int, SystemFigures]:
+    def _system(self, node: NodeMetrics) -> dict[int, SystemMetrics]:
         now_s = time.monotonic()
         self._processes.keep_only({process.pid for process in node.processes})
         read = {process.pid: self._processes.read(process.pid, process.role, now_s) for process in node.processes}

@@ -20,11 +20,11 @@ from typing import Any, Final, Protocol
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.enums import Consistency, NodeState
 from dynomite_mp.errors import DynomiteError
-from dynomite_mp.figures import health
-from dynomite_mp.figures.describe import ClusterDocument
-from dynomite_mp.figures.node import NodeFigures
 from dynomite_mp.ipc.bulletin import RepairRow
 from dynomite_mp.log import LEVEL_MAX, LEVEL_MIN
+from dynomite_mp.metrics import health
+from dynomite_mp.metrics.describe import ClusterDocument
+from dynomite_mp.metrics.node import NodeMetrics
 from dynomite_mp.workers.admin.backup_service import BackupService
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 
@@ -74,7 +74,7 @@ class NodeSource(Protocol):
 
     view: ClusterView
 
-    def figures(self) -> NodeFigures: ...
+    def figures(self) -> NodeMetrics: ...
 
     def info(self) -> dict[str, Any]: ...
 

@@ -17,9 +17,9 @@ import socket
 from typing import Any, Final
 
 from dynomite_mp.cluster.view import ClusterView
-from dynomite_mp.figures.node import identity_of
 from dynomite_mp.ipc.proxies import SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.metrics.node import identity_of
 from dynomite_mp.node import user_file
 from dynomite_mp.workers.admin import http_server as admin_http
 from dynomite_mp.workers.admin.backup_service import BackupService, has_open_client_port

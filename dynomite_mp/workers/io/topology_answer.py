@@ -12,10 +12,10 @@ from dynomite_mp.cluster.slots import Member
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import NodeState
-from dynomite_mp.figures import health
-from dynomite_mp.figures.describe import ClusterDocument
-from dynomite_mp.figures.node import identity_of, read_node
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.metrics import health
+from dynomite_mp.metrics.describe import ClusterDocument
+from dynomite_mp.metrics.node import identity_of, read_node
 from dynomite_mp.workers.links.peer_link import PeerLink
 
 

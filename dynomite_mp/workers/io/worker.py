@@ -30,14 +30,14 @@ from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.proto.dnode.questions import answer_of
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.io.applied_keys import AppliedKeys
+from dynomite_mp.workers.io.broadcasts import Broadcasts
 from dynomite_mp.workers.io.catch_up import WayBack
-from dynomite_mp.workers.io.commands.connection import Sessions
-from dynomite_mp.workers.io.commands.desk import Desk
-from dynomite_mp.workers.io.commands.memcache_desk import MemcacheDesk
+from dynomite_mp.workers.io.commands.dispatcher import Dispatcher
+from dynomite_mp.workers.io.commands.memcache_dispatcher import MemcacheDispatcher
+from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.datastore_link import DatastoreLink
-from dynomite_mp.workers.io.doors import Doors
 from dynomite_mp.workers.io.gauges import IoGauges
-from dynomite_mp.workers.io.hearing import Hearing
+from dynomite_mp.workers.io.listeners import Listeners
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.path.replication_ring import RemoteLane
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -61,7 +61,10 @@ COPIES_S = 1.0  # for the other racks to take the copies of what was answered
 PART_S = 0.2  # for clients to be between two requests
 FIRST_CATCH_UP_S = 1.0  # clients are accepted once nothing is known to be missing, or after this long
 FIRST_DATASTORE_S = 2.0  # the same until the datastore answers
-DESKS: dict[DataStore, type[Desk | MemcacheDesk]] = {DataStore.REDIS: Desk, DataStore.MEMCACHE: MemcacheDesk}
+DISPATCHERS: dict[DataStore, type[Dispatcher | MemcacheDispatcher]] = {
+    DataStore.REDIS: Dispatcher,
+    DataStore.MEMCACHE: MemcacheDispatcher,
+}
 
 
 class IoWorker(Worker):
@@ -79,7 +82,7 @@ class IoWorker(Worker):
             listen=str(config.listen), worker_index=context.index, worker_count=config.io_workers,
             topology=self._topology_answer, databases=config.databases,
         )  # fmt: skip
-        self._log = WorkerLog(context, self.proxies.replication, lambda service: self._desk.serve_log(service))
+        self._log = WorkerLog(context, self.proxies.replication, lambda service: self._dispatcher.serve_log(service))
         topology = self._log.known(self._view.topology)
         self._path = RequestPath(
             self._schedule_turn,
@@ -127,7 +130,7 @@ class IoWorker(Worker):
     def _follow_topology(self, topology: Topology) -> None:
         """Behind the mesh, which has given the data path its route table."""
         self._path.questions.place = answer_of(place_of(topology.local).encode())
-        self._desk.reach.swap(topology)
+        self._dispatcher.context.swap(topology)
         self._log.swap(self._path, topology, self._mesh.links)
         self._way_back.has_others = has_replicas(topology) and not self.config.has_log
         if self._way_back.has_others and not self._path.has_remote_lane():
@@ -137,10 +140,10 @@ class IoWorker(Worker):
         context = self.context
         self._sessions.has_slots = self.config.cluster_mode is ClusterMode.SLOTS
         self._sessions.members = lambda: self._topology_answer.members(self._mesh.links)
-        self._doors = Doors(self._path, self._gauges, self._key, context.index, self.config, self._sessions)
-        self._hearing = Hearing(self._path, self._on_call, self.config.io_workers)
-        desk = DESKS[self.config.data_store]
-        self._desk = desk(self._path, self._sessions, self._hearing, self.config, context.datastore)
+        self._listeners = Listeners(self._path, self._gauges, self._key, context.index, self.config, self._sessions)
+        self._broadcasts = Broadcasts(self._path, self._on_call, self.config.io_workers)
+        dispatcher = DISPATCHERS[self.config.data_store]
+        self._dispatcher = dispatcher(self._path, self._sessions, self._broadcasts, self.config, context.datastore)
         self._configure(self.config)
 
     def _listen_to_path(self) -> None:
@@ -205,7 +208,7 @@ class IoWorker(Worker):
     def _configure(self, config: Config) -> None:
         self._sessions.read_consistency = config.read_consistency
         self._sessions.write_consistency = config.write_consistency
-        self._doors.config = self._desk.reach.config = config
+        self._listeners.config = self._dispatcher.context.config = config
         self._path.fanout.set_remote_reads(config.read_other_datacenters)
         self._path.outcomes.set_read_repairs(config.read_repairs_enabled)
         self._path.configure(
@@ -263,7 +266,7 @@ class IoWorker(Worker):
         self._way_back.begin(why, Missing.EVERYTHING)
         # The sockets are that of `listen` and that of `dyn_listen`, in this order; see _open_clients.
         if self.context.index == 0 or not self.config.has_log:
-            self._doors.open_to_peers(self.context.sockets[1])
+            self._listeners.open_to_peers(self.context.sockets[1])
         if self._way_back.missing:  # soon over, mostly; and the other racks are hardly connected yet
             self._loop.call_later(FIRST_CATCH_UP_S, self._open_clients)
         else:
@@ -281,15 +284,15 @@ class IoWorker(Worker):
         """Clients are accepted from now on; those that came before have waited in the socket's queue."""
         if not self._accepts_clients and not self._is_draining:
             self._accepts_clients = True
-            self._doors.open_to_clients(self.context.sockets[0], *self.context.sockets[2:])
+            self._listeners.open_to_clients(self.context.sockets[0], *self.context.sockets[2:])
 
     async def drain(self, deadline_s: float) -> None:
         """Stop accepting, let go of clients between two requests, answer what has come, close."""
         self._is_draining = True
         end = self._loop.time() + deadline_s
         await self._log.leave(end)
-        self._doors.close()
-        self._desk.drain()
+        self._listeners.close()
+        self._dispatcher.drain()
         self._path.answers.part()
         await self._until_no_clients(min(end, self._loop.time() + PART_S))
         self._path.answers.begin_drain()
@@ -314,9 +317,9 @@ class IoWorker(Worker):
         self._path.shrink_idle()
         self._topology_answer.forget()
         self._path.missed.ask_again()
-        self._desk.tick()
-        self._doors.tick()
-        self._hearing.expire()
+        self._dispatcher.tick()
+        self._listeners.tick()
+        self._broadcasts.expire()
         # Who is in the cluster is the same for all io workers; the first one says it.
         links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._mesh.links))
         links = self._log.report(links)
@@ -413,10 +416,10 @@ class IoWorker(Worker):
         self._path.unsure.keys_settled(keys)
 
     def on_peer_answer(self, call_id: int, reply: bytes) -> None:
-        self._hearing.answered(call_id, reply)
+        self._broadcasts.answered(call_id, reply)
 
     def on_news(self, number: int, news: bytes) -> None:
-        self._hearing.from_worker(number, news)
+        self._broadcasts.from_worker(number, news)
 
     def on_far_c_nodes(self, are_there: bool, reached_ms: int, are_older: bool, lag_ms: int) -> None:
         self._path.set_far_c_nodes(are_there, reached_ms)
@@ -508,6 +511,6 @@ class IoWorker(Worker):
             self._sessions.note_server(link.hello)
         if link.is_up and (self._is_serving or link.times_up > 1):
             self._way_back.begin("the datastore was away", Missing.EVERYTHING)
-            self._desk.on_new_datastore()
+            self._dispatcher.on_new_datastore()
         if any(o.is_up for o in self._links) and all(o.is_up or o.is_unsupported for o in self._links):
             self._first_up.set()

@@ -30,8 +30,8 @@ from dynomite_mp.enums import DataStore
 from dynomite_mp.ipc.bulletin import HintRow
 from dynomite_mp.workers.replication.calls import PeerCalls
 from dynomite_mp.workers.replication.hint_lane import HintLane, now_ms
+from dynomite_mp.workers.replication.hint_log import HintLog
 from dynomite_mp.workers.replication.moved_nodes import KnownAddresses
-from dynomite_mp.workers.replication.write_log import HintLog
 
 log = logging.getLogger("dynomite_mp.hints")
 

@@ -22,8 +22,8 @@ from dynomite_mp.errors import Fate
 from dynomite_mp.proto.dnode.header import EXTENSION_NOT_EXECUTED
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.workers.replication.calls import CallError, CNodeError, PeerCalls
+from dynomite_mp.workers.replication.hint_log import HintLog
 from dynomite_mp.workers.replication.missed_write import MissedWrite
-from dynomite_mp.workers.replication.write_log import HintLog
 
 log = logging.getLogger("dynomite_mp.hints")
 

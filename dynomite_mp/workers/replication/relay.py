@@ -1,4 +1,4 @@
-"""Carries what an io worker tells others (workers.io.hearing), and brings their answers.
+"""Carries what an io worker tells others (workers.io.broadcasts), and brings their answers.
 
     io worker --PEER_CALL--> tell --+--NEWS--> the other io workers of this node --PEER_CALL--> heard
                                     +--DYNO HEAR--> one io worker of each other node, which tells the rest there

@@ -42,7 +42,6 @@ from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, count_peer_change, lag_rows, peer_rows
-from dynomite_mp.workers.replication.all_nodes import AllNodes
 from dynomite_mp.workers.replication.calls import CallWays, PeerCalls
 from dynomite_mp.workers.replication.catch_up.catch_up import Returning
 from dynomite_mp.workers.replication.catch_up.keys_from_leads import KeysFromLeads
@@ -50,19 +49,20 @@ from dynomite_mp.workers.replication.catch_up.known_to_peers import KnownPlace
 from dynomite_mp.workers.replication.catch_up.store_copy import StoreCopy
 from dynomite_mp.workers.replication.catch_up.store_lending import StoreLending
 from dynomite_mp.workers.replication.catch_up.warm_up import KEEPS_NOTHING, NEW, WarmUp
+from dynomite_mp.workers.replication.cluster_scan import ClusterScan
 from dynomite_mp.workers.replication.cut_links import CutLinks
 from dynomite_mp.workers.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.workers.replication.datacenters.mesh import WanMesh
 from dynomite_mp.workers.replication.datacenters.path import WanPath
+from dynomite_mp.workers.replication.file_sync import FileSync, file_sync_of
 from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.hint_lane import now_ms
 from dynomite_mp.workers.replication.key_copies.copies import KeyCopies
 from dynomite_mp.workers.replication.leader_handover import Leadership
-from dynomite_mp.workers.replication.log_sync import LogSync, log_sync_of
+from dynomite_mp.workers.replication.peer_poll import PeerPoll
 from dynomite_mp.workers.replication.relay import Relay
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 from dynomite_mp.workers.replication.repair.unfinished_keys import UnfinishedKeys
-from dynomite_mp.workers.replication.roll_call import RollCall
 from dynomite_mp.workers.replication.store_client import StoreClient
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -114,7 +114,7 @@ class ReplicationWorker(Worker):
         self.hints = self._missed_writes()
         self._cut_links = CutLinks(self.calls, self.hints.pending, lambda: self._leadership.is_leading, self._on_kept)
         self._syncs: list[asyncio.Task[None]] = []
-        self._log_sync = log_sync_of(context)
+        self._file_sync = file_sync_of(context)
         self._dropped: dict[Endpoint, int] = {}  # records that io workers gave up, as far as it was told to the lanes
         self._replicas: list[str] = []  # of this datacenter
         self.copies = KeyCopies(
@@ -127,19 +127,19 @@ class ReplicationWorker(Worker):
         self._far_c: set[str] = set()  # addresses of C nodes of other datacenters, since they were connected last
         self._store = StoreClient(context.datastore, context.dialect)
         self._is_in_sync = False  # the replicas of the replication log, as the io worker says
-        self._meet_all_nodes()
+        self._open_cluster_scan()
         self._place = KnownPlace(self.calls, has_gossip=config.enable_gossip, most_ms=config.catch_up_max_ms)
         self.returning = self._way_back()
         self.repairs = Repairs(context, self.calls, self.copies, self.hints, self._is_whole, self._lagging)
         if config.has_log:
-            self.repairs.mend_by(self._from_leads.fetch)
+            self.repairs.repair_by(self._from_leads.fetch)
         journals = context.port.journals
         self._unfinished = UnfinishedKeys(journals, lambda: chain(self.copies.left(), self.repairs.doubted))
         self._answers: set[asyncio.Task[None]] = set()
 
     @property
     def _is_out_of_sync(self) -> bool:
-        return bool(self._all_nodes.positions) and not self._is_in_sync
+        return bool(self._cluster_scan.positions) and not self._is_in_sync
 
     def _is_whole(self, identity: bytes) -> bool:
         return not self._is_out_of_sync if self.config.has_log else self.warm_up.is_whole(identity)
@@ -147,10 +147,10 @@ class ReplicationWorker(Worker):
     def on_log_state(self, is_in_sync: bool) -> None:
         self._is_in_sync = is_in_sync
 
-    def _meet_all_nodes(self) -> None:
-        self._roll_call = RollCall(self.calls)
+    def _open_cluster_scan(self) -> None:
+        self._peer_poll = PeerPoll(self.calls)
         self._relay = Relay(self.calls, self.config.io_workers, lambda index, *news: self.proxies.io(index).news(*news))
-        self._all_nodes = AllNodes(
+        self._cluster_scan = ClusterScan(
             self.calls,
             lambda: StoreClient(self.context.datastore, self.context.dialect),
             lambda: self.returning.is_returning or self._is_out_of_sync,
@@ -219,7 +219,7 @@ class ReplicationWorker(Worker):
         self.calls.start()
         self._swap(configured_topology(self.config))
         if self.config.has_log:
-            files = LogSync(self.context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
+            files = FileSync(self.context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
             self._syncs.append(self._loop.create_task(files.run()))
         else:
             if self.context.boot > 1:
@@ -228,13 +228,13 @@ class ReplicationWorker(Worker):
             self._leadership.start()
             self.hints.start()
             self._syncs.append(self._loop.create_task(self._sync_hints()))
-        if self._log_sync is not None:
-            self._syncs.append(self._loop.create_task(self._log_sync.run()))
+        if self._file_sync is not None:
+            self._syncs.append(self._loop.create_task(self._file_sync.run()))
         self._doubt_datastore()
 
     def _doubt_datastore(self) -> None:
         """After a failure of the machine, once there are replicas to compare it with."""
-        if self._log_sync is not None and self._replicas and not self.config.has_log and self._log_sync.begin():
+        if self._file_sync is not None and self._replicas and not self.config.has_log and self._file_sync.begin():
             self.hints.lane(self.calls.local_address).log.mark_dirty(DirtyReason.MACHINE, now_ms())
 
     @property
@@ -259,15 +259,15 @@ class ReplicationWorker(Worker):
         if self._lending is not None:
             self._lending.close()
         self._store.close()
-        self._all_nodes.close()
-        self._roll_call.close()
+        self._cluster_scan.close()
+        self._peer_poll.close()
         self._leadership.close()
         self._cut_links.close()
         self._arrivals.close()
         for sync in self._syncs:
             sync.cancel()
-        if self._log_sync is not None:
-            self._log_sync.end()
+        if self._file_sync is not None:
+            self._file_sync.end()
         self._mesh.close()
         self.hints.close()
         self.repairs.close()
@@ -289,9 +289,9 @@ class ReplicationWorker(Worker):
         for name, value in self._path.figures().items():
             self.slab.set_gauge(name, value)
         self.repairs.tick()
-        self._roll_call.tick()
+        self._peer_poll.tick()
         links, hints, repairs = peer_rows(self._mesh.links), self.hints.rows(), self.repairs.rows()
-        links += self._roll_call.rows()
+        links += self._peer_poll.rows()
         self.slab.post(encode(Bulletin((), links, lag_rows(lags), hints=hints, repairs=repairs)))
 
     def _watch_overflow(self) -> None:
@@ -410,7 +410,7 @@ class ReplicationWorker(Worker):
         if word == "heard":
             self._relay.heard(*args)
             return b""
-        return await self._all_nodes.answer(word, *args)
+        return await self._cluster_scan.answer(word, *args)
 
     def on_lead_ready(self, sender: Endpoint, since_ns: int) -> None:
         self._leadership.note_ready(sender.index, since_ns)
@@ -425,9 +425,9 @@ class ReplicationWorker(Worker):
         self.proxies.io(worker).peer_answer(call_id, await answer)
 
     def _swap(self, topology: Topology) -> None:
-        self._all_nodes.swap(topology)
-        self._all_nodes.positions = shard_counts(topology) if self.config.has_log else {}
-        self._roll_call.swap(topology)
+        self._cluster_scan.swap(topology)
+        self._cluster_scan.positions = shard_counts(topology) if self.config.has_log else {}
+        self._peer_poll.swap(topology)
         self._relay.swap(topology)
         self._mesh.swap(topology)
         self.calls.swap(topology)

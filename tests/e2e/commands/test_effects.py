@@ -22,7 +22,7 @@ from tests.kit.nodes import Resp
 
 LEAD = {
     row.name for row in COMMANDS
-    if row.refusal is None and row.key_spec != "none" and (row.conflict == "lead" or row.lead_if)
+    if row.refusal is None and row.key_spec != "none" and (row.conflict == "lead" or row.leader_if)
 }  # fmt: skip
 
 # What both hold before, then the command. `@` is a point in time a minute ahead (ms), `@s` in s.

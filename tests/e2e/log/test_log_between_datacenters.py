@@ -59,18 +59,18 @@ def test_writes_of_every_type_reach_the_other_datacenter(cluster):
 
 
 def test_both_sides_of_a_partition_are_merged_and_the_lag_is_shown(cluster):
-    near, far = cluster.nodes[0], cluster.nodes[-1]
+    near, remote = cluster.nodes[0], cluster.nodes[-1]
     near.call("RPUSH", "jobs", "a", "b")
-    wait_for(lambda: far.call("LLEN", "jobs") == 2, 10, "the jobs")
+    wait_for(lambda: remote.call("LLEN", "jobs") == 2, 10, "the jobs")
     with partitioned(cluster):
-        for node, name in ((near, "near"), (far, "far")):
+        for node, name in ((near, "near"), (remote, "far")):
             assert (node.call("INCR", "count"), node.call("LPOP", "jobs")) == (1, b"a")
             node.call("RPUSH", "jobs", name)
             node.call("SET", "last", name)
             node.call("ZADD", "scores", len(name), "both", 1, name)
             node.call("APPEND", "text", name)
         wait_for(lambda: any(row["waiting"] for node in cluster.nodes[:3] for row in lag_rows(node)), 10, "a lag")
-    wait_for(lambda: near.call("GET", "count") == far.call("GET", "count") == b"2", 20, "both increments")
+    wait_for(lambda: near.call("GET", "count") == remote.call("GET", "count") == b"2", 20, "both increments")
     cluster.wait_equal()
     assert sorted(near.call("LRANGE", "jobs", 0, -1)) == [b"b", b"far", b"near"]
     assert (near.call("GET", "last"), near.call("GET", "text")) == (b"far", b"far")
@@ -99,17 +99,17 @@ def test_the_other_datacenter_stands_in_for_a_node_and_fills_it_when_it_returns_
 
 
 def test_no_entry_of_a_stream_vanishes_whether_it_is_added_directly_or_by_a_script(cluster):
-    near, far = cluster.nodes[0], cluster.nodes[-1]
-    ids = [node.call("XADD", "direct", "*", "n", number) for number in range(5) for node in (near, far)]
-    assert [entry[0] for entry in far.call("XRANGE", "direct", "-", "+")] == ids
+    near, remote = cluster.nodes[0], cluster.nodes[-1]
+    ids = [node.call("XADD", "direct", "*", "n", number) for number in range(5) for node in (near, remote)]
+    assert [entry[0] for entry in remote.call("XRANGE", "direct", "-", "+")] == ids
     add = "return redis.call('XADD', KEYS[1], 'MAXLEN', '~', 1000, '*', 'n', ARGV[1])"
     with partitioned(cluster):
-        assert "home datacenter" in str(far.call("XADD", "direct", "*", "n", "refused"))
+        assert "home datacenter" in str(remote.call("XADD", "direct", "*", "n", "refused"))
         for number in range(10):
-            (near, far)[number % 2].call("EVAL", add, 1, "scripted", number)
-    wait_for(lambda: near.call("XLEN", "scripted") == far.call("XLEN", "scripted") == 10, 20, "all entries")
+            (near, remote)[number % 2].call("EVAL", add, 1, "scripted", number)
+    wait_for(lambda: near.call("XLEN", "scripted") == remote.call("XLEN", "scripted") == 10, 20, "all entries")
     cluster.wait_equal()
-    assert sorted(int(fields[1]) for _, fields in far.call("XRANGE", "scripted", "-", "+")) == list(range(10))
+    assert sorted(int(fields[1]) for _, fields in remote.call("XRANGE", "scripted", "-", "+")) == list(range(10))
 
 
 def test_the_command_moves_a_home(cluster):
@@ -118,24 +118,24 @@ def test_the_command_moves_a_home(cluster):
             client.call("SELECT", 1)
             return client.call("INCR", "exact")
 
-    near, far = cluster.nodes[0], cluster.nodes[-1]
-    assert [increment(node) for node in (near, far, near)] == [1, 2, 3]
-    assert command(far, "home", "list").stdout.splitlines() == ["streams: dc1", "database 1: dc1"]
-    assert "choose from" in command(far, "home", "move", "database 2", "dc2").stderr
-    assert "known are dc1, dc2" in command(far, "home", "move", "database 1", "dc9").stderr
-    assert command(far, "home", "move", "database 1", "dc2").stdout == "database 1: dc2\n"
+    near, remote = cluster.nodes[0], cluster.nodes[-1]
+    assert [increment(node) for node in (near, remote, near)] == [1, 2, 3]
+    assert command(remote, "home", "list").stdout.splitlines() == ["streams: dc1", "database 1: dc1"]
+    assert "choose from" in command(remote, "home", "move", "database 2", "dc2").stderr
+    assert "known are dc1, dc2" in command(remote, "home", "move", "database 1", "dc9").stderr
+    assert command(remote, "home", "move", "database 1", "dc2").stdout == "database 1: dc2\n"
     with partitioned(cluster):
-        assert increment(far) == 4
+        assert increment(remote) == 4
     wait_for(lambda: not isinstance(increment(near), Exception), 20, "the partition to end")
-    assert increment(far) == 6
+    assert increment(remote) == 6
 
 
 def test_a_repair_brings_a_key_that_one_datacenter_lacks(cluster):
-    near, far = cluster.nodes[0], cluster.owners(b"damaged", "dc2")[0]
+    near, remote = cluster.nodes[0], cluster.owners(b"damaged", "dc2")[0]
     near.call("HSET", "damaged", "f", "v")
-    wait_for(lambda: far.call("EXISTS", "damaged"), 10, "the key")
-    with far.store() as store:
+    wait_for(lambda: remote.call("EXISTS", "damaged"), 10, "the key")
+    with remote.store() as store:
         assert store.call("DEL", "damaged") == 1
     assert "1 differed, 1 mended" in command(near, "repair").stdout
     cluster.wait_equal()
-    assert far.call("HGET", "damaged", "f") == b"v"
+    assert remote.call("HGET", "damaged", "f") == b"v"

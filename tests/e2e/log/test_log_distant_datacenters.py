@@ -45,7 +45,7 @@ def paused(node):
 
 
 def test_local_commands_are_answered_while_the_other_datacenter_is_paused(cluster, clients):
-    near, far = clients
+    near, remote = clients
     script = b"return 'loaded'"
     name = hashlib.sha1(script, usedforsecurity=False).hexdigest().encode()
     with cluster.nodes[1].connect(30) as subscriber:
@@ -56,8 +56,8 @@ def test_local_commands_are_answered_while_the_other_datacenter_is_paused(cluste
             assert near.call("FUNCTION", "LOAD", "REPLACE", LIBRARY) == b"library"
             assert is_error(near.call("EVALSHA", "0" * 40, 0), "NOSCRIPT")
         assert subscriber.reply() == [b"message", b"news", b"first"]
-        wait_for(lambda: far.call("EVALSHA", name, 0) == b"loaded", 10, "the script in dc2")
-        wait_for(lambda: far.call("FCALL", "one", 0) == 1, 10, "the function in dc2")
+        wait_for(lambda: remote.call("EVALSHA", name, 0) == b"loaded", 10, "the script in dc2")
+        wait_for(lambda: remote.call("FCALL", "one", 0) == 1, 10, "the function in dc2")
 
 
 @pytest.mark.parametrize(("level", "count"), [("DC_ONE", 0), ("DC_QUORUM", 0), ("DC_EACH_SAFE_QUORUM", 1)])
@@ -114,11 +114,11 @@ def test_concurrent_creations_and_scores_are_merged_by_the_rules(cluster, client
 
 
 def test_nodes_open_several_connections_to_another_datacenter(cluster):
-    near, far = cluster.nodes
+    near, remote = cluster.nodes
 
     def count():
         opened = (one for process in near.processes() for one in process.net_connections("tcp"))
-        return len({one.laddr for one in opened if one.raddr == (far.host, PEER_PORT)})
+        return len({one.laddr for one in opened if one.raddr == (remote.host, PEER_PORT)})
 
     wait_for(lambda: count() >= CONNECTIONS, 10, "the connections")
 

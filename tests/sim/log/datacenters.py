@@ -30,7 +30,7 @@ def _stall(world, machine):
     return lambda: None
 
 
-FAR_FAULTS = {
+REMOTE_FAULTS = {
     **FAULTS,
     "none": lambda world, machine: lambda: None,
     "datacenter": lambda world, machine: partition(world, datacenter_of(world, machine)),
@@ -53,7 +53,7 @@ WRITES = {
 
 
 @dataclass
-class FarPlan:
+class RemotePlan:
     sizes: tuple[tuple[int, int], ...] = ((3, 1), (3, 1))
     """Of each datacenter: its racks, and the nodes in each."""
     level: str = "DC_QUORUM"
@@ -72,7 +72,7 @@ class FarPlan:
 
 def datacenters(count=2, racks=1, limits=None, seed=0, **others):
     """Return a settled world, and one machine of each of its datacenters."""
-    world = started(seed, racks, 1, limits, far=[(racks, 1)] * (count - 1), **others)
+    world = started(seed, racks, 1, limits, remote=[(racks, 1)] * (count - 1), **others)
     settle_all(world)
     machines = world.machines.values()
     return world, *(next(one for one in machines if one.datacenter == name) for name in world.shards_by_datacenter)
@@ -89,7 +89,7 @@ def call(machine, *words, level="DC_QUORUM"):
     raise AssertionError(f"no reply to {words}")
 
 
-def far_differences(world):
+def remote_differences(world):
     held = {}
     for shard in world.shards:
         for member, contents in world.contents(shard).items():
@@ -118,10 +118,10 @@ def settle_all(world):
     raise AssertionError("the datacenters never stop writing:\n" + described(world))
 
 
-class FarRun:
+class RemoteRun:
     def __init__(self, plan, seed):
         self.plan = plan
-        self.world = started(seed, *plan.sizes[0], plan.limits, far=plan.sizes[1:], delay_ms=plan.delay_ms)
+        self.world = started(seed, *plan.sizes[0], plan.limits, remote=plan.sizes[1:], delay_ms=plan.delay_ms)
         self.world.link = plan.link
         self.events, self.problems, self.history = [], [], []
         self._is_over = False
@@ -152,14 +152,14 @@ class FarRun:
             name, leader = rng.choice(self.plan.faults), world.leader_of(rng.choice(world.shards))
             machine = leader if leader and rng.random() < 0.7 else rng.choice(machines)
             self.events.append(f"{world.now_us / 1e6:.3f} {name} {machine.member}")
-            end = FAR_FAULTS[name](world, machine)
+            end = REMOTE_FAULTS[name](world, machine)
             world.run(rng.choice((0.05, 0.7, 2.5)))
             end()
             world.run(rng.choice((0.3, 1.5)))
         self._is_over = True
         assert world.run(SETTLE_S, lambda: not self._asking), "a request has no reply:\n" + described(world)
         settle_all(world)
-        self.problems += far_differences(world)
+        self.problems += remote_differences(world)
         if not self.plan.may_lose:
             self._check_values()
         return self

@@ -12,7 +12,7 @@ from random import Random
 from tests.kit.operations import Error
 from tests.models import merge_model
 
-from .datacenters import FAR_FAULTS, call, datacenters, far_differences, settle_all
+from .datacenters import REMOTE_FAULTS, call, datacenters, remote_differences, settle_all
 from .world import UNIX_START_US, Link
 
 KEYS = 2  # of each kind
@@ -50,13 +50,13 @@ class RulesRun:
                 end()
                 name, machine = rng.choice(LINK_FAULTS), rng.choice(self._machines)
                 self.events.append(f"{world.now_us / 1e6:.3f} {name} {machine.datacenter}")
-                end = FAR_FAULTS[name](world, machine)
+                end = REMOTE_FAULTS[name](world, machine)
             self._write(number)
             world.run(0.001 + rng.expovariate(1 / rng.choice((0.005, 0.005, 0.1))))
         end()
         settle_all(world)
         self._compare()
-        self.problems += far_differences(world)
+        self.problems += remote_differences(world)
         return self
 
     def _write(self, number):

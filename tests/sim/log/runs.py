@@ -11,7 +11,7 @@ import hiredis
 
 from dynomite_mp.cluster.log.ports import Limits
 from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
-from dynomite_mp.proto.redis import units
+from dynomite_mp.proto.redis import transactions
 from dynomite_mp.proto.redis.requests import request
 from tests.kit import history, redis_model
 from tests.kit.operations import Conditions, Error, Operation, Outcome, Period, Transaction, key_of, outcome_of
@@ -58,7 +58,10 @@ def send(machine, asked, level, done):
     """`done(outcome, reply)`."""
     if isinstance(asked, Transaction):
         keys = list(dict.fromkeys(key_of(words) for words in asked.commands))
-        command, is_write = units.unit(keys, units.PLAIN, [request(*words) for words in asked.commands]), True
+        command, is_write = (
+            transactions.unit(keys, transactions.PLAIN, [request(*words) for words in asked.commands]),
+            True,
+        )
     else:
         keys, command, is_write = [key_of(asked)], request(*asked), asked[0] not in redis_model.READS
 

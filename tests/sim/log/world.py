@@ -21,7 +21,7 @@ from dynomite_mp.proto.log.entries import RESERVED
 from dynomite_mp.proto.log.messages import AT_ANY
 from dynomite_mp.proto.redis.log.store import RedisStore
 from dynomite_mp.proto.redis.log.writes import RedisCommands
-from dynomite_mp.proto.redis.units import words_of
+from dynomite_mp.proto.redis.transactions import words_of
 
 from .store import Connection, Store
 
@@ -92,7 +92,7 @@ class World:
     `delay_ms` is the delay between datacenters in each direction, so a round trip takes twice as long.
     """
 
-    def __init__(self, seed, racks, nodes_per_rack=1, limits=None, far=(), delay_ms=80):
+    def __init__(self, seed, racks, nodes_per_rack=1, limits=None, remote=(), delay_ms=80):
         self.rng = Random(seed)
         self.now_us = 0
         self.limits = limits or Limits()
@@ -101,7 +101,7 @@ class World:
         self._events = []
         self._order = itertools.count()
         self.delay_us = delay_ms * 1000
-        sizes = {f"dc{number}": size for number, size in enumerate([(racks, nodes_per_rack), *far], 1)}
+        sizes = {f"dc{number}": size for number, size in enumerate([(racks, nodes_per_rack), *remote], 1)}
         nodes = [
             Node(dc, f"r{rack}", f"{dc}r{rack}n{place}", 1, (place * (2**32 // per_rack),))
             for dc, (count, per_rack) in sizes.items()
@@ -115,7 +115,7 @@ class World:
         self.machines = {member_of(node): Machine(self, member_of(node)) for node in nodes}
         self._arrivals = {}
         self.link = Link()
-        self.far_bytes = 0  # that were sent between datacenters
+        self.remote_bytes = 0  # that were sent between datacenters
         self._free_us = {}  # by pair of datacenters: when the link has sent all that it was given
 
     def at(self, delay_us, call, *arguments):
@@ -149,7 +149,7 @@ class World:
     def far_delay_us(self, way, size_bytes):
         """Send so many bytes from the first datacenter of `way` to the second, and return how long they take."""
         link, delay_us = self.link, self.delay_us
-        self.far_bytes += size_bytes
+        self.remote_bytes += size_bytes
         if link.bytes_per_s:
             self._free_us[way] = max(self._free_us.get(way, 0), self.now_us) + size_bytes * 1e6 / link.bytes_per_s
             delay_us += self._free_us[way] - self.now_us
@@ -244,8 +244,8 @@ class Machine:
         world = self.world
         self._life += 1
         self.allowed, self.readable, self._flushes = {}, {}, False
-        far = dict(world.shards_by_datacenter)
-        self.node = LogNode(self.member, far.pop(self.datacenter), self, world.limits, self.has_crashed, far)
+        remote = dict(world.shards_by_datacenter)
+        self.node = LogNode(self.member, remote.pop(self.datacenter), self, world.limits, self.has_crashed, remote)
         self.has_crashed = False
         self._connect_store()
         self._tick(self._life)

@@ -21,7 +21,7 @@ from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.hint_lane import HintLane
 from dynomite_mp.workers.replication.key_copies.copies import KeyCopies
 from dynomite_mp.workers.replication.leader_handover import Leadership
-from dynomite_mp.workers.replication.repair.key_mending import KeyMending
+from dynomite_mp.workers.replication.repair.key_repair import KeyRepair
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 from tests.sim.mutants import mutant
 
@@ -150,7 +150,7 @@ def _(right: Any) -> Any:
     return lambda self, keys, found: right(self, keys, replace(found, unfilled=set()))
 
 
-@mutant("lag_ignored", "a datacenter takes the value of one whose writes still wait", LAGS, KeyMending, "_are_apart")
+@mutant("lag_ignored", "a datacenter takes the value of one whose writes still wait", LAGS, KeyRepair, "_are_apart")
 def _(right: Any) -> Any:
     return lambda self, replicas: right(self, ())
 

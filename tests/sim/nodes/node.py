@@ -98,7 +98,7 @@ class SimNode:
         self.boots: dict[Endpoint, int] = {}
         self._is_leaving = False
         self.fabric: Fabric | None = None
-        self._doors: list[ListeningSocket] = []
+        self._listeners: list[ListeningSocket] = []
         self._past: list[Any] = []  # what a killed process had: nothing of it is to run, not even its end
         self._lifeline_fd = os.eventfd(0, os.EFD_CLOEXEC)
 
@@ -138,7 +138,7 @@ class SimNode:
             self.store.start()
         for port in (CLIENTS, PEERS):
             door = ListeningSocket(self.place.host)
-            self._doors.append(door)
+            self._listeners.append(door)
             self.wires.doors[f"{self.place.host}:{port}"] = door
         for worker in self.workers:
             self.start(worker)
@@ -163,7 +163,7 @@ class SimNode:
             boot=self.boots[worker],
             config=self.config,
             port=self.fabric.port(worker.role, worker.index),
-            sockets=[door.inherited(loop) for door in self._doors] if worker in self.io else [],  # type: ignore[misc]
+            sockets=[one.inherited(loop) for one in self._listeners] if worker in self.io else [],  # type: ignore[misc]
             lifeline_fd=self._lifeline_fd,
             datastore=DatastoreAddress(Address("", 0, str(self.paths.runtime_dir / "store")), managed=True),
             data_dir=self.paths.data_dir,
@@ -204,10 +204,10 @@ class SimNode:
         self._is_leaving = False
         for worker in list(self.processes):
             self.kill(worker)
-        for port, door in zip((CLIENTS, PEERS), self._doors, strict=True):
+        for port, door in zip((CLIENTS, PEERS), self._listeners, strict=True):
             del self.wires.doors[f"{self.place.host}:{port}"]
             self._past.append(door)
-        self._doors.clear()
+        self._listeners.clear()
         self.store.crash(forgets=forgets)
         self._past.append(self.fabric)
         self.fabric = None
@@ -265,7 +265,7 @@ class SimNode:
 
     def close(self) -> None:
         """The end of the run: nothing is left of it in shared memory."""
-        for door in (*self._doors, *(one for one in self._past if isinstance(one, ListeningSocket))):
+        for door in (*self._listeners, *(one for one in self._past if isinstance(one, ListeningSocket))):
             door.close()
         for fabric in (self.fabric, *(one for one in self._past if isinstance(one, Fabric))):
             if fabric is not None:

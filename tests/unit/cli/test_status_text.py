@@ -5,10 +5,10 @@ import json
 import pytest
 
 from dynomite_mp.cli import status_text
-from dynomite_mp.figures import status
-from dynomite_mp.figures.cluster import PeerStatus
-from dynomite_mp.figures.status import NodeStatus, ProcessRow, RingRow
 from dynomite_mp.ipc.bulletin import HintRow, RepairRow
+from dynomite_mp.metrics import status
+from dynomite_mp.metrics.cluster import PeerStatus
+from dynomite_mp.metrics.status import NodeStatus, ProcessRow, RingRow
 
 
 def process(name: str = "io[0]", **changes) -> ProcessRow:

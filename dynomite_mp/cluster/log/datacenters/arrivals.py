@@ -30,8 +30,8 @@ from dynomite_mp.proto.log.entries import (
     CANCELLED,
     CREATE,
     EXPECT,
-    FROM_FAR,
-    FROM_FAR_VALUE,
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
     MODIFY,
     OVERWRITE,
     PUBLISHED,
@@ -101,7 +101,7 @@ class Arrivals:
                 merged += self._merge_write(entry, write)
                 if entry.is_early:  # whatever it has done here, the writes that it has overtaken conflict with it
                     merged.append((CANCELLED, write[1], write[2], b"", b"", 0))
-        return [(merged, b"", FROM_FAR), *values] if merged else values
+        return [(merged, b"", FROM_REMOTE), *values] if merged else values
 
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
         self._sender = entry
@@ -114,7 +114,7 @@ class Arrivals:
             else:
                 taken += own if sync is Sync.REPLACES else self.copy.datastore.if_absent(own)
                 self._values[key], self._expected[key] = sync is not Sync.REPLACES, None
-        return [(taken, pack(entry.seen), FROM_FAR_VALUE)] if taken else []
+        return [(taken, pack(entry.seen), FROM_REMOTE_VALUE)] if taken else []
 
     # ---- writes of clients
 
@@ -207,7 +207,7 @@ class Arrivals:
         new = self.copy.datastore.conflicts
         again = (one for write in unseen for one in new().merge(0, write, 0, self.now_ms) or ())
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
-        return [([*value, *((REPLAY, *write[1:]) for write in again)], pack(seen), FROM_FAR_VALUE)]
+        return [([*value, *((REPLAY, *write[1:]) for write in again)], pack(seen), FROM_REMOTE_VALUE)]
 
     # ---- after the transaction
 

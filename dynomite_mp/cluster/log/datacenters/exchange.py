@@ -15,13 +15,13 @@ from typing import Final
 from dynomite_mp.cluster.log.datacenters.arrivals import WHOLE, Arrivals, Arrived, Merged, wanted
 from dynomite_mp.cluster.log.datacenters.homes import Homes
 from dynomite_mp.cluster.log.datacenters.origins import (
-    FarShard,
+    RemoteShard,
     Sync,
-    far_origins,
     number_of,
     origin_of,
     overlaps,
     place_of,
+    remote_origins,
     seq_of,
     sync_number,
     sync_of,
@@ -32,8 +32,8 @@ from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job
-from dynomite_mp.proto.log.entries import FROM_FAR, FROM_FAR_VALUE, HOME, RESET, Entry, Write, entry_of
-from dynomite_mp.proto.log.messages import AWAIT, Asked, FarStatus, Replies, Request
+from dynomite_mp.proto.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, HOME, RESET, Entry, Write, entry_of
+from dynomite_mp.proto.log.messages import AWAIT, Asked, RemoteStatus, Replies, Request
 
 RANKS: Final = 16  # the lowest digits of a clock are its datacenter's, so two datacenters never have the same one
 QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
@@ -44,21 +44,23 @@ class Exchange:
     def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy) -> None:
         self._around = around
         self._copy = copy
-        self._place = FarShard(around.datacenter, shard).place
-        far = [FarShard(name, one) for name, shards in around.far.items() for one in shards if overlaps(shard, one)]
-        self.shippers = [Shipper(around, shard, copy, one) for one in far]
-        self._by_place = {one.far.place: one for one in self.shippers}
-        self._has_third = len(around.far) > 1
+        self._place = RemoteShard(around.datacenter, shard).place
+        remote = [
+            RemoteShard(name, one) for name, shards in around.remote.items() for one in shards if overlaps(shard, one)
+        ]
+        self.shippers = [Shipper(around, shard, copy, one) for one in remote]
+        self._by_place = {one.remote.place: one for one in self.shippers}
+        self._has_third = len(around.remote) > 1
         self._window = Window(copy, self._has_third)
         self._seen_by: dict[int, Seen] = {}  # by place: what its last entry had seen
         self._forgotten = 0  # no entry up to this one is concurrent with any that is still to come
-        self._rank = sorted([around.datacenter, *around.far]).index(around.datacenter) % RANKS
+        self._rank = sorted([around.datacenter, *around.remote]).index(around.datacenter) % RANKS
         self._clock = self._quiet_bytes = self.last_sent = 0
         self.homes = Homes(around, shard)
         self._held: dict[int, deque[Asked]] = {}  # by origin
         self._awaiting: list[Asked] = []
         self._was_empty = self._has_begun = False
-        self.is_filling = not (copy.has_position and far_origins(copy.origins))  # until `begin` has looked
+        self.is_filling = not (copy.has_position and remote_origins(copy.origins))  # until `begin` has looked
         self._began_ms = 0.0
 
     @property
@@ -72,7 +74,7 @@ class Exchange:
         copy = self._copy
         newest = copy.log.read(copy.log.last, 0)
         self._clock = entry_of(newest[0]).clock if newest else 0
-        self._was_empty = not far_origins(copy.origins) and not (yield from copy.has_keys())
+        self._was_empty = not remote_origins(copy.origins) and not (yield from copy.has_keys())
         self._began_ms = self._around.now_ms
         self.find_receivers()
 
@@ -80,17 +82,17 @@ class Exchange:
         """`origins` are those behind the entry. It is sent if it has something to say, and otherwise now and then, so
         that the other datacenters learn what they may forget."""
         self._clock = (max(self._around.host.wall_us(), self._clock) // RANKS + 1) * RANKS + self._rank
-        writes = [one[4] for one in entry.operations if one[5] in (FROM_FAR, FROM_FAR_VALUE) or not one[4]]
+        writes = [one[4] for one in entry.operations if one[5] in (FROM_REMOTE, FROM_REMOTE_VALUE) or not one[4]]
         self._quiet_bytes += QUIET_BYTES // QUIET_ENTRIES + sum(len(write[3]) for own in writes for write in own)
         has_moved = max(entry.origins, default=0) >= HOME
         self._around.has_news |= has_moved
         if is_sent := is_sent or has_moved or len(writes) < len(entry.operations) or self._quiet_bytes >= QUIET_BYTES:
             self._quiet_bytes, self.last_sent = 0, entry.seq
-        return entry._replace(clock=self._clock, seen=far_origins(origins), is_sent=is_sent)
+        return entry._replace(clock=self._clock, seen=remote_origins(origins), is_sent=is_sent)
 
-    def status(self) -> FarStatus:
+    def status(self) -> RemoteStatus:
         origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET}
-        return FarStatus(self.origin, origins, self.is_filling, all(one.status for one in self.shippers))
+        return RemoteStatus(self.origin, origins, self.is_filling, all(one.status for one in self.shippers))
 
     # ---- sending
 
@@ -110,9 +112,9 @@ class Exchange:
             if sync_of(origins, status.origin) is Sync.FILLS or (self._was_empty and status.origin not in origins):
                 return True
         peers = self._around.peers.all
-        silent = (peers[member] for one in self.shippers if not one.status for member in one.far.shard.members)
+        silent = (peers[member] for one in self.shippers if not one.status for member in one.remote.shard.members)
         is_early = self._around.now_ms < self._began_ms + MEET_SILENCES * self._around.limits.silence_ms
-        self._was_empty = self._was_empty and not far_origins(origins)
+        self._was_empty = self._was_empty and not remote_origins(origins)
         return self._was_empty and is_early and not all(peer.has_ended for peer in silent)
 
     def on_commit(self, *, is_urgent: bool) -> None:
@@ -139,7 +141,7 @@ class Exchange:
 
     def on_replies(self, sender: str, shard: str, message: Replies) -> None:
         for shipper in self.shippers:
-            if shard == shipper.far.shard.name and sender in shipper.far.shard.members:
+            if shard == shipper.remote.shard.name and sender in shipper.remote.shard.members:
                 shipper.on_replies(message)
         self.ship()
 
@@ -168,8 +170,8 @@ class Exchange:
             return []
         peers = self._around.peers
         relayed = {member for one in peers.routes for member in peers.all[one].hears_directly} - peers.routes.keys()
-        reachable = {one.far.place for one in self.shippers if one.status or relayed & set(one.far.shard.members)}
-        current = {one.far.place: one.status.origin for one in self.shippers if one.status}
+        reachable = {one.remote.place for one in self.shippers if one.status or relayed & set(one.remote.shard.members)}
+        current = {one.remote.place: one.status.origin for one in self.shippers if one.status}
 
         def has(position: Sequence[int]) -> bool:
             origin, place = position[0], place_of(position[0])
@@ -216,13 +218,13 @@ class Exchange:
         self._around.host.count("log_synced_keys", len(values))
         shipper = self._by_place.get(place_of(origin))
         is_mutual = sync is Sync.REPLACES and shipper is not None and shipper.is_syncing(seen.get(self.origin, 0))
-        if shipper is not None and is_mutual and self._around.datacenter < shipper.far.datacenter:
+        if shipper is not None and is_mutual and self._around.datacenter < shipper.remote.datacenter:
             sync = Sync.ADDS  # else the two would swap their values
         return arrivals.take_page(entry, values, sync)
 
     def wishes(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
-        far = [one.far for one in self.shippers if one.far.datacenter == datacenter]
-        owners = [(one.place, self._around.host.keys_in(one.shard)) for one in far]
+        remote = [one.remote for one in self.shippers if one.remote.datacenter == datacenter]
+        owners = [(one.place, self._around.host.keys_in(one.shard)) for one in remote]
         return [wanted(key, (place, True, WHOLE)) for key in keys for place, owns in owners if owns(key)]
 
     def on_merged(self, origin: int, request: Request, entry: Entry) -> None:
@@ -246,7 +248,7 @@ class Exchange:
             self._seen_by.get(place, {}).get(origin, 0) >= number
             for place, one in self._by_place.items()
             if source is None
-            or (one.far.datacenter != source.far.datacenter and overlaps(one.far.shard, source.far.shard))
+            or (one.remote.datacenter != source.remote.datacenter and overlaps(one.remote.shard, source.remote.shard))
         )
 
     @property

@@ -15,7 +15,7 @@ from dynomite_mp.cluster.log.datacenters.origins import overlaps
 from dynomite_mp.cluster.log.shards import Shard, datacenter_of
 from dynomite_mp.cluster.log.stream import Pending
 from dynomite_mp.cluster.log.surroundings import Surroundings
-from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AWAIT, MOVED, READ, WRITE, FarStatus
+from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AWAIT, MOVED, READ, WRITE, RemoteStatus
 
 
 class Sender(Protocol):
@@ -31,16 +31,16 @@ class Sender(Protocol):
 class Forwarding:
     """`local` coordinates the shard, and `far` the shards of the other datacenters."""
 
-    def __init__(self, around: Surroundings, local: Sender, far: Sequence[Sender]) -> None:
+    def __init__(self, around: Surroundings, local: Sender, remote: Sequence[Sender]) -> None:
         self._around = around
         self._commands = around.host.commands
         self._local = local
-        self._far = [(one, around.host.keys_in(one.shard)) for one in far if overlaps(local.shard, one.shard)]
+        self._remote = [(one, around.host.keys_in(one.shard)) for one in remote if overlaps(local.shard, one.shard)]
         self.homes = Homes(around, local.shard)
         self.moves: dict[int, int] = {}
         self._moved: list[Pending] = []  # their home has said that it no longer is, or not yet
 
-    def note_status(self, status: FarStatus) -> None:
+    def note_status(self, status: RemoteStatus) -> None:
         self.moves |= moves_in(status.origins)
 
     def take_write(self, asker: Any, command: bytes, level: int, protocol: int) -> bool:
@@ -59,7 +59,7 @@ class Forwarding:
             self._local.enqueue(pending)
             return
         keys = self._commands.keys_of(pending.payload)
-        for one, owns in self._far:
+        for one, owns in self._remote:
             if datacenter_of(one.shard.members[0]) == home and all(map(owns, keys)):
                 one.enqueue(pending)
                 return
@@ -91,11 +91,11 @@ class Forwarding:
 
     def stand_in(self, pending: Pending, has_no_data: bool) -> bool:
         """Of a request that has no leader here. Returns whether another datacenter has taken it."""
-        if pending.then is not None or not (has_no_data or (self._around.limits.reads_far and pending.kind == READ)):
+        if pending.then is not None or not (has_no_data or (self._around.limits.reads_remote and pending.kind == READ)):
             return False
         commands = pending.payload if len(pending.askers) > 1 else [pending.payload]
         keys = [key for command in commands for key in self._commands.keys_of(command)]
-        for one, owns in self._far:
+        for one, owns in self._remote:
             if one.leader and all(map(owns, keys)):
                 one.enqueue(pending)
                 return True

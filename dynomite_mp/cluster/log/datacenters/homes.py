@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from dynomite_mp.cluster.log.datacenters.origins import LOG_BITS, FarShard, overlaps
+from dynomite_mp.cluster.log.datacenters.origins import LOG_BITS, RemoteShard, overlaps
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.entries import HOME
@@ -30,15 +30,17 @@ class Homes:
 
     def __init__(self, around: Surroundings, shard: Shard) -> None:
         self._commands = around.host.commands
-        self._own = FarShard(around.datacenter, shard)
-        names = sorted([around.datacenter, *around.far])
+        self._own = RemoteShard(around.datacenter, shard)
+        names = sorted([around.datacenter, *around.remote])
         self.first = names[0]
         self._names = {zlib.crc32(name.encode()): name for name in names}
         self.rules = {STREAMS: self.first, **dict(around.limits.homes)}
         """Each with its first home."""
         self._tests = [(rule, _test_of(rule)) for rule, _ in around.limits.homes if rule != STREAMS]
-        far = [FarShard(name, one) for name, shards in around.far.items() for one in shards if overlaps(shard, one)]
-        self._shards = [(one.place, around.host.keys_in(one.shard)) for one in (self._own, *far)]
+        remote = [
+            RemoteShard(name, one) for name, shards in around.remote.items() for one in shards if overlaps(shard, one)
+        ]
+        self._shards = [(one.place, around.host.keys_in(one.shard)) for one in (self._own, *remote)]
 
     def rule_of(self, command: bytes) -> tuple[str, bytes] | None:
         """Of a write: the first rule that one of its keys has, and that key."""

@@ -30,7 +30,7 @@ class Sync(IntEnum):
     FILLS = 3  # this shard was empty, and serves no client until it has the keys
 
 
-class FarShard(NamedTuple):
+class RemoteShard(NamedTuple):
     """A shard of another datacenter."""
 
     datacenter: str
@@ -49,7 +49,7 @@ def place_of(origin: int) -> int:
     return (origin - RESET) >> LOG_BITS
 
 
-def far_origins(origins: Mapping[int, int]) -> dict[int, int]:
+def remote_origins(origins: Mapping[int, int]) -> dict[int, int]:
     """The positions in the logs of other datacenters."""
     return {origin: number for origin, number in origins.items() if RESET < origin < HOME and not origin % 2}
 

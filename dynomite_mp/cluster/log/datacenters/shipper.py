@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.cluster.log.datacenters.homes import moves_in
-from dynomite_mp.cluster.log.datacenters.origins import FarShard, far_origins, number_of, seq_of, sync_of
+from dynomite_mp.cluster.log.datacenters.origins import RemoteShard, number_of, remote_origins, seq_of, sync_of
 from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.stream import Pending, Stream
@@ -21,8 +21,8 @@ from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job
 from dynomite_mp.proto.log.entries import (
     CANCELLED,
-    FROM_FAR,
-    FROM_FAR_VALUE,
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
     PUBLISHED,
     RESTATE,
     Entry,
@@ -30,7 +30,7 @@ from dynomite_mp.proto.log.entries import (
     entry_of,
     pack,
 )
-from dynomite_mp.proto.log.messages import AT_MAJORITY, FAR, FarStatus, Page, Replies, known
+from dynomite_mp.proto.log.messages import AT_MAJORITY, REMOTE, Page, RemoteStatus, Replies, known
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -42,13 +42,13 @@ PATIENCE_SILENCES: Final = 2
 
 
 class Shipper:
-    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, far: FarShard) -> None:
+    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, remote: RemoteShard) -> None:
         self._around = around
         self._name = shard.name
         self._copy = copy
-        self.far = far
-        self._owns = None if far.shard.ranges == shard.ranges else around.host.keys_in(far.shard)
-        self.status: FarStatus | None = None  # of the receiver, while it is reachable
+        self.remote = remote
+        self._owns = None if remote.shard.ranges == shard.ranges else around.host.keys_in(remote.shard)
+        self.status: RemoteStatus | None = None  # of the receiver, while it is reachable
         self._target = "", 0
         self._target_origin = 0  # a receiver with new disks starts its epochs anew
         self._stream: Stream | None = None
@@ -92,38 +92,38 @@ class Shipper:
     # ---- the receiver
 
     def find_receiver(self) -> None:
-        members = self.far.shard.members
-        statuses = {one: self._around.peers.status_of(one, self.far.shard.name) for one in members}
-        leading = {one: status for one, status in statuses.items() if status and status.far and status.far[0]}
+        members = self.remote.shard.members
+        statuses = {one: self._around.peers.status_of(one, self.remote.shard.name) for one in members}
+        leading = {one: status for one, status in statuses.items() if status and status.remote and status.remote[0]}
         leader = max(leading, key=lambda one: leading[one].term, default="")
-        self.status = known(FarStatus, leading[leader].far or ()) if leader else None
+        self.status = known(RemoteStatus, leading[leader].remote or ()) if leader else None
         if self.status and (leader, leading[leader].term, self.status.origin) != (*self._target, self._target_origin):
             self._target, self._target_origin, self._stream = (leader, leading[leader].term), self.status.origin, None
         if self._stream is not None:
             self._stream.aim(*(self._target if leader else ("", 0)))
 
-    def _resume(self, origin: int, status: FarStatus, current: Sequence[int]) -> None:
+    def _resume(self, origin: int, status: RemoteStatus, current: Sequence[int]) -> None:
         copy = self._copy
         patience_ms = PATIENCE_SILENCES * self._around.limits.silence_ms
-        self._stream = Stream(self._around, self.far.shard.name, origin, self._done, patience_ms)
+        self._stream = Stream(self._around, self.remote.shard.name, origin, self._done, patience_ms)
         self._stream.aim(*self._target)
         self._pages.clear()
         position = status.origins.get(origin, 0)
         seq = seq_of(copy.log, position)
         # The log does not send on what it has merged, so it cannot replace a log that is gone.
-        is_whole = seq + 1 >= copy.log.first and bool(position or far_origins(copy.origins).keys() <= set(current))
+        is_whole = seq + 1 >= copy.log.first and bool(position or remote_origins(copy.origins).keys() <= set(current))
         self._scan = 0 if not is_whole or sync_of(status.origins, origin) else None
         self._waits_for_page = not is_whole
         self._cursor = max(seq, copy.log.first) - 1  # that entry too: its reply says that a majority has it
         self._in_flight_bytes = 0
         if self._scan is not None:
-            log.info("shard %s: all keys are sent to datacenter %s", self._name, self.far.datacenter)
+            log.info("shard %s: all keys are sent to datacenter %s", self._name, self.remote.datacenter)
         if position and not is_whole:
             self._around.host.count("log_incomplete_merges")
             log.error(
                 "shard %s: the log no longer has all writes for datacenter %s, so whole keys are sent; deletions "
                 "and concurrent writes of that time may be lost. Raise hint_log_bytes_max",
-                self._name, self.far.datacenter,
+                self._name, self.remote.datacenter,
             )  # fmt: skip
 
     def on_replies(self, message: Replies) -> None:
@@ -178,7 +178,7 @@ class Shipper:
             _, page, size_bytes = self._pages.popleft()
         states = (entry.present, entry.absent) if writes else ({}, ())
         payload = writes, *states, entry.seen, page, moves_in(entry.origins)
-        pending = Pending(FAR, AT_MAJORITY, 0, payload, since=entry.seq, timestamp=entry.clock)
+        pending = Pending(REMOTE, AT_MAJORITY, 0, payload, since=entry.seq, timestamp=entry.clock)
         pending.number, pending.size_bytes = number_of(self._copy.log, entry.seq), size_bytes if writes or page else 0
         return pending
 
@@ -188,7 +188,7 @@ class Shipper:
             own = operation[4]
             if own and own[0][0] == RESTATE:
                 writes += [published(key, values, False, {}) for key, values in by_first_key(own).items()]
-            elif operation[5] not in (FROM_FAR, FROM_FAR_VALUE):
+            elif operation[5] not in (FROM_REMOTE, FROM_REMOTE_VALUE):
                 writes += [write for write in own if write[2] and write[0] != CANCELLED]
         if self._owns is None:
             return writes

@@ -16,8 +16,8 @@ from dynomite_mp.proto.log.datastore import Conflicts, Job
 from dynomite_mp.proto.log.entries import (
     CANCELLED,
     EXPECT,
-    FROM_FAR,
-    FROM_FAR_VALUE,
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
     MODIFY,
     OVERWRITE,
     PUBLISHED,
@@ -140,19 +140,19 @@ class Window:
 
     def note(self, own: int, entry: Entry) -> None:
         number = number_of(self._copy.log, entry.seq)
-        for origin, far_number, clock, reply, writes, source in entry.operations:
+        for origin, remote_number, clock, reply, writes, source in entry.operations:
             for write in writes:
                 for key in write[2]:
-                    if source not in (FROM_FAR, FROM_FAR_VALUE):
+                    if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
                         self._note_own(entry, key, Item(own, number, entry.clock, write, self._label_of(write)))
-                    elif source == FROM_FAR_VALUE and self._has_third and write[0] != REPLAY:
-                        window = self._add(entry.seq, key, Item(origin, far_number, clock, write, None, False))
-                        window.note_value(Value(origin, far_number, clock))
+                    elif source == FROM_REMOTE_VALUE and self._has_third and write[0] != REPLAY:
+                        window = self._add(entry.seq, key, Item(origin, remote_number, clock, write, None, False))
+                        window.note_value(Value(origin, remote_number, clock))
                         window.contains = unpack(reply or b"")
-                    elif source == FROM_FAR and (self._has_third or write[0] == CANCELLED):
-                        self._add(entry.seq, key, Item(origin, far_number, clock, write, self._label_of(write)))
-                    elif source == FROM_FAR and key in self.keys and write[0] in (OVERWRITE, MODIFY):
-                        self._add(entry.seq, key, Item(origin, far_number, clock, write, None))
+                    elif source == FROM_REMOTE and (self._has_third or write[0] == CANCELLED):
+                        self._add(entry.seq, key, Item(origin, remote_number, clock, write, self._label_of(write)))
+                    elif source == FROM_REMOTE and key in self.keys and write[0] in (OVERWRITE, MODIFY):
+                        self._add(entry.seq, key, Item(origin, remote_number, clock, write, None))
         self._until = entry.seq
 
     def _label_of(self, write: Write) -> str | None:

@@ -25,7 +25,7 @@ from dynomite_mp.proto.memcache.log.transactions import Transactions
 from dynomite_mp.proto.memcache.log.writes import FLUSH, HIT, OVERWRITES, Words, deletion, flags_in, keys_in
 from dynomite_mp.proto.redis.replies import error_line
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 WRITES: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "write") - {b"mc:gets"}
 PROBED: Final = frozenset(row.name.encode() for row in COMMANDS if row.replicate == "effect:keys")

@@ -12,7 +12,7 @@ from typing import Final
 
 from dynomite_mp.proto.log.entries import CREATE, MODIFY, REPLAY, RESTATE, Write
 from dynomite_mp.proto.memcache.log.writes import MARKS, flags_in
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 NEVER: Final = -1
 ORDERED_FLAGS: Final = (b"T", b"MD", b"M-")

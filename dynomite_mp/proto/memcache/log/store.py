@@ -23,7 +23,7 @@ from dynomite_mp.proto.memcache.log.merge import ItemConflicts
 from dynomite_mp.proto.memcache.log.transactions import NO_OP, Transactions
 from dynomite_mp.proto.memcache.log.writes import BLIND_BYTES_MOST, HIT, deletion
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 ITEM_OVERHEAD_BYTES: Final = 1024
 STATISTIC: Final = re.compile(rb"STAT (\S+) (\S+)")

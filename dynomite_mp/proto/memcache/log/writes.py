@@ -23,7 +23,7 @@ from dynomite_mp.proto.memcache.items import Item, line_of, put
 from dynomite_mp.proto.memcache.log.transactions import position_keys
 from dynomite_mp.proto.redis.replies import OK_LINE, error_line
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 Words = list[bytes]
 

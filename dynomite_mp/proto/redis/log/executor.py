@@ -29,7 +29,7 @@ from dynomite_mp.proto.log.entries import (
     Write,
     pack,
 )
-from dynomite_mp.proto.redis import script_notes, script_rights, units
+from dynomite_mp.proto.redis import script_notes, script_rights, transactions
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import named, unaddressed
 from dynomite_mp.proto.redis.expiry import absolute
@@ -40,7 +40,7 @@ from dynomite_mp.proto.redis.log.writes import JOINING, Words, keys_of, row_of, 
 from dynomite_mp.proto.redis.refusals import BECAUSE, fate
 from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 PAUSE_EVERY: Final = 4096  # commands
 KEY_BYTES_MOST: Final = 65536
@@ -103,12 +103,14 @@ class RedisExecutor:
         if RESERVED in bare and any(key.startswith(RESERVED) for key in frame_keys(command).keys):
             return Work(False, (), Plan(database, [], refusal=error_line("reserved_key")), len(bare))
         if row.name == "dyno:unit":
-            return self._prepare_unit(database, words, len(bare), protocol, now_ms)
+            return self._prepare_transaction(database, words, len(bare), protocol, now_ms)
         keys = keys_of(row, words, bare, database)
         if row.resp3_shape == "script":
-            return self._prepare_commands(Plan(database, [], keys, how=units.SINGLE), [bare], len(bare), protocol)
+            return self._prepare_commands(
+                Plan(database, [], keys, how=transactions.SINGLE), [bare], len(bare), protocol
+            )
         is_overwrite = row.conflict == "overwrite" and (
-            row.lead_if is None or len(words) == 3 or (len(words) == 5 and words[3] == b"PXAT")
+            row.leader_if is None or len(words) == 3 or (len(words) == 5 and words[3] == b"PXAT")
         )
         plan = Plan(database, [bare], () if is_overwrite else keys, row, words)
         return Work(True, keys, plan, len(bare), protocol, is_overwrite)
@@ -120,18 +122,18 @@ class RedisExecutor:
         plan = Plan(0, run.commands, run.probed, run=run)
         return Work(True, run.keys, plan, size_bytes, protocol, overwritten=run.overwritten)
 
-    def _prepare_unit(self, database: int, words: Words, size_bytes: int, protocol: int, now_ms: int) -> Work:
+    def _prepare_transaction(self, database: int, words: Words, size_bytes: int, protocol: int, now_ms: int) -> Work:
         count = int(words[1])
         how, watch, *requests = words[2 + count :]
         keys = [named(database, key) for key in words[2 : 2 + count]]
         plan = Plan(database, [], keys, how=how, watch=watch)
-        if how == units.READ:
+        if how == transactions.READ:
             return Work(False, (), Plan(database, requests), size_bytes, protocol)
-        if how == units.WATCH:
+        if how == transactions.WATCH:
             plan.probed = [named(*key) for key in _watched(database, requests)]
             plan.commands = [request(b"PING")]
             return Work(False, (), plan, size_bytes)
-        if how == units.UNWATCH:
+        if how == transactions.UNWATCH:
             plan.probed = ()
             return Work(False, (), plan, size_bytes)
         work = self._prepare_commands(plan, requests, size_bytes, protocol)
@@ -195,7 +197,7 @@ class RedisExecutor:
                 yield from self._finish_commands(work, own, entry)
             elif plan.writes:
                 self._finish_writes(work, own, entry)
-            elif plan.how == units.WATCH:
+            elif plan.how == transactions.WATCH:
                 self._begin_watch(work, entry)
             else:
                 work.reply = own[0]
@@ -205,7 +207,11 @@ class RedisExecutor:
 
     def _steps_of(self, work: Work, now_ms: int) -> list[Step]:
         plan: Plan = work.plan
-        if plan.watch and plan.how != units.WATCH and not (self._end_watch(plan.watch, now_ms) and work.is_write):
+        if (
+            plan.watch
+            and plan.how != transactions.WATCH
+            and not (self._end_watch(plan.watch, now_ms) and work.is_write)
+        ):
             work.reply = no_array(work.protocol or 2)
             return []
         if plan.writes:
@@ -387,7 +393,7 @@ class Calls:
                 self.writes.append((RELOAD, self.database, tuple(declared), b"", b"", 0))
         elif is_error(reply):
             return
-        elif row.name in units.MESSAGES:
+        elif row.name in transactions.MESSAGES:
             self.messages.append(words)
         elif row.name == "select":
             self.database = int(words[1])
@@ -409,7 +415,7 @@ def _is_noted(words: Words) -> bool:
 
 
 def _is_transaction(plan: Plan) -> bool:
-    return plan.how in (units.PLAIN, units.TOGETHER)
+    return plan.how in (transactions.PLAIN, transactions.TOGETHER)
 
 
 def _is_atomic(plan: Plan) -> bool:
@@ -417,7 +423,7 @@ def _is_atomic(plan: Plan) -> bool:
 
 
 def _aborted(refusal: bytes) -> bytes:
-    return units.aborted(refusal) if fate(refusal) & Fate.UNDONE else BECAUSE + refusal[1:]
+    return transactions.aborted(refusal) if fate(refusal) & Fate.UNDONE else BECAUSE + refusal[1:]
 
 
 def _watched(database: int, requests: Sequence[bytes]) -> list[tuple[int, bytes]]:

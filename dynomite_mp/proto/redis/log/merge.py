@@ -28,7 +28,7 @@ from dynomite_mp.proto.redis.log.per_write import split_name
 from dynomite_mp.proto.redis.log.writes import Words
 from dynomite_mp.proto.redis.replies import elements_of, text_of
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 NEVER: Final = -1
 UNASSIGNED: Final = NEVER, False

@@ -9,7 +9,7 @@ from dynomite_mp.proto.log.entries import CANCELLED, EXPECT, MODIFY, NO_DEADLINE
 from dynomite_mp.proto.redis.databases import NAME_MARK
 from dynomite_mp.proto.redis.expiry import absolute
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 cdef enum:
     JOINED_BYTES_MOST = 16384       # a larger command costs more by its size than by being a request of its own
@@ -94,7 +94,7 @@ cdef class Run:
             self.rows.append(row)
             self.keys.append(words[1])
             is_overwrite = row.conflict == "overwrite" and (
-                row.lead_if is None or len(words) == 3 or (len(words) == 5 and words[3] == b"PXAT"))
+                row.leader_if is None or len(words) == 3 or (len(words) == 5 and words[3] == b"PXAT"))
             (self.overwritten if is_overwrite else self.probed).append(words[1])
 
     def writes(self, list replies, writes_of):

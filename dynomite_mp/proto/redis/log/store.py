@@ -21,7 +21,7 @@ from dynomite_mp.proto.redis.plain_values import plain_value
 from dynomite_mp.proto.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.script_rights import HEAD, Rights, opened
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 CURSOR_BITS: Final = 4  # the database
 ELEMENTS_AT_ONCE: Final = 1000

@@ -18,7 +18,7 @@ from dynomite_mp.proto.log.entries import RESERVED
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 Step = tuple[int, bytes]
 """A database, and a command for it."""

@@ -23,7 +23,7 @@ from dynomite_mp.proto.redis.log.per_write import joins, plain_set, split_name
 from dynomite_mp.proto.redis.moves import moved
 from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line
 from dynomite_mp.proto.redis.requests import integer_of, request
-from dynomite_mp.proto.redis.unit_commands import words_in
+from dynomite_mp.proto.redis.transaction_commands import words_in
 
 Words = list[bytes]
 

@@ -9,8 +9,8 @@ from typing import Final
 
 from dynomite_mp.proto.redis.replies import OK_LINE, Reply, encode_reply, error_line
 from dynomite_mp.proto.redis.requests import integer_of
-from dynomite_mp.workers.io.commands.connection import Session, Sessions
-from dynomite_mp.workers.io.commands.reach import Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.context import CommandContext, Later, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
 # As in Redis.
 ENTRIES_MOST: Final = 128
@@ -43,13 +43,13 @@ class Entry:
 class AclLog:
     """`scope()` says which nodes the command reaches."""
 
-    def __init__(self, reach: Reach, sessions: Sessions, scope: Callable[[], str]) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, sessions: Sessions, scope: Callable[[], str]) -> None:
+        self._context = context
         self._sessions = sessions
         self._scope = scope
         self._entries: deque[Entry] = deque(maxlen=ENTRIES_MOST)  # the newest first
         self._numbers = itertools.count()
-        reach.hearing.handlers |= {"acl_log": self._newest, "reset_acl_log": self._entries.clear}
+        context.broadcasts.handlers |= {"acl_log": self._newest, "reset_acl_log": self._entries.clear}
         sessions.on_denied = self.add
 
     def add(self, session: Session, reason: str, subject: bytes, user: bytes) -> None:
@@ -74,11 +74,11 @@ class AclLog:
         return error_line("not_an_integer") if count is None else Later(self._collect(session, max(count, 0)))
 
     async def _reset(self) -> bytes:
-        await self._reach.hearing.ask(self._scope(), "reset_acl_log")
+        await self._context.broadcasts.ask(self._scope(), "reset_acl_log")
         return OK_LINE
 
     async def _collect(self, session: Session, count: int) -> bytes:
-        answers = await self._reach.hearing.ask(self._scope(), "acl_log", count)
+        answers = await self._context.broadcasts.ask(self._scope(), "acl_log", count)
         entries = sorted((Entry(*row[:6]) for rows in answers for row in rows), key=lambda one: -one.updated_ms)
         now_ms = time.time_ns() // 1_000_000
         return encode_reply([entry.reply(now_ms) for entry in entries[:count]], session.protocol)

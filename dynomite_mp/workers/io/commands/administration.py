@@ -8,7 +8,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from dynomite_mp.proto.redis import units
+from dynomite_mp.proto.redis import transactions
 from dynomite_mp.proto.redis.databases import anchor, named
 from dynomite_mp.proto.redis.migration import as_copy, migration_of
 from dynomite_mp.proto.redis.replies import OK_LINE, error_line, is_error
@@ -16,9 +16,9 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.store.question import DatastoreUnreachable
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.key_events import KeyEvents, sets_flags
-from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 
 log = logging.getLogger("dynomite_mp.io")
@@ -37,16 +37,16 @@ class Administration:
 
     def __init__(
         self,
-        reach: Reach,
+        context: CommandContext,
         events: KeyEvents,
         store: DatastoreAddress | None,
         configured: Callable[[dict[bytes, bytes]], object],
     ) -> None:
-        self._reach = reach
+        self._context = context
         self._events = events
         self._store = store
         self._configured = configured
-        reach.hearing.handlers["configure"] = self._on_configure
+        context.broadcasts.handlers["configure"] = self._on_configure
         self.handlers: Handlers = {
             **dict.fromkeys(FOR_ONE, self._at_one),
             "config|set": lambda session, words: Later(self._configure(session, words)),
@@ -55,34 +55,38 @@ class Administration:
         }
 
     def serves(self, name: str, words: list[bytes]) -> bool:
-        return name in PASSED_ON and (self._reach.config.admin_commands or sets_flags(words))
+        return name in PASSED_ON and (self._context.config.admin_commands or sets_flags(words))
 
     def _at_one(self, session: Session, words: list[bytes]) -> Verdict:
-        reach, name = self._reach, words[0].lower()
-        if reach.conversations.is_logged and name != b"pfdebug":
+        context, name = self._context, words[0].lower()
+        if context.conversations.is_logged and name != b"pfdebug":
             return Later(self._beside_log(session, words))
-        if reach.is_alone or session.database or name == b"pfdebug":
-            return Later(reach.at_lead(session, request(*words)))
+        if context.is_alone or session.database or name == b"pfdebug":
+            return Later(context.at_leader(session, request(*words)))
         return Instead(request(*words))
 
     async def _beside_log(self, session: Session, words: list[bytes]) -> bytes:
         """These commands make no entry. Through the log they would run in a transaction, where Redis refuses SAVE and
         postpones BGSAVE. So they take that way only to reach the leader of their database at another node."""
-        reach, asked = self._reach, request(*words)
-        is_led_elsewhere = session.database and not reach.conversations.leads(anchor(session.database))
+        context, asked = self._context, request(*words)
+        is_led_elsewhere = session.database and not context.conversations.leads(anchor(session.database))
         if is_led_elsewhere and words[0].lower() != b"save":
-            return await reach.read_at_lead(session, reach.keys_of(session, asked), asked)
-        await reach.until_logged()
-        return await reach.send(session, asked, 0 if is_led_elsewhere else session.database)
+            return await context.read_at_leader(session, context.keys_of(session, asked), asked)
+        await context.until_logged()
+        return await context.send(session, asked, 0 if is_led_elsewhere else session.database)
 
     async def _migrate(self, session: Session, words: list[bytes]) -> bytes:
         """In a cluster the lead's datastore sends copies, and then the keys are removed as by any client."""
-        reach, migration = self._reach, migration_of(words)
-        is_in_steps = not (reach.is_alone or migration.is_copy)
+        context, migration = self._context, migration_of(words)
+        is_in_steps = not (context.is_alone or migration.is_copy)
         keys = [named(session.database, key) for key in migration.keys]
         asked = request(*(as_copy(words) if is_in_steps else words))
-        reply = await reach.send_unit(session, keys, units.READ, [asked])
-        if is_in_steps and reply == OK_LINE and is_error(refusal := await reach.ask(session, b"DEL", *migration.keys)):
+        reply = await context.send_transaction(session, keys, transactions.READ, [asked])
+        if (
+            is_in_steps
+            and reply == OK_LINE
+            and is_error(refusal := await context.ask(session, b"DEL", *migration.keys))
+        ):
             return refusal
         return reply
 
@@ -90,31 +94,31 @@ class Administration:
         """The own datastore judges it."""
         if sets_flags(words):
             return await self._events.set_flags(session, words)
-        reply = await self._reach.ask(session, *words)
+        reply = await self._context.ask(session, *words)
         if not is_error(reply):
-            await self._reach.hearing.ask(
-                self._reach.whom_to_tell(session), "configure", self._reach.hearing.place, words
+            await self._context.broadcasts.ask(
+                self._context.whom_to_tell(session), "configure", self._context.broadcasts.place, words
             )
         return reply
 
     def _on_configure(self, place: str, words: list[bytes]) -> None:
-        reach = self._reach
-        if not reach.config.admin_commands:
+        context = self._context
+        if not context.config.admin_commands:
             return
-        if reach.conversations.is_first_worker and place != reach.hearing.place:
-            reach.send(None, request(*words)).add_done_callback(_note_refusal)
+        if context.conversations.is_first_worker and place != context.broadcasts.place:
+            context.send(None, request(*words)).add_done_callback(_note_refusal)
         self._configured(dict(zip(map(bytes.lower, words[2::2]), words[3::2], strict=True)))
 
     async def _sync(self, session: Session) -> bytes:
         """The snapshot of the own datastore, and then its writes, until one of the two goes."""
         assert self._store is not None  # else nobody is served
         try:
-            reader, writer = await open_store(self._store, DIALECTS[self._reach.config.data_store])
+            reader, writer = await open_store(self._store, DIALECTS[self._context.config.data_store])
         except (OSError, DatastoreUnreachable) as problem:
             log.warning("SYNC of %s: %s", session.address, problem)
             return error_line("datastore_refused")
         writer.write(request(b"SYNC"))
-        self._reach.spawn(self._pass_on(session, reader, writer))
+        self._context.spawn(self._pass_on(session, reader, writer))
         return b""
 
     async def _pass_on(self, session: Session, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -124,7 +128,7 @@ class Administration:
                     await asyncio.sleep(READ_ON_S)
                     continue
                 try:
-                    self._reach.push(session, await asyncio.wait_for(reader.read(READ_BYTES), GONE_S))
+                    self._context.push(session, await asyncio.wait_for(reader.read(READ_BYTES), GONE_S))
                 except TimeoutError:
                     continue
         except OSError as problem:

@@ -6,8 +6,8 @@ from typing import Final
 
 from dynomite_mp.log import NOTICE
 from dynomite_mp.proto.redis.shown_words import redacted, shortened
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.reach import Instead, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.context import CommandContext, Instead, Later, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -26,7 +26,9 @@ def write(session: Session, name: str, words: list[bytes]) -> None:
     log.log(NOTICE, "audit: %s", text, extra={"fields": fields})
 
 
-def logged(reach: Reach, session: Session, name: str, words: list[bytes], judge: Callable[[], Verdict]) -> Verdict:
+def logged(
+    context: CommandContext, session: Session, name: str, words: list[bytes], judge: Callable[[], Verdict]
+) -> Verdict:
     """Return the verdict of `judge`, changed so that it logs the command once, when the command is carried out.
 
     A request that has to wait is judged again, so logging at the verdict would repeat the line.
@@ -35,7 +37,7 @@ def logged(reach: Reach, session: Session, name: str, words: list[bytes], judge:
     async def run() -> bytes:
         write(session, name, words)
         again = judge()
-        return await (reach.ask(session, *words) if again is None else reach.reply_by(session, again))
+        return await (context.ask(session, *words) if again is None else context.reply_by(session, again))
 
     verdict = judge()
     if isinstance(verdict, bytes):

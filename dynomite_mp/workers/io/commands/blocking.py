@@ -27,8 +27,8 @@ from dynomite_mp.proto.redis.group_claims import has_claim
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import elements_of, error_line, is_error, no_array, text_of
 from dynomite_mp.proto.redis.requests import integer_of, request
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 
 log = logging.getLogger("dynomite_mp.io")
@@ -76,14 +76,14 @@ class Line:
 class BlockedClients:
     """Of one io worker."""
 
-    def __init__(self, reach: Reach) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext) -> None:
+        self._context = context
         self._lines: dict[bytes, Line] = {}  # by what nodes call the key; the one to be looked at next comes first
         self._waiters: dict[int, Waiter] = {}
         self._is_draining = False
         self._changes = itertools.count()
-        reach.hearing.handlers |= {"changed": partial(self._stir, has_changed=True), "unblock": self._unblock}
-        reach.hearing.handlers["look"] = self.look_again
+        context.broadcasts.handlers |= {"changed": partial(self._stir, has_changed=True), "unblock": self._unblock}
+        context.broadcasts.handlers["look"] = self.look_again
         self.handlers: Handlers = {name: partial(self._begin, name) for name in FORMS}
         self.handlers["client|unblock"] = lambda _, words: Later(self._unblock_any(words))
 
@@ -91,7 +91,7 @@ class BlockedClients:
         session.is_leaving = True
         if session.id in self._waiters:
             self._waiters[session.id].end(b"")
-            self._reach.conversations.make_way()
+            self._context.conversations.make_way()
 
     def drain(self) -> None:
         """They are closed, as by a Redis that ends."""
@@ -109,29 +109,29 @@ class BlockedClients:
     def woken(self, writer: object, name: bytes) -> None:
         if name not in self._lines or not isinstance(writer, ClientConn):
             return
-        session, chain = self._reach.conversations.session_of(writer), [name]
+        session, chain = self._context.conversations.session_of(writer), [name]
         for one in chain:
             for waiter in itertools.islice(self._lines[one].waiters, 1):
                 target = named(waiter.session.database, waiter.form.after[0]) if waiter.form.is_move else name
                 if target in self._lines and target not in chain and len(chain) < CHAIN_MOST:
                     chain.append(target)
         session.has_woken = tuple(chain)
-        self._reach.conversations.follow(writer)
+        self._context.conversations.follow(writer)
 
     def would_overtake(self, session: Session, row: Command) -> bool:
         """Writes never wait: a producer would pay a round trip to the lead for each job."""
         if not any(map(self._served_line, session.has_woken)) and session.conn is not None:
             session.has_woken = ()
-            self._reach.conversations.follow(session.conn)
+            self._context.conversations.follow(session.conn)
         return bool(session.has_woken) and row.access == "read" and not session.queued
 
     async def until_served(self, session: Session) -> None:
         names, session.has_woken = session.has_woken, ()
-        until_s = self._reach.loop.time() + SERVED_S
+        until_s = self._context.loop.time() + SERVED_S
         for name in names:
             if line := self._served_line(name):
-                line.newcomers.append(self._reach.loop.create_future())
-                await asyncio.wait(line.newcomers[-1:], timeout=until_s - self._reach.loop.time())
+                line.newcomers.append(self._context.loop.create_future())
+                await asyncio.wait(line.newcomers[-1:], timeout=until_s - self._context.loop.time())
 
     def _served_line(self, name: bytes) -> Line | None:
         line = self._lines.get(name)
@@ -146,20 +146,20 @@ class BlockedClients:
             return b"-%b\r\n" % refusal.detail.encode()
         if form is not None:
             return Later(self._serve(session, form), is_prompt=True)
-        is_claim = name == "xreadgroup" and has_claim(words) and not self._reach.is_alone
-        return Later(self._reach.at_lead(session, request(*words))) if is_claim else None
+        is_claim = name == "xreadgroup" and has_claim(words) and not self._context.is_alone
+        return Later(self._context.at_leader(session, request(*words))) if is_claim else None
 
     def _attempt(self, session: Session, form: Blocking, *keys: bytes) -> Awaitable[bytes]:
         """Send the command without blocking. With CLAIM it goes as a unit, which replicates what it claimed."""
-        if form.claims_after_ms and not self._reach.is_alone:
-            return self._reach.at_lead(session, request(*form.attempt(*keys)))
-        return self._reach.ask(session, *form.attempt(*keys))
+        if form.claims_after_ms and not self._context.is_alone:
+            return self._context.at_leader(session, request(*form.attempt(*keys)))
+        return self._context.ask(session, *form.attempt(*keys))
 
     async def _serve(self, session: Session, form: Blocking) -> bytes:
         for key in form.keys:
             line = self._served_line(named(session.database, key))
             if line and (line.has_changed or line.is_giving):
-                line.newcomers.append(self._reach.loop.create_future())
+                line.newcomers.append(self._context.loop.create_future())
                 await line.newcomers[-1]
         reply = await (self._read(session, form) if form.ids else self._pop(session, form))
         if reply in NOTHING:
@@ -172,13 +172,13 @@ class BlockedClients:
 
     async def _put_back(self, session: Session, form: Blocking, reply: bytes) -> bytes:
         words = form.taking_back(reply)
-        if words and is_error(said := await self._reach.ask(session, *words)):
+        if words and is_error(said := await self._context.ask(session, *words)):
             log.error("what was taken from %.200r for a client that has gone may be lost: %r", words[1], said)
         return b"" if words else reply
 
     async def _pop(self, session: Session, form: Blocking) -> bytes:
         for key in form.keys:
-            found = await self._reach.ask(session, *form.attempt(key))
+            found = await self._context.ask(session, *form.attempt(key))
             if found not in NOTHING:
                 return found if is_error(found) else form.answer(key, found)
         return no_array(session.protocol)
@@ -186,7 +186,7 @@ class BlockedClients:
     async def _read(self, session: Session, form: Blocking) -> bytes:
         """Of all streams at once; `$` is where each ends now."""
         ends = {
-            key: self._reach.ask(session, b"XREVRANGE", key, b"+", b"-", b"COUNT", 1)
+            key: self._context.ask(session, b"XREVRANGE", key, b"+", b"-", b"COUNT", 1)
             for key, place in form.ids.items()
             if place == b"$" and not form.is_of_group
         }
@@ -204,7 +204,7 @@ class BlockedClients:
         return b"%b%d\r\n%b" % (found[0][:1], len(found), b"".join(one.partition(b"\n")[2] for one in found))
 
     async def _wait(self, session: Session, form: Blocking) -> bytes:
-        loop = self._reach.loop
+        loop = self._context.loop
         waiter = self._waiters[session.id] = Waiter(session, form, loop.create_future())
         timer = loop.call_later(form.timeout_s, waiter.end, no_array(session.protocol)) if form.timeout_s else None
         names = {named(session.database, key): key for key in form.keys}
@@ -230,7 +230,7 @@ class BlockedClients:
             return b"-ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR\r\n"
         if (number := integer_of(words[2])) is None:
             return error_line("not_an_integer")
-        return b":%d\r\n" % sum(await self._reach.hearing.ask(OWN_NODE, "unblock", number, how == b"error"))
+        return b":%d\r\n" % sum(await self._context.broadcasts.ask(OWN_NODE, "unblock", number, how == b"error"))
 
     def _unblock(self, number: int, with_error: bool) -> bool:
         if waiter := self._waiters.get(number):
@@ -246,7 +246,7 @@ class BlockedClients:
             line.has_changed |= has_changed
             if not line.is_served:
                 line.is_served = True
-                self._reach.spawn(self._serve_line(name, line))
+                self._context.spawn(self._serve_line(name, line))
 
     async def _serve_line(self, name: bytes, line: Line) -> None:
         try:
@@ -281,11 +281,11 @@ class BlockedClients:
 
     async def _look(self, name: bytes) -> bytes | None:
         """The kind of the key's value; None: nobody says."""
-        if self._reach.conversations.has_older_nodes:  # they tell nobody: the slow look is all there is
+        if self._context.conversations.has_older_nodes:  # they tell nobody: the slow look is all there is
             asked = request(b"TYPE", name)
         else:
-            asked = request(b"DYNO:AWAIT", name, self._reach.hearing.place)
-        kind = await self._reach.send(None, asked)
+            asked = request(b"DYNO:AWAIT", name, self._context.broadcasts.place)
+        kind = await self._context.send(None, asked)
         return None if is_error(kind) else kind[1:-2]
 
     async def _take_turns(self, name: bytes, line: Line, kind: bytes | None) -> None:
@@ -304,7 +304,7 @@ class BlockedClients:
         waiter.is_trying = True
         found = await self._attempt(waiter.session, waiter.form, key)
         if waiter.form.is_of_group and found.startswith(OF_LOST_GROUP):
-            about = (self._reach.ask(waiter.session, *words) for words in ((b"INFO", b"server"), (b"TYPE", key)))
+            about = (self._context.ask(waiter.session, *words) for words in ((b"INFO", b"server"), (b"TYPE", key)))
             found = told_of_loss(found, *await asyncio.gather(*about))
         waiter.is_trying = False
         while waiter.passed:

@@ -13,9 +13,9 @@ from typing import Final
 from dynomite_mp.proto.redis.databases import anchor
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.running_scripts import RunningScripts
+from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.commands.watches import LentConnection
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
@@ -30,13 +30,13 @@ class BusyStore:
 
     def __init__(
         self,
-        reach: Reach,
+        context: CommandContext,
         path: RequestPath,
         store: DatastoreAddress | None,
         running: RunningScripts,
         changed: Callable[[], None],
     ) -> None:
-        self._reach = reach
+        self._context = context
         self._path = path
         self._store = store
         self._running = running
@@ -53,10 +53,10 @@ class BusyStore:
 
     def on_slow(self) -> None:
         if not self._said and (self._look is None or self._look.done()):
-            self._look = self._reach.spawn(self._ask())
+            self._look = self._context.spawn(self._ask())
 
     def tick(self) -> None:
-        if self._said and not self._reach.conversations.is_store_slow():
+        if self._said and not self._context.conversations.is_store_slow():
             self._said = b""
             self._changed()
 
@@ -65,8 +65,8 @@ class BusyStore:
         self.tick()
         if not self._said or name in STILL_SERVED:
             return b""
-        reach = self._reach
-        is_here = reach.is_alone or (session.database and reach.conversations.leads(anchor(session.database)))
+        context = self._context
+        is_here = context.is_alone or (session.database and context.conversations.leads(anchor(session.database)))
         return self._said if is_here else b""
 
     async def _ask(self) -> None:
@@ -82,8 +82,8 @@ class BusyStore:
 
     async def _aside(self, session: Session | None, words: list[bytes]) -> bytes:
         assert self._store is not None  # something was sent to it
-        reply: asyncio.Future[bytes] = self._reach.loop.create_future()
-        connection = LentConnection(self._reach, self._path, self._store)
+        reply: asyncio.Future[bytes] = self._context.loop.create_future()
+        connection = LentConnection(self._context, self._path, self._store)
         upgrade = [request(b"HELLO", 3)] if session and session.protocol == 3 else []
         connection.ask([*upgrade, request(*words)], lambda said: None if reply.done() else reply.set_result(said))
         try:

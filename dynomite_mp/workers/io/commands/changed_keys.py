@@ -24,7 +24,7 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.store.question import DatastoreUnreachable
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.io.commands.reach import Reach
+from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.links.store_stream import replies_to
 
 log = logging.getLogger("dynomite_mp.io")
@@ -47,7 +47,7 @@ class ChangedKeys:
 
     def __init__(
         self,
-        reach: Reach,
+        context: CommandContext,
         store: DatastoreAddress | None,
         changed: Callable[[Keys, bool], None],
         gathered: Callable[[list[bytes]], None],
@@ -56,7 +56,7 @@ class ChangedKeys:
         self._gathered = gathered
         self._untold: dict[bytes, set[str]] = {}  # key -> the racks that have still to tell of it
         self._timer: asyncio.TimerHandle | None = None
-        self._reach = reach
+        self._context = context
         self._store = store
         self._changed = changed
         self._listener: asyncio.Task[None] | None = None
@@ -68,37 +68,37 @@ class ChangedKeys:
         self._reads_elsewhere = 0  # of all io workers, at the last look
         self._roams_until_s = 0.0
         self._is_at_home = False
-        reach.hearing.handlers |= {"changes?": self._on_wanted, "changes": self._on_news}
-        reach.hearing.handlers["reads_elsewhere"] = lambda: reach.conversations.reads_elsewhere
+        context.broadcasts.handlers |= {"changes?": self._on_wanted, "changes": self._on_news}
+        context.broadcasts.handlers["reads_elsewhere"] = lambda: context.conversations.reads_elsewhere
 
     async def begin(self) -> bool:
         """Whether a whole rack listens."""
-        until_s = self._reach.loop.time() + BEGIN_S
-        self._reads_elsewhere = sum(await self._reach.hearing.ask(OWN_NODE, "reads_elsewhere"))
-        while not all((told := await self._ask()).values()) and self._reach.loop.time() < until_s:
+        until_s = self._context.loop.time() + BEGIN_S
+        self._reads_elsewhere = sum(await self._context.broadcasts.ask(OWN_NODE, "reads_elsewhere"))
+        while not all((told := await self._ask()).values()) and self._context.loop.time() < until_s:
             await asyncio.sleep(LOOK_S)
         return self._check(told)
 
     def tick(self, *, is_wanted: bool) -> None:
         if is_wanted:
-            self._reach.spawn(self._look())
-        if self._listener is not None and self._reach.loop.time() > self._wanted_until_s:
+            self._context.spawn(self._look())
+        if self._listener is not None and self._context.loop.time() > self._wanted_until_s:
             self._listener.cancel()
 
     async def _ask(self) -> dict[str, int]:
-        return dict(await self._reach.hearing.ask(OWN_DATACENTER, "changes?"))
+        return dict(await self._context.broadcasts.ask(OWN_DATACENTER, "changes?"))
 
     async def _look(self) -> None:
-        count = sum(await self._reach.hearing.ask(OWN_NODE, "reads_elsewhere"))
+        count = sum(await self._context.broadcasts.ask(OWN_NODE, "reads_elsewhere"))
         if count != self._reads_elsewhere:
-            self._reads_elsewhere, self._roams_until_s = count, self._reach.loop.time() + ROAMS_S
+            self._reads_elsewhere, self._roams_until_s = count, self._context.loop.time() + ROAMS_S
         self._check(await self._ask())
 
     def _check(self, told: dict[str, int]) -> bool:
-        places = [place_of(node) for node in self._reach.near]
+        places = [place_of(node) for node in self._context.near]
         whole = set(map(_rack_of, places)) - {_rack_of(place) for place in places if not told.get(place)}
-        was_at_home, roams = self._is_at_home, self._reach.loop.time() < self._roams_until_s
-        self._is_at_home = _rack_of(self._reach.hearing.place) in whole and not roams
+        was_at_home, roams = self._is_at_home, self._context.loop.time() < self._roams_until_s
+        self._is_at_home = _rack_of(self._context.broadcasts.place) in whole and not roams
         is_new = {place: _connection(number) for place, number in told.items()} != {
             place: _connection(number) for place, number in self._due.items()
         }
@@ -112,7 +112,7 @@ class ChangedKeys:
     def _on_news(self, place: str, number: int, keys: Keys) -> None:
         last, self._heard[place] = self._heard.get(place, 0), number
         keys = keys if _connection(last) == _connection(number) and number <= last + 1 else None
-        self._changed(keys, self._is_at_home and _rack_of(place) != _rack_of(self._reach.hearing.place))
+        self._changed(keys, self._is_at_home and _rack_of(place) != _rack_of(self._context.broadcasts.place))
         if keys and self.gathers:
             self._gather(_rack_of(place), keys)
 
@@ -126,37 +126,39 @@ class ChangedKeys:
                 whole.append(key)
         self._gathered(whole)
         if self._untold and self._timer is None:
-            self._timer = self._reach.loop.call_later(GATHER_S, self._pass_on, set(self._untold))
+            self._timer = self._context.loop.call_later(GATHER_S, self._pass_on, set(self._untold))
 
     def _pass_on(self, overdue: set[bytes]) -> None:
         keys = [key for key in self._untold if key in overdue]
         self._untold = {key: racks for key, racks in self._untold.items() if key not in overdue}
-        self._timer = self._reach.loop.call_later(GATHER_S, self._pass_on, set(self._untold)) if self._untold else None
+        self._timer = (
+            self._context.loop.call_later(GATHER_S, self._pass_on, set(self._untold)) if self._untold else None
+        )
         self._gathered(keys)
 
     # ---- of the own datastore
 
     def _on_wanted(self) -> tuple[str, int] | None:
-        reach = self._reach
-        if not reach.conversations.is_first_worker or self._store is None:
+        context = self._context
+        if not context.conversations.is_first_worker or self._store is None:
             return None
-        self._wanted_until_s = reach.loop.time() + WANTED_S
+        self._wanted_until_s = context.loop.time() + WANTED_S
         if self._listener is None or self._listener.done():
-            self._listener = reach.spawn(self._listen(self._store))
-        return reach.hearing.place, self._number
+            self._listener = context.spawn(self._listen(self._store))
+        return context.broadcasts.place, self._number
 
     async def _listen(self, store: DatastoreAddress) -> None:
-        hearing = self._reach.hearing
+        broadcasts = self._context.broadcasts
         under_way: deque[asyncio.Future[list[object]]] = deque()
         try:
-            async for said in replies_to(FOLLOW, store, DIALECTS[self._reach.config.data_store]):
+            async for said in replies_to(FOLLOW, store, DIALECTS[self._context.config.data_store]):
                 if b"OK" in said:
                     self._number = (secrets.randbits(22) + 1) << COUNT_BITS
                 parts = [one[1] for one in said if isinstance(one, list)]
                 keys = None if None in parts else visible(key for part in parts for key in part)
                 if keys is None or keys:
                     self._number += 1
-                    under_way.append(hearing.ask(OWN_DATACENTER, "changes", hearing.place, self._number, keys))
+                    under_way.append(broadcasts.ask(OWN_DATACENTER, "changes", broadcasts.place, self._number, keys))
                     if len(under_way) > UNDER_WAY_MOST:
                         await under_way.popleft()
         except (OSError, DatastoreUnreachable) as problem:

@@ -14,8 +14,8 @@ from typing import Final
 
 from dynomite_mp.proto.redis import patterns
 from dynomite_mp.proto.redis.replies import encode_reply, pushed
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.sessions import Session
 
 CHANNEL, PATTERN, SHARD = KINDS = ("", "p", "s")
 PATTERN_BYTES: Final = 16384  # a longer one would hold up other clients while it is compiled
@@ -25,11 +25,11 @@ LONG_PATTERN: Final = b"-ERR dynomite-mp: the pattern has more than %d bytes; us
 class Channels:
     """The subscribers of one io worker."""
 
-    def __init__(self, reach: Reach) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext) -> None:
+        self._context = context
         self._subscribers: dict[str, dict[bytes, dict[Session, None]]] = {kind: {} for kind in KINDS}
         self._patterns: dict[bytes, re.Pattern[bytes]] = {}
-        reach.hearing.handlers |= {"message": self._deliver, "channels": self._names, "subscribers": self._counts}
+        context.broadcasts.handlers |= {"message": self._deliver, "channels": self._names, "subscribers": self._counts}
         self.handlers: Handlers = {
             **{f"{kind}subscribe": partial(self._subscribe, kind) for kind in KINDS},
             **{f"{kind}unsubscribe": partial(self._unsubscribe, kind) for kind in KINDS},
@@ -47,7 +47,7 @@ class Channels:
 
     def publish(self, words: Sequence[bytes], session: Session | None = None) -> asyncio.Future[list[int]]:
         kind = SHARD if words[0].lower() == b"spublish" else CHANNEL
-        return self._reach.hearing.ask(self._reach.whom_to_tell(session), "message", kind, words[1], words[2])
+        return self._context.broadcasts.ask(self._context.whom_to_tell(session), "message", kind, words[1], words[2])
 
     def to_subscriber(self, session: Session, name: str, words: list[bytes]) -> bytes:
         """What a command answers in RESP2, where replies look like messages; empty: what it always does."""
@@ -102,12 +102,12 @@ class Channels:
         if len(words[-1]) > PATTERN_BYTES:
             return LONG_PATTERN
         pattern = words[2] if len(words) > 2 else b"*"
-        found = await self._reach.hearing.ask(self._reach.whom_to_ask(session), "channels", kind, pattern)
+        found = await self._context.broadcasts.ask(self._context.whom_to_ask(session), "channels", kind, pattern)
         names = sorted({name for names in found for name in names})
         return encode_reply(len(names) if kind == PATTERN else names, 2)
 
     async def _all_counts(self, kind: str, session: Session, names: list[bytes]) -> bytes:
-        found = await self._reach.hearing.ask(self._reach.whom_to_ask(session), "subscribers", kind, names)
+        found = await self._context.broadcasts.ask(self._context.whom_to_ask(session), "subscribers", kind, names)
         rows = zip(names, *found, strict=True)
         return encode_reply([one for name, *counts in rows for one in (name, sum(counts))], 2)
 
@@ -132,7 +132,7 @@ class Channels:
         for session in sessions:
             if session.protocol not in forms:
                 forms[session.protocol] = pushed(session.protocol, f"{kind}message", name, *rest)
-            self._reach.push(session, forms[session.protocol])
+            self._context.push(session, forms[session.protocol])
         return len(sessions)
 
 

@@ -7,8 +7,8 @@ from typing import Final
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.replies import OK_LINE, Error, encode_reply, error_line, plain_text
 from dynomite_mp.proto.redis.requests import integer_of
-from dynomite_mp.workers.io.commands.connection import Session, Sessions
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
 TYPES: Final = (b"normal", b"pubsub", b"master", b"primary", b"replica", b"slave")
 LETTERS: Final = {b"flags": b"OSMPxbtRBdcuAUreTIiEN", b"capa": b"r"}
@@ -22,8 +22,8 @@ Filters = dict[bytes, list[bytes]]
 
 
 class Clients:
-    def __init__(self, reach: Reach, sessions: Sessions) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, sessions: Sessions) -> None:
+        self._context = context
         self._sessions = sessions
         self._matches: dict[bytes, Callable[[Session, bytes], bool]] = {
             b"id": lambda session, value: session.id == int(value),
@@ -41,7 +41,7 @@ class Clients:
             b"maxage": lambda session, value: session.conn is not None and session.conn.figures()[1] >= int(value),
             b"idle": lambda session, value: session.conn is not None and session.conn.figures()[2] >= int(value),
         }
-        reach.hearing.handlers |= {"clients": self._lines, "kill": self._kill_here}
+        context.broadcasts.handlers |= {"clients": self._lines, "kill": self._kill_here}
         self.handlers: Handlers = {
             "client|list": lambda session, words: Later(self._list(session, words[2:])),
             "client|kill": lambda session, words: Later(self._kill(session, words[2:])),
@@ -62,7 +62,7 @@ class Clients:
             return refusal
         if _skips_sender(filters, default=b"no"):
             filters.setdefault(b"not-id", []).append(b"%d" % session.id)
-        text = "".join(await self._reach.hearing.ask(OWN_NODE, "clients", filters)).encode()
+        text = "".join(await self._context.broadcasts.ask(OWN_NODE, "clients", filters)).encode()
         return plain_text(text, session.protocol)
 
     async def _kill(self, session: Session, options: list[bytes]) -> bytes:
@@ -70,7 +70,7 @@ class Clients:
         if refusal := self._refusal(filters):
             return refusal
         session.is_closing = not _skips_sender(filters, default=b"yes") and session in self._chosen(filters)
-        count = session.is_closing + sum(await self._reach.hearing.ask(OWN_NODE, "kill", filters, session.id))
+        count = session.is_closing + sum(await self._context.broadcasts.ask(OWN_NODE, "kill", filters, session.id))
         if len(options) == 1:
             return OK_LINE if count else b"-ERR No such client\r\n"
         return b":%d\r\n" % count
@@ -96,8 +96,8 @@ class Clients:
                 return f"{title if name == b'db' else name.decode()} is not an integer or out of range"
             case b"maxage" | b"idle" if int(value) <= 0:
                 return f"{name.decode()} should be greater than 0"
-            case b"db" if not 0 <= int(value) < self._reach.config.databases:
-                return f"{title} number should be between 0 and {self._reach.config.databases - 1}"
+            case b"db" if not 0 <= int(value) < self._context.config.databases:
+                return f"{title} number should be between 0 and {self._context.config.databases - 1}"
             case b"user" if value not in self._sessions.users:
                 return f"No such user {shown}"
             case b"type" if value.lower() not in TYPES:
@@ -114,7 +114,7 @@ class Clients:
     def _chosen(self, filters: Filters) -> list[Session]:
         return [
             session
-            for session in self._reach.conversations.open_sessions()
+            for session in self._context.conversations.open_sessions()
             if all(
                 any(self._matches[name.removeprefix(NOT)](session, value) for value in values) != name.startswith(NOT)
                 for name, values in filters.items()

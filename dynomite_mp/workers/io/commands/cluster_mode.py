@@ -9,16 +9,16 @@ from dynomite_mp.proto.redis.commands import WITH_SLOTS
 from dynomite_mp.proto.redis.log.hidden import visible
 from dynomite_mp.proto.redis.replies import OK_LINE, elements_of, encode_reply, is_error, plain_text, text_of
 from dynomite_mp.proto.redis.requests import integer_of, request
-from dynomite_mp.workers.io.commands.connection import Session, Sessions
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
 RACK_HINT: Final = b"rack="  # at the head of a client's name
 PAGE_KEYS: Final = 1000
 
 
 class ClusterCommands:
-    def __init__(self, reach: Reach, sessions: Sessions) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, sessions: Sessions) -> None:
+        self._context = context
         self._sessions = sessions
         self.handlers: Handlers = {
             "cluster|slots": lambda session, _: encode_reply(self._map(session).slots(), session.protocol),
@@ -52,7 +52,7 @@ class ClusterCommands:
         found: dict[bytes, None] = {}
         cursor = b""
         while cursor != b"0":
-            page = await self._reach.send(None, request(b"SCAN", cursor or b"0", b"COUNT", PAGE_KEYS))
+            page = await self._context.send(None, request(b"SCAN", cursor or b"0", b"COUNT", PAGE_KEYS))
             if is_error(page):
                 return page
             after, keys = elements_of(page)

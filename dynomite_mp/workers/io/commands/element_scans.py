@@ -1,7 +1,7 @@
 """HSCAN, SSCAN and ZSCAN in a cluster.
 
 The first page is an ordinary read, which completes the scan of a small key. The reply does not say which replica sent
-it, so a longer scan starts again in the replication process (replication.all_nodes). That process reads every page from
+it, so a longer scan starts again in the replication process (cluster_scan). That process reads every page from
 one datastore and returns cursors that name it (proto.redis.element_cursors).
 """
 
@@ -9,32 +9,32 @@ from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.element_cursors import ELEMENT_SCANS, cursor_of, is_last_page, mark_of
 from dynomite_mp.proto.redis.replies import error_line, is_error
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session
 
 
 class ElementScans:
-    def __init__(self, reach: Reach) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext) -> None:
+        self._context = context
         self.handlers: Handlers = dict.fromkeys(ELEMENT_SCANS, self._scan)
 
     def _scan(self, session: Session, words: list[bytes]) -> Verdict:
-        if not self._reach.marks_cursors:
+        if not self._context.marks_cursors:
             return None
         cursor = cursor_of(words[2])
         return error_line("invalid_cursor") if cursor is None else Later(self._page(session, words, cursor))
 
     async def _page(self, session: Session, words: list[bytes], cursor: int) -> bytes:
-        reach, name = self._reach, named(session.database, words[1])
+        context, name = self._context, named(session.database, words[1])
         if not cursor:
             asked = request(*words)
-            reply = await (reach.at_lead(session, asked) if session.is_watching else reach.ask(session, *words))
+            reply = await (context.at_leader(session, asked) if session.is_watching else context.ask(session, *words))
             if is_last_page(reply):
                 return reply
         if not cursor and session.is_watching:  # a follower may be missing a write that came before the WATCH
-            info = await reach.read_at_lead(session, [name], request(b"INFO", b"server"))
+            info = await context.read_at_leader(session, [name], request(b"INFO", b"server"))
             if is_error(info):
                 return info
             cursor = mark_of(info)
         options = [words[0], name, b"%d" % cursor, *words[3:]]
-        return await reach.ask_all("elements", session.protocol, session.database, options, name)
+        return await context.ask_all("elements", session.protocol, session.database, options, name)

@@ -14,17 +14,17 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis import script_notes, script_rights, units
+from dynomite_mp.proto.redis import script_notes, script_rights, transactions
 from dynomite_mp.proto.redis.commands import COMMANDS
 from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.refusals import BECAUSE, QUOTED, fate
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.unit_commands import note_write
-from dynomite_mp.proto.redis.units import Done
+from dynomite_mp.proto.redis.transaction_commands import note_write
+from dynomite_mp.proto.redis.transactions import Done
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.channels import Channels
-from dynomite_mp.workers.io.commands.reach import Reach
+from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.io.commands.watches import Watches
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
@@ -52,20 +52,20 @@ class Execution:
 
     def __init__(
         self,
-        reach: Reach,
+        context: CommandContext,
         channels: Channels,
         watches: Watches,
         store: DatastoreAddress | None,
         woken: Callable[[object, bytes], None],
     ) -> None:
         self.woken = woken
-        self._reach = reach
+        self._context = context
         self._channels = channels
         self._watches = watches
         user, password = (store.user, store.password) if store else (None, None)
         self._rights = script_rights.Rights(secrets.token_hex(16).encode(), user, password)
         self.awaited: dict[bytes, dict[str, float]] = {}  # key -> places of nodes, and when each has asked
-        reach.hearing.handlers["written"] = self.changed
+        context.broadcasts.handlers["written"] = self.changed
 
     def plan(self, command_id: int, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan | None:
         """None: as it is. `is_once`: no other replica executes the same request."""
@@ -73,19 +73,19 @@ class Execution:
         if name == "eval":
             return self._single(words, database, protocol) if is_once and self._needs_notes() else None
         if name == "dyno:await":
-            self.awaited.setdefault(named(database, words[1]), {})[words[2].decode()] = self._reach.loop.time()
+            self.awaited.setdefault(named(database, words[1]), {})[words[2].decode()] = self._context.loop.time()
             return Plan(request(b"TYPE", words[1]), _as_it_is)
         if name == "dyno:apply":
             return self._apply(words[2 + int(words[1]) :])
         if name == "dyno:unit":
-            return self._unit(words[2 + int(words[1]) :], database, protocol, is_once)
+            return self._transaction(words[2 + int(words[1]) :], database, protocol, is_once)
         return None
 
     def refusal(self, row: str) -> Plan:
         return _answer(error_line(row))
 
     def strayed(self, done: Done, key: bytes) -> None:
-        if not (self._reach.config.stray_script_keys or is_error(done.reply)):
+        if not (self._context.config.stray_script_keys or is_error(done.reply)):
             done.reply = error_line("stray_key", key)
 
     def publish(self, messages: Sequence[Sequence[bytes]]) -> None:
@@ -94,7 +94,7 @@ class Execution:
 
     def changed(self, key: bytes) -> None:
         for place in self.awaited.pop(key, ()):
-            self._reach.hearing.ask(place, "changed", key)
+            self._context.broadcasts.ask(place, "changed", key)
 
     def written(self, keys: Sequence[bytes]) -> None:
         """Hears from the replication log which keys this node's datastore has written."""
@@ -103,19 +103,19 @@ class Execution:
 
     def changed_elsewhere(self, key: bytes) -> None:
         """One that another io worker serves."""
-        self._reach.hearing.ask(OWN_NODE, "written", key)
+        self._context.broadcasts.ask(OWN_NODE, "written", key)
 
     def forget_old(self) -> None:
-        oldest_s = self._reach.loop.time() - AWAITED_S
+        oldest_s = self._context.loop.time() - AWAITED_S
         for key in [key for key, places in self.awaited.items() if max(places.values()) < oldest_s]:
             del self.awaited[key]
         self._watches.forget_old()
 
     def _needs_notes(self) -> bool:
-        reach = self._reach
-        if reach.is_alone and reach.config.io_workers == 1:
+        context = self._context
+        if context.is_alone and context.config.io_workers == 1:
             return bool(self.awaited) or self._channels.has_subscribers
-        return not reach.conversations.has_older_nodes
+        return not context.conversations.has_older_nodes
 
     def _apply(self, writes: list[bytes]) -> Plan:
         for write in writes:
@@ -124,25 +124,25 @@ class Execution:
                 return Plan(EXEC, _applied, [MULTI, *self._rights.around(rules, requests)])
         return Plan(EXEC, _applied, [MULTI, *writes])
 
-    def _unit(self, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan:
+    def _transaction(self, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan:
         how, watch, *requests = words
-        is_noted = is_once and (self._needs_notes() or not self._reach.is_alone)
-        if how == units.PLAIN:
+        is_noted = is_once and (self._needs_notes() or not self._context.is_alone)
+        if how == transactions.PLAIN:
             return Plan(EXEC, partial(_plain, requests if is_noted else (), database), [MULTI, *requests])
-        if how == units.WATCH:
+        if how == transactions.WATCH:
             return self._watch(watch, database, requests) if is_once else self.refusal("no_watch")
-        if how == units.SINGLE and is_noted:
-            return self._single(units.words_of(requests[0]), database, protocol)
-        if how in (units.SINGLE, units.READ):
+        if how == transactions.SINGLE and is_noted:
+            return self._single(transactions.words_of(requests[0]), database, protocol)
+        if how in (transactions.SINGLE, transactions.READ):
             return Plan(requests[0], _as_it_is)
         watching = self._watches.requests_of(watch) if watch else []
-        if how == units.UNWATCH or (watch and not watching):
+        if how == transactions.UNWATCH or (watch and not watching):
             self._watches.end(watch)
             return _answer(no_array(protocol))
         rules = [b""] * len(requests)
         for place, asked in enumerate(requests):
             rules[place], requests[place] = script_rights.opened(asked)
-        commands = [units.words_of(one) for one in requests] if is_noted else []
+        commands = [transactions.words_of(one) for one in requests] if is_noted else []
         for place, command in enumerate(commands):
             if _is_script(command):
                 requests[place] = request(*script_notes.noting_wary(command)) if rules[place] else _noting(command)
@@ -230,13 +230,13 @@ def _executed(
 
 def _plain(requests: Sequence[bytes], database: int, reply: bytes, refusal: bytes | None) -> Done:
     if is_error(reply):
-        return Done(units.aborted(_why_not(reply, refusal)))
+        return Done(transactions.aborted(_why_not(reply, refusal)))
     done = Done(reply, database)
     if requests:
         now_ms = int(time.time() * 1000)
         for asked, answer in zip(requests, elements_of(reply), strict=True):
             if not (is_error(answer) or note_write(done, database, asked, answer, now_ms)):
-                done.note(units.words_of(asked), answer, now_ms)
+                done.note(transactions.words_of(asked), answer, now_ms)
     return done
 
 

@@ -14,9 +14,9 @@ from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import elements_of, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.script_notes import noting
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
-from dynomite_mp.workers.io.commands.standing import Standing
+from dynomite_mp.workers.io.commands.cluster_values import ClusterValues
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -25,15 +25,15 @@ Function = tuple[bytes, bytes, list[bytes]]
 
 
 class Functions:
-    def __init__(self, reach: Reach) -> None:
-        self._reach = reach
-        self._libraries = Standing(reach, "libraries", self._load)
+    def __init__(self, context: CommandContext) -> None:
+        self._context = context
+        self._libraries = ClusterValues(context, "libraries", self._load)
         self._turn = asyncio.Lock()
         self._unloaded: set[bytes] = set()  # the datastore was not there for them
         self._has_looked = False
         self._listing: asyncio.Task[None] | None = None
         self._functions: dict[bytes, Function] = {}
-        reach.hearing.handlers["other_functions"] = self._outdate
+        context.broadcasts.handlers["other_functions"] = self._outdate
         self.handlers: Handlers = {f"function|{verb}": self._change for verb in ("load", "delete", "flush", "restore")}
 
     def tick(self) -> None:
@@ -45,22 +45,22 @@ class Functions:
             self._load(name, self._libraries.values.get(name, b""))
 
     def on_new_datastore(self) -> None:
-        if self._reach.conversations.is_first_worker:
+        if self._context.conversations.is_first_worker:
             for name, code in self._libraries.values.items():
                 self._load(name, code)
 
     @property
     def is_known(self) -> bool:
-        return self._reach.is_alone or (self._listing is not None and self._listing.done())
+        return self._context.is_alone or (self._listing is not None and self._listing.done())
 
     async def learn(self) -> None:
         if not self.is_known:
-            self._listing = self._listing or self._reach.spawn(self._look())
+            self._listing = self._listing or self._context.spawn(self._look())
             await self._listing
 
     def as_script(self, words: list[bytes]) -> list[bytes]:
         """Of FCALL; as it is where replicas cannot be told what it did, or need not."""
-        if self._reach.is_alone or self._reach.conversations.has_older_nodes or words[0].lower() == b"fcall_ro":
+        if self._context.is_alone or self._context.conversations.has_older_nodes or words[0].lower() == b"fcall_ro":
             return words
         function = self._functions.get(words[1].lower())
         text = script_of(*function) if function and words[2].isdigit() and b"no-writes" not in function[2] else b""
@@ -94,20 +94,20 @@ class Functions:
         self._functions = _functions(listed)
         if not self._has_looked:  # after a restart of all nodes only their datastores know the libraries
             self._has_looked = True
-            self._reach.spawn(self._libraries.tell(_codes(listed), is_found=True))
+            self._context.spawn(self._libraries.tell(_codes(listed), is_found=True))
 
     def _listed(self) -> asyncio.Future[bytes]:
-        return self._reach.send(None, request(b"FUNCTION", b"LIST", b"WITHCODE"))
+        return self._context.send(None, request(b"FUNCTION", b"LIST", b"WITHCODE"))
 
     def _change(self, session: Session, words: list[bytes]) -> Verdict:
-        return Instead(request(*words)) if self._reach.is_alone else Later(self._everywhere(session, words))
+        return Instead(request(*words)) if self._context.is_alone else Later(self._everywhere(session, words))
 
     async def _everywhere(self, session: Session, words: list[bytes]) -> bytes:
         async with self._turn:
-            replies = await asyncio.gather(self._listed(), self._reach.send(None, request(*words)), self._listed())
+            replies = await asyncio.gather(self._listed(), self._context.send(None, request(*words)), self._listed())
             if refusal := next(filter(is_error, (replies[1], *replies)), None):
                 return refusal
-            await self._reach.hearing.ask(OWN_NODE, "other_functions")
+            await self._context.broadcasts.ask(OWN_NODE, "other_functions")
             before, after = _codes(replies[0]), _codes(replies[2])
             gone = dict.fromkeys(before.keys() - after.keys(), b"")
             await self._libraries.tell(gone | dict(after.items() - before.items()), session)
@@ -115,7 +115,7 @@ class Functions:
 
     def _load(self, name: bytes, code: bytes) -> None:
         def loaded(answer: asyncio.Future[bytes]) -> None:
-            self._reach.hearing.ask(OWN_NODE, "other_functions")
+            self._context.broadcasts.ask(OWN_NODE, "other_functions")
             if fate(answer.result()) & Fate.OPEN:
                 self._unloaded.add(name)
             elif code and is_error(answer.result()):
@@ -123,7 +123,7 @@ class Functions:
 
         words = (b"LOAD", b"REPLACE", code) if code else (b"DELETE", name)
         self._outdate()
-        self._reach.send(None, request(b"FUNCTION", *words)).add_done_callback(loaded)
+        self._context.send(None, request(b"FUNCTION", *words)).add_done_callback(loaded)
 
 
 def _rows(array: bytes) -> list[dict[bytes, bytes]]:

@@ -14,8 +14,8 @@ from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.redis.log.hidden import info_without_positions
 from dynomite_mp.proto.redis.replies import elements_of, is_error, plain_text, text_of
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.sessions import Session
 
 KEYSPACE: Final = re.compile(rb"(?<=# Keyspace\r\n)(db.*\r\n)*")
 OF_COMMANDS: Final = frozenset({b"commandstats", b"errorstats", b"latencystats"})
@@ -23,35 +23,35 @@ RACK_S: Final = 0.5  # clients ask for INFO when they connect: a node that is aw
 
 
 class Info:
-    def __init__(self, reach: Reach, tracked: Callable[[], dict[str, int]]) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, tracked: Callable[[], dict[str, int]]) -> None:
+        self._context = context
         self._tracked = tracked
-        reach.hearing.handlers["count_clients"] = self._own_clients
+        context.broadcasts.handlers["count_clients"] = self._own_clients
         self.handlers: Handlers = {"info": lambda session, words: Later(self._info(session, words))}
 
     async def _info(self, session: Session, words: list[bytes]) -> bytes:
-        reach = self._reach
-        if session.database and not reach.is_alone and words[1:] and set(map(bytes.lower, words[1:])) <= OF_COMMANDS:
+        context = self._context
+        if session.database and not context.is_alone and words[1:] and set(map(bytes.lower, words[1:])) <= OF_COMMANDS:
             asked = request(*words)
-            return await reach.read_at_lead(session, reach.keys_of(session, asked), asked)
-        reply = await reach.ask(session, *words)
+            return await context.read_at_leader(session, context.keys_of(session, asked), asked)
+        reply = await context.ask(session, *words)
         if is_error(reply):
             return reply
-        text = info_without_positions(text_of(reply).removeprefix(b"txt:"), reach.positions)
+        text = info_without_positions(text_of(reply).removeprefix(b"txt:"), context.positions)
         if b"# Clients" in text or b"# Stats" in text:
-            found = await reach.hearing.ask(OWN_NODE, "count_clients")
+            found = await context.broadcasts.ask(OWN_NODE, "count_clients")
             for name in found[0] if found else ():
                 text = re.sub(rb"(?m)(?<=^%b:)\d+" % name.encode(), b"%d" % sum(one[name] for one in found), text)
-        if reach.config.cluster_mode is ClusterMode.SLOTS:
+        if context.config.cluster_mode is ClusterMode.SLOTS:
             text = text.replace(b"_mode:standalone", b"_mode:cluster")
             text = text.replace(b"cluster_enabled:0", b"cluster_enabled:1")
-        elif not (reach.has_one_owner or reach.conversations.has_older_nodes) and KEYSPACE.search(text):
+        elif not (context.has_one_owner or context.conversations.has_older_nodes) and KEYSPACE.search(text):
             text = await self._with_all_keys(text)
         return plain_text(text, session.protocol)
 
     async def _with_all_keys(self, text: bytes) -> bytes:
-        told: asyncio.Future[bytes] = self._reach.loop.create_future()
-        self._reach.hearing.call(("tallies", 2, 0, []), RACK_S, told.set_result)
+        told: asyncio.Future[bytes] = self._context.loop.create_future()
+        self._context.broadcasts.call(("tallies", 2, 0, []), RACK_S, told.set_result)
         await asyncio.wait([told], timeout=RACK_S)
         if not (told.done() and told.result().startswith(b"*")):
             return text
@@ -59,6 +59,6 @@ class Info:
         return KEYSPACE.sub(b"".join(b"db%d:keys=%d,expires=%d,avg_ttl=%d\r\n" % row for row in rows), text)
 
     def _own_clients(self) -> dict[str, int]:
-        sessions = self._reach.conversations.open_sessions()
+        sessions = self._context.conversations.open_sessions()
         blocked = sum(session.is_blocked for session in sessions)
         return {"connected_clients": len(sessions), "blocked_clients": blocked, **self._tracked()}

@@ -19,9 +19,9 @@ from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.store.question import DatastoreUnreachable
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.channels import CHANNEL
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.reach import Reach
-from dynomite_mp.workers.io.commands.standing import Standing
+from dynomite_mp.workers.io.commands.cluster_values import ClusterValues
+from dynomite_mp.workers.io.commands.context import CommandContext
+from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.links.store_stream import replies_to
 
 log = logging.getLogger("dynomite_mp.io")
@@ -36,16 +36,16 @@ def sets_flags(words: list[bytes]) -> bool:
 
 
 class KeyEvents:
-    def __init__(self, reach: Reach, store: DatastoreAddress | None) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, store: DatastoreAddress | None) -> None:
+        self._context = context
         self._store = store
-        self._flags = Standing(reach, "key_events", self._apply)
+        self._flags = ClusterValues(context, "key_events", self._apply)
         self._listener: asyncio.Task[None] | None = None
         self._has_begun = asyncio.Event()
         self.tick = self._flags.tick
 
     async def set_flags(self, session: Session, words: list[bytes]) -> bytes:
-        reply = await self._reach.ask(session, *words)
+        reply = await self._context.ask(session, *words)
         if not is_error(reply):
             await self._flags.tell({FLAGS: words[3]}, session)
             if self._listener is not None:
@@ -53,9 +53,9 @@ class KeyEvents:
         return reply
 
     def _apply(self, _name: bytes, flags: bytes) -> None:
-        self._reach.send(None, request(b"CONFIG", b"SET", FLAGS, flags))
+        self._context.send(None, request(b"CONFIG", b"SET", FLAGS, flags))
         if self._listener is None and self._store is not None:
-            self._listener = self._reach.spawn(self._keep_listening(self._store))
+            self._listener = self._context.spawn(self._keep_listening(self._store))
 
     async def _keep_listening(self, store: DatastoreAddress) -> None:
         said = ""
@@ -70,9 +70,9 @@ class KeyEvents:
             await asyncio.sleep(AGAIN_S)
 
     async def _listen(self, store: DatastoreAddress) -> None:
-        flags, ask = self._flags.values.get(FLAGS, b""), self._reach.hearing.ask
+        flags, ask = self._flags.values.get(FLAGS, b""), self._context.broadcasts.ask
         asked = request(b"CONFIG", b"SET", FLAGS, flags) + request(b"PSUBSCRIBE", b"__key*@*__:*")
-        async for said in replies_to(asked, store, DIALECTS[self._reach.config.data_store]):
+        async for said in replies_to(asked, store, DIALECTS[self._context.config.data_store]):
             self._has_begun.set()
             events = [one[2:] for one in said if one[0] == b"pmessage" and self._is_led(*one[2:])]
             # What comes faster than that waits in the datastore.
@@ -82,4 +82,4 @@ class KeyEvents:
         event = EVENT.fullmatch(channel)
         if event is None:
             return False
-        return self._reach.conversations.leads(named(int(event[2]), event[3] if event[1] == b"space" else message))
+        return self._context.conversations.leads(named(int(event[2]), event[3] if event[1] == b"space" else message))

@@ -1,6 +1,6 @@
 """Commands about all keys of a database, or about two databases.
 
-A lone node's datastore answers them itself. In a cluster the replication process asks a rack (replication.all_nodes);
+A lone node's datastore answers them itself. In a cluster the replication process asks a rack (cluster_scan);
 what writes is made of ordinary writes, so that a replica that is away misses none. With `cluster_mode: slots` what
 reads database 0 is of this node's datastore.
 """
@@ -15,16 +15,16 @@ from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.log.hidden import RANDOM_TRIES, without_positions
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.workers.io.commands.connection import Session, Sessions
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
 REMOVED_AT_ONCE: Final = b"500"
 READS: Final = {"dbsize": "count", "keys": "keys", "randomkey": "any_key", "scan": "page"}
 
 
 class Keyspace:
-    def __init__(self, reach: Reach, sessions: Sessions) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, sessions: Sessions) -> None:
+        self._context = context
         self._sessions = sessions
         self.handlers: Handlers = {
             **{name: partial(self._read, word) for name, word in READS.items()},
@@ -36,42 +36,42 @@ class Keyspace:
         }
 
     def _read(self, word: str, session: Session, words: list[bytes]) -> Verdict:
-        reach = self._reach
-        if reach.is_alone:
-            return Later(reach.at_lead(session, request(*words))) if session.database else None
+        context = self._context
+        if context.is_alone:
+            return Later(context.at_leader(session, request(*words))) if session.database else None
         if self._sessions.has_slots and not session.database:  # its clients ask every primary, and add up
             return Later(self._here(session, words))
-        if reach.has_one_owner and word != "page" and not session.database and reach.conversations.is_whole():
+        if context.has_one_owner and word != "page" and not session.database and context.conversations.is_whole():
             return Later(self._here(session, words))  # a cursor has to be one that other nodes understand
-        return Later(self._reach.ask_all(word, session.protocol, session.database, words[1:]))
+        return Later(self._context.ask_all(word, session.protocol, session.database, words[1:]))
 
     async def _here(self, session: Session, words: list[bytes]) -> bytes:
-        reach = self._reach
-        if not reach.positions:
-            return await reach.ask(session, *words)
-        await reach.until_logged()
+        context = self._context
+        if not context.positions:
+            return await context.ask(session, *words)
+        await context.until_logged()
         if words[0].lower() != b"randomkey":
-            return without_positions(words[0], await reach.ask(session, *words), reach.positions)
+            return without_positions(words[0], await context.ask(session, *words), context.positions)
         for _ in range(RANDOM_TRIES):
-            if RESERVED not in (reply := await reach.ask(session, *words)):
+            if RESERVED not in (reply := await context.ask(session, *words)):
                 return reply
         return encode_reply(None, session.protocol)
 
     async def _alone(self, session: Session, words: list[bytes]) -> bytes:
         """A write whose keys nobody is told of."""
-        reply = await self._reach.at_lead(session, request(*words))
-        self._reach.hearing.ask(OWN_NODE, "look")
+        reply = await self._context.at_leader(session, request(*words))
+        self._context.broadcasts.ask(OWN_NODE, "look")
         return reply
 
     async def _flush(self, session: Session, words: list[bytes]) -> bytes:
-        if self._reach.is_alone:
+        if self._context.is_alone:
             return await self._alone(session, words)
         if b" ".join(words[1:]).lower() not in (b"", b"sync", b"async"):
             return error_line("syntax_error")
-        self._reach.hearing.ask(ALL_NODES, "flushing")
+        self._context.broadcasts.ask(ALL_NODES, "flushing")
         if words[0].lower() == b"flushdb":
             return await self._clear(session, session.database)
-        databases = await self._reach.ask_all("databases", 2, 0, [])
+        databases = await self._context.ask_all("databases", 2, 0, [])
         if is_error(databases):
             return databases
         replies = [await self._clear(session, int(one[1:])) for one in elements_of(databases)]
@@ -80,24 +80,24 @@ class Keyspace:
     async def _clear(self, session: Session, database: int) -> bytes:
         cursor = b""
         while cursor != b"0":
-            page = await self._reach.ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
+            page = await self._context.ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
             if is_error(page):
                 return page
             after, found = elements_of(page)
             cursor, keys = text_of(after), [text_of(key) for key in elements_of(found)]
-            if keys and is_error(reply := await self._reach.send(session, request(b"UNLINK", *keys), database)):
+            if keys and is_error(reply := await self._context.send(session, request(b"UNLINK", *keys), database)):
                 return reply
         return OK_LINE
 
     def _sort(self, session: Session, words: list[bytes]) -> Verdict:
         """BY and GET read any key."""
         asked = request(*words)
-        if frame_keys(asked).refusal and (session.database or self._reach.has_one_owner):
-            return Later(self._reach.at_lead(session, asked))
+        if frame_keys(asked).refusal and (session.database or self._context.has_one_owner):
+            return Later(self._context.at_leader(session, asked))
         return None
 
     def _swap(self, session: Session, words: list[bytes]) -> Verdict:
-        if not self._reach.is_alone:
+        if not self._context.is_alone:
             return error_line("swap_in_cluster")
         if any(word.isdigit() and not isinstance(self._sessions.database_of(word), int) for word in words[1:]):
             return error_line("no_such_database")
@@ -113,20 +113,20 @@ class Keyspace:
 
     async def _carry(self, session: Session, words: list[bytes], target: bytes, where: bytes) -> bytes:
         """MOVE and COPY to another database: read, written there, and then removed. Not as one unit."""
-        reach, source = self._reach, words[1]
+        context, source = self._context, words[1]
         database = self._sessions.database_of(where)
         if not isinstance(database, int):
             return encode_reply(database, 2)
-        if reach.is_alone:
+        if context.is_alone:
             return await self._alone(session, words)
         if (database, target) == (session.database, source):
             return b"-ERR source and destination objects are the same\r\n"
-        value, left = await asyncio.gather(reach.ask(session, b"DUMP", source), reach.ask(session, b"PTTL", source))
+        value, left = await asyncio.gather(context.ask(session, b"DUMP", source), context.ask(session, b"PTTL", source))
         if is_error(value) or is_error(left) or value in NULLS or int(left[1:]) in (0, -2):
             return next(filter(is_error, (value, left)), b":0\r\n")
         replace = {b"replace"}.intersection(map(bytes.lower, words[3:]))
         restore = request(b"RESTORE", target, max(int(left[1:]), 0), text_of(value), *replace)
-        reply = await reach.send(session, restore, database)
+        reply = await context.send(session, restore, database)
         if not is_error(reply) and words[0].lower() == b"move":
-            reply = await reach.ask(session, b"DEL", source)
+            reply = await context.ask(session, b"DEL", source)
         return b":0\r\n" if reply.startswith(b"-BUSYKEY") else reply if is_error(reply) else b":1\r\n"

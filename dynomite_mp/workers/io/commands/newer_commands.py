@@ -8,12 +8,12 @@ import asyncio
 import math
 from typing import Final
 
-from dynomite_mp.proto.redis import units
+from dynomite_mp.proto.redis import transactions
 from dynomite_mp.proto.redis.key_specs import Described, described
 from dynomite_mp.proto.redis.replies import error_line, is_error
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.store.dialect import DIALECTS
-from dynomite_mp.workers.io.commands.reach import Instead, Reach, Verdict
+from dynomite_mp.workers.io.commands.context import CommandContext, Instead, Verdict
 
 KNOWN_S: Final = 60.0  # a module may have been loaded by then
 REFUSED_S: Final = 1.0
@@ -22,35 +22,35 @@ REFUSED_S: Final = 1.0
 class NewerCommands:
     """Of one io worker."""
 
-    def __init__(self, reach: Reach) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext) -> None:
+        self._context = context
         self.rows: dict[bytes, Described] = {}
         self._good_until_s = -math.inf
         self._turn = asyncio.Lock()
 
     @property
     def is_due(self) -> bool:
-        return self._reach.loop.time() > self._good_until_s
+        return self._context.loop.time() > self._good_until_s
 
     def on_new_datastore(self) -> None:
         self._good_until_s = -math.inf
 
     async def learn(self) -> None:
         """While the datastore does not say, what it has said before holds."""
-        reach = self._reach
+        context = self._context
         async with self._turn:
             if not self.is_due:
                 return
-            reply = await reach.send(None, request(b"COMMAND"))
-            self._good_until_s = reach.loop.time() + (REFUSED_S if is_error(reply) else KNOWN_S)
+            reply = await context.send(None, request(b"COMMAND"))
+            self._good_until_s = context.loop.time() + (REFUSED_S if is_error(reply) else KNOWN_S)
             if not is_error(reply):
-                parser = DIALECTS[reach.config.data_store].replies()
+                parser = DIALECTS[context.config.data_store].replies()
                 parser.feed(reply)
                 self.rows = described(parser.gets())
 
     def carry_out(self, row: Described, words: list[bytes]) -> Verdict:
-        if self._reach.conversations.has_older_nodes:
+        if self._context.conversations.has_older_nodes:
             return error_line("older_nodes")
         keys = row.keys_of(words) or [b"*"]  # for any datastore, which refuses it
-        how = units.SINGLE if row.access == "write" else units.READ
-        return Instead(units.unit(keys[:1] if self._reach.is_alone else keys, how, [request(*words)]))
+        how = transactions.SINGLE if row.access == "write" else transactions.READ
+        return Instead(transactions.unit(keys[:1] if self._context.is_alone else keys, how, [request(*words)]))

@@ -10,10 +10,10 @@ from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
 from dynomite_mp.proto.redis.framer import frame_requests
 from dynomite_mp.proto.redis.replies import Reply, encode_reply
 from dynomite_mp.proto.redis.script_notes import as_called
-from dynomite_mp.proto.redis.units import words_of
-from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.proto.redis.transactions import words_of
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.functions import Functions
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.sessions import Session
 
 BUSY_WITH_FUNCTION: Final = (
     b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.\r\n"
@@ -28,10 +28,10 @@ Running = tuple[list[bytes], int]
 class RunningScripts:
     """Of one io worker."""
 
-    def __init__(self, reach: Reach, functions: Functions) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, functions: Functions) -> None:
+        self._context = context
         self._functions = functions
-        reach.hearing.handlers["running_scripts"] = self._own
+        context.broadcasts.handlers["running_scripts"] = self._own
         self.handlers: Handlers = {
             "script|kill": lambda *_: Later(self._kill_script()),
             "function|kill": lambda *_: Later(self._kill_function()),
@@ -54,17 +54,17 @@ class RunningScripts:
     async def _kill_script(self) -> bytes:
         if _are_functions(await self._running(ALL_NODES)):
             return BUSY_WITH_FUNCTION
-        return await self._reach.ask_all("end_script", 2, 0, [])
+        return await self._context.ask_all("end_script", 2, 0, [])
 
     async def _kill_function(self) -> bytes:
         is_script = any(words for words, _ in await self._running(ALL_NODES))
-        return await self._reach.ask_all("end_script", 2, 0, [] if is_script else [b"function"])
+        return await self._context.ask_all("end_script", 2, 0, [] if is_script else [b"function"])
 
     async def _running(self, whom: str) -> list[Running]:
-        return [one for own in await self._reach.hearing.ask(whom, "running_scripts") for one in own]
+        return [one for own in await self._context.broadcasts.ask(whom, "running_scripts") for one in own]
 
     def _own(self) -> list[Running]:
-        conversations = self._reach.conversations
+        conversations = self._context.conversations
         if not conversations.is_store_slow():
             return []
         asked = [(words_of(one), owed_ns) for one, _, owed_ns in conversations.unanswered() if one.startswith(b"*")]

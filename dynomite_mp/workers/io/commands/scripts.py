@@ -10,14 +10,14 @@ from collections import OrderedDict
 from typing import Final
 
 from dynomite_mp.enums import ClusterMode
-from dynomite_mp.proto.redis import script_rights, units
+from dynomite_mp.proto.redis import script_rights, transactions
 from dynomite_mp.proto.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.script_guard import guarded, needs_guard
 from dynomite_mp.proto.redis.script_notes import name_of, says_no_writes
-from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.functions import Functions
-from dynomite_mp.workers.io.commands.reach import Handlers, Instead, Later, Reach, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session
 
 KEPT_BYTES: Final = 64 << 20
 ENTRY_BYTES: Final = 300  # beside its text
@@ -28,12 +28,12 @@ WITH_TEXT: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
 class Scripts:
     """Those that one io worker knows."""
 
-    def __init__(self, reach: Reach, functions: Functions) -> None:
+    def __init__(self, context: CommandContext, functions: Functions) -> None:
         self._functions = functions
-        self._reach = reach
+        self._context = context
         self._texts: OrderedDict[bytes, bytes] = OrderedDict()
         self._size_bytes = 0
-        reach.hearing.handlers |= {"script": self._texts.get, "keep_script": self.keep, "no_scripts": self._forget}
+        context.broadcasts.handlers |= {"script": self._texts.get, "keep_script": self.keep, "no_scripts": self._forget}
         self.handlers: Handlers = {
             **dict.fromkeys(("eval", "eval_ro"), self._by_text),
             **dict.fromkeys(("evalsha", "evalsha_ro"), self._by_name),
@@ -67,15 +67,15 @@ class Scripts:
         words = await self.with_text(words)
         return words[0].lower() == b"eval" and says_no_writes(words[1])
 
-    def for_unit(self, session: Session, words: list[bytes], database: int) -> bytes:
+    def for_transaction(self, session: Session, words: list[bytes], database: int) -> bytes:
         """Return the request for a script in a transaction, or an error."""
         return self._with_rights(session, self._guarded(words, database))
 
     def _guarded(self, words: list[bytes], database: int) -> list[bytes]:
         """Add the guard (proto.redis.script_guard) to a script or function that needs it. Otherwise return `words`."""
-        config = self._reach.config
+        config = self._context.config
         # With slots, KEYS and SCAN are about one node outside scripts too, as in Redis Cluster.
-        if self._reach.has_one_owner or config.cluster_mode is ClusterMode.SLOTS:
+        if self._context.has_one_owner or config.cluster_mode is ClusterMode.SLOTS:
             return words
         script = self._functions.as_any_script(words) if words[0].lower().startswith(b"fcall") else words
         if script[0].lower() not in (b"eval", b"eval_ro") or not needs_guard(script[1], script[3:], database):
@@ -93,19 +93,19 @@ class Scripts:
         return script_rights.limited(session.user, words)
 
     def _is_limited(self, session: Session) -> bool:
-        return not ((session.user and session.user.may_all) or self._reach.config.acl_unchecked_scripts)
+        return not ((session.user and session.user.may_all) or self._context.config.acl_unchecked_scripts)
 
     async def _run_limited(self, session: Session, words: list[bytes]) -> bytes:
         asked = self._with_rights(session, words)
         if is_error(asked):
             return asked
-        keys = self._reach.keys_of(session, request(*words))
-        reply = await self._reach.send_unit(session, keys, units.TOGETHER, [asked])
+        keys = self._context.keys_of(session, request(*words))
+        reply = await self._context.send_transaction(session, keys, transactions.TOGETHER, [asked])
         return reply if is_error(reply) else elements_of(reply)[0]
 
     async def _text_of(self, name: bytes, session: Session | None = None) -> bytes | None:
         if name not in self._texts:
-            for text in (await self._reach.hearing.ask(self._reach.whom_to_ask(session), "script", name))[:1]:
+            for text in (await self._context.broadcasts.ask(self._context.whom_to_ask(session), "script", name))[:1]:
                 self.keep(text)
         return self._texts.get(name)
 
@@ -135,25 +135,25 @@ class Scripts:
     async def _find_and_run(self, session: Session, words: list[bytes]) -> bytes:
         words = self._guarded(await self.with_text(words), session.database)
         later = self._run(session, words)
-        return await (later.task if later else self._reach.ask(session, *words))
+        return await (later.task if later else self._context.ask(session, *words))
 
     def _run(self, session: Session, words: list[bytes]) -> Later | None:
         """As a unit where it takes its user's rights along, or its keys do not say the way: it has none, or a lone
         node's io workers share them out."""
-        reach = self._reach
+        context = self._context
         if self._is_limited(session):
             return Later(self._run_limited(session, words))
         if words[2] == b"0":
-            is_unit = bool(session.database) or not (reach.is_alone or reach.conversations.has_older_nodes)
+            is_transaction = bool(session.database) or not (context.is_alone or context.conversations.has_older_nodes)
         else:
-            is_unit = reach.is_alone and reach.config.io_workers > 1 and words[2] != b"1"
-        return Later(reach.at_lead(session, request(*words))) if is_unit else None
+            is_transaction = context.is_alone and context.config.io_workers > 1 and words[2] != b"1"
+        return Later(context.at_leader(session, request(*words))) if is_transaction else None
 
     async def _everywhere(self, session: Session, words: list[bytes], verb: str, *args: bytes) -> bytes:
         """The datastores judge it, and have it for clients of older nodes."""
-        reply = await self._reach.ask(session, *words)
+        reply = await self._context.ask(session, *words)
         if not is_error(reply):
-            await self._reach.hearing.ask(self._reach.whom_to_tell(session), verb, *args)
+            await self._context.broadcasts.ask(self._context.whom_to_tell(session), verb, *args)
         return reply
 
     async def _exist(self, session: Session, names: list[bytes]) -> bytes:

@@ -18,9 +18,9 @@ from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.replies import array_of, elements_of, encode_reply, is_error, text_of
 from dynomite_mp.proto.redis.requests import integer_of, request
 from dynomite_mp.proto.redis.shown_words import redacted, shortened
-from dynomite_mp.proto.redis.units import words_of
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.proto.redis.transactions import words_of
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.sessions import Session
 
 THRESHOLD, LENGTH = b"slowlog-log-slower-than", b"slowlog-max-len"
 STANDSTILL_S: Final = 0.04  # a shorter one is never noticed
@@ -38,14 +38,14 @@ Entry = list[Any]
 class SlowLog:
     """Of one io worker; `follow` is called when `logs_all` has changed."""
 
-    def __init__(self, reach: Reach, follow: Callable[[], None]) -> None:
+    def __init__(self, context: CommandContext, follow: Callable[[], None]) -> None:
         self.logs_all = False
-        self._reach = reach
+        self._context = context
         self._follow = follow
         self._slow_s = 0.0
         self._waited: deque[tuple[int, float, Sender]] = deque(maxlen=WAITED_MOST)  # hash of the words, and when
         self._entries: deque[Entry] = deque(maxlen=128)
-        reach.hearing.handlers |= {"slow_log": self._own, "empty_slow_log": lambda: self._entries.clear()}
+        context.broadcasts.handlers |= {"slow_log": self._own, "empty_slow_log": lambda: self._entries.clear()}
         self.handlers: Handlers = {
             "slowlog|get": lambda session, words: Later(self._get(session, words)),
             "slowlog|len": lambda session, words: Later(self._count(session, words)),
@@ -56,9 +56,9 @@ class SlowLog:
 
     def on_slow(self) -> None:
         """Every few milliseconds, for as long as the datastore stands still."""
-        before_s, self._slow_s = self._slow_s, self._reach.loop.time()
+        before_s, self._slow_s = self._slow_s, self._context.loop.time()
         if self._slow_s - before_s > STANDSTILL_S:
-            for asked, session, _ in self._reach.conversations.unanswered():
+            for asked, session, _ in self._context.conversations.unanswered():
                 if session and asked.startswith(b"*"):
                     self._waited.append((hash(request(*shortened(words_of(asked)))), time.time(), _sender(session)))
 
@@ -87,20 +87,20 @@ class SlowLog:
             self.logs_all = not self.logs_all
             self._follow()
             if self.logs_all:
-                self._reach.spawn(self._read_length())
+                self._context.spawn(self._read_length())
             else:
-                self._reach.send(None, request(b"SLOWLOG", b"RESET"))
+                self._context.send(None, request(b"SLOWLOG", b"RESET"))
 
     async def _read_length(self) -> None:
-        reply = await self._reach.send(None, request(b"CONFIG", b"GET", LENGTH))
+        reply = await self._context.send(None, request(b"CONFIG", b"GET", LENGTH))
         if not is_error(reply) and (found := elements_of(reply)):
             self.configured({LENGTH: text_of(found[1])})
 
     async def timed(self, session: Session, row: Command, words: list[bytes], reply: Awaitable[bytes]) -> bytes:
         """A transaction is logged as its commands, each with the time of all, and beforehand: one may empty the log."""
         begun_ns, queued = time.monotonic_ns(), session.queued
-        is_unit = queued is not None and row.name == "exec" and not queued.is_spoilt
-        entries = [self._add(session, *command) for command in queued.commands] if queued and is_unit else []
+        is_transaction = queued is not None and row.name == "exec" and not queued.is_spoilt
+        entries = [self._add(session, *command) for command in queued.commands] if queued and is_transaction else []
         found = await reply
         if self.logs_all and queued is None:
             entries = [self._add(session, row, words)]
@@ -122,7 +122,7 @@ class SlowLog:
         """The entries of the node, the newest first, with those that its datastore has given."""
         entries = [] if self.logs_all else [elements_of(entry) for entry in elements_of(newest)]
         logged = [(words, int(ended[1:]), int(took[1:]) / 1e6) for _, ended, took, words, *_ in entries]
-        workers = await self._reach.hearing.ask(OWN_NODE, "slow_log", logged)
+        workers = await self._context.broadcasts.ask(OWN_NODE, "slow_log", logged)
         for senders, _ in workers:
             for parts, sender in zip(entries, senders, strict=True):
                 if sender:
@@ -133,23 +133,23 @@ class SlowLog:
         return found + [encode_reply([at_ns // 1000, at_ns // 10**9, *rest], 2) for at_ns, *rest in own[:room]]
 
     async def _get(self, session: Session, words: list[bytes]) -> bytes:
-        reply = await self._reach.ask(session, *words)
+        reply = await self._context.ask(session, *words)
         if is_error(reply):
             return reply
         count = integer_of(words[2]) if len(words) > 2 else SHOWN
         return array_of((await self._all(reply))[: None if count == -1 else count])
 
     async def _count(self, session: Session, words: list[bytes]) -> bytes:
-        reply = await self._reach.ask(session, *words)
+        reply = await self._context.ask(session, *words)
         if is_error(reply):
             return reply
-        own = sum(len(entries) for _, entries in await self._reach.hearing.ask(OWN_NODE, "slow_log", []))
+        own = sum(len(entries) for _, entries in await self._context.broadcasts.ask(OWN_NODE, "slow_log", []))
         count = 0 if self.logs_all else int(reply[1:])
         return b":%d\r\n" % max(count, min(count + own, self._entries.maxlen or 0))
 
     async def _reset(self, session: Session, words: list[bytes]) -> bytes:
-        await self._reach.hearing.ask(OWN_NODE, "empty_slow_log")
-        return await self._reach.ask(session, *words)
+        await self._context.broadcasts.ask(OWN_NODE, "empty_slow_log")
+        return await self._context.ask(session, *words)
 
 
 def _sender(session: Session) -> Sender:

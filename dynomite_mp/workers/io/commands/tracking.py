@@ -21,9 +21,9 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.tracking import FOR_NEXT, Tracking, asked_for
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.changed_keys import ChangedKeys, Keys
-from dynomite_mp.workers.io.commands.connection import Session, Sessions
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.own_writes import OwnWrites
-from dynomite_mp.workers.io.commands.reach import Handlers, Later, Reach
+from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
 KEPT_BYTES: Final = 128 << 20  # beyond it the oldest keys count as changed
 ENTRY_BYTES: Final = 200  # beside the key, for each client
@@ -32,10 +32,10 @@ NEEDS: Final = {b"yes": b"optin", b"no": b"optout"}
 
 
 class TrackedClients:
-    def __init__(self, reach: Reach, sessions: Sessions, store: DatastoreAddress | None) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, sessions: Sessions, store: DatastoreAddress | None) -> None:
+        self._context = context
         self._sessions = sessions.open_sessions
-        self._changes = ChangedKeys(reach, store, self._changed, self._changed_everywhere)
+        self._changes = ChangedKeys(context, store, self._changed, self._changed_everywhere)
         self._own = OwnWrites()
         self._clients: set[Session] = set()
         self._prefixes: dict[Session, tuple[bytes, ...]] = {}
@@ -44,8 +44,8 @@ class TrackedClients:
         self._items = 0  # ids in these
         self._keys_bytes = 0
         self._keys_most = 0  # 0: any number
-        reach.hearing.handlers |= {"has_client": self._sessions.__contains__, "invalid": self._on_redirected}
-        reach.hearing.handlers["flushing"] = lambda: self._changed(None)
+        context.broadcasts.handlers |= {"has_client": self._sessions.__contains__, "invalid": self._on_redirected}
+        context.broadcasts.handlers["flushing"] = lambda: self._changed(None)
         self.handlers: Handlers = {
             "client|tracking": lambda session, words: Later(self._switch(session, words[2].lower(), words[3:])),
             "client|caching": _caching,
@@ -73,7 +73,7 @@ class TrackedClients:
             self._make_room()
 
     async def _read_limit(self) -> None:
-        reply = await self._reach.send(None, request(b"CONFIG", b"GET", LIMIT))
+        reply = await self._context.send(None, request(b"CONFIG", b"GET", LIMIT))
         if not is_error(reply) and (found := elements_of(reply)):
             self.configured({LIMIT: text_of(found[1])})
 
@@ -116,9 +116,9 @@ class TrackedClients:
             tracking = asked_for(options, session.tracking)
         except ProtocolError as refusal:
             return b"-%b\r\n" % refusal.detail.encode()
-        if tracking.redirect and not any(await self._reach.hearing.ask(OWN_NODE, "has_client", tracking.redirect)):
+        if tracking.redirect and not any(await self._context.broadcasts.ask(OWN_NODE, "has_client", tracking.redirect)):
             return b"-ERR The client ID you want redirect to does not exist\r\n"
-        if self._reach.conversations.has_older_nodes:
+        if self._context.conversations.has_older_nodes:
             return error_line("older_nodes")
         if not (self._clients or await self._changes.begin()):
             return error_line("no_tracking")
@@ -133,7 +133,7 @@ class TrackedClients:
         return OK_LINE
 
     def _remember(self, session: Session, row: Command, keys: list[bytes]) -> None:
-        reader, leads = session.id, self._reach.conversations.leads
+        reader, leads = session.id, self._context.conversations.leads
         is_at_lead = row.session == "desk" or session.queued or session.is_watching
         for key in keys:
             if session.read_consistency is not Consistency.DC_ONE or (
@@ -185,7 +185,7 @@ class TrackedClients:
 
         database = self._own.database_of(client, key)
         if database is not None:
-            self._reach.send(None, request(b"GET", key), database).add_done_callback(looked)
+            self._context.send(None, request(b"GET", key), database).add_done_callback(looked)
         return database is not None
 
     def _call_back(self, key: bytes, spared: Sequence[int] = ()) -> None:
@@ -211,13 +211,13 @@ class TrackedClients:
         if not tracking.redirect:
             self._push(session, keys)
         elif not self._on_redirected(tracking.redirect, keys):
-            self._reach.spawn(self._tell_elsewhere(session, tracking, keys))
+            self._context.spawn(self._tell_elsewhere(session, tracking, keys))
 
     async def _tell_elsewhere(self, session: Session, tracking: Tracking, keys: Keys) -> None:
-        if not any(await self._reach.hearing.ask(OWN_NODE, "invalid", tracking.redirect, keys)):
+        if not any(await self._context.broadcasts.ask(OWN_NODE, "invalid", tracking.redirect, keys)):
             tracking.flags.add(b"broken_redirect")
             if session.protocol == 3:
-                self._reach.push(session, pushed(3, "tracking-redir-broken", tracking.redirect))
+                self._context.push(session, pushed(3, "tracking-redir-broken", tracking.redirect))
 
     def _on_redirected(self, number: int, keys: Keys) -> bool:
         if session := self._sessions.get(number):
@@ -226,9 +226,9 @@ class TrackedClients:
 
     def _push(self, session: Session, keys: Keys, *, is_redirected: bool = False) -> None:
         if session.protocol == 3:
-            self._reach.push(session, pushed(3, "invalidate", keys))
+            self._context.push(session, pushed(3, "invalidate", keys))
         elif is_redirected and session.subscriptions:
-            self._reach.push(session, pushed(2, "message", "__redis__:invalidate", keys))
+            self._context.push(session, pushed(2, "message", "__redis__:invalidate", keys))
 
 
 def _caching(session: Session, words: list[bytes]) -> bytes:

@@ -1,4 +1,4 @@
-"""MULTI, EXEC and WATCH at the client's node: commands are queued here, and leave as one unit (proto.redis.units).
+"""MULTI, EXEC and WATCH at the client's node: commands are queued here, and leave together (proto.redis.transactions).
 
     queued commands --+--> those for a datastore: a unit for each owner, of which there is one unless they may be split
                       +--> the others (PUBLISH, PING, CLIENT ..): here, afterwards, in their order
@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp import enums
-from dynomite_mp.proto.redis import expiry, units
+from dynomite_mp.proto.redis import expiry, transactions
 from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import anchor, named
 from dynomite_mp.proto.redis.element_cursors import ELEMENT_SCANS, cursor_of, restarting
@@ -24,10 +24,10 @@ from dynomite_mp.proto.redis.key_specs import Described
 from dynomite_mp.proto.redis.refusals import distinct
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.unit_commands import packed
-from dynomite_mp.workers.io.commands.connection import Queued, Session, Sessions
-from dynomite_mp.workers.io.commands.reach import LEAD_LOST, Handlers, Instead, Later, Reach, Verdict
+from dynomite_mp.proto.redis.transaction_commands import packed
+from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.scripts import Scripts
+from dynomite_mp.workers.io.commands.sessions import Queued, Session, Sessions
 
 WORD_BYTES: Final = 48  # beside its own
 OF_DATABASE: Final = frozenset({"dbsize", "keys", "randomkey"})
@@ -66,12 +66,12 @@ class Transactions:
 
     def __init__(
         self,
-        reach: Reach,
+        context: CommandContext,
         sessions: Sessions,
         scripts: Scripts,
         reply_to: Callable[[Session, Command, list[bytes]], Awaitable[bytes]],
     ) -> None:
-        self._reach = reach
+        self._context = context
         self._sessions = sessions
         self._scripts = scripts
         self._reply_to = reply_to
@@ -86,7 +86,7 @@ class Transactions:
 
     def queue(self, queued: Queued, row: Command, words: list[bytes]) -> bytes:
         queued.size_bytes += sum(map(len, words)) + WORD_BYTES * len(words)
-        if queued.size_bytes > self._reach.config.client_hard_limit_bytes:
+        if queued.size_bytes > self._context.config.client_hard_limit_bytes:
             queued.is_spoilt = True
             queued.commands.clear()
             return error_line("transaction_too_large")
@@ -101,16 +101,16 @@ class Transactions:
 
     async def read(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         """For a client that watches."""
-        reply = await self._reach.at_lead(session, request(*words))
+        reply = await self._context.at_leader(session, request(*words))
         if reply != error_line("keys_span_nodes") or row.split == "none":
             return reply
-        pieces = (self._reach.at_lead(session, piece) for piece in units.by_key(row, words))
-        return units.joined(row, await asyncio.gather(*pieces))
+        pieces = (self._context.at_leader(session, piece) for piece in transactions.by_key(row, words))
+        return transactions.joined(row, await asyncio.gather(*pieces))
 
     # ---- watching
 
     def _owner_of(self, database: int, name: bytes) -> Owner:
-        return (0, 0) if self._reach.is_alone else (database, self._reach.conversations.group_of(name))
+        return (0, 0) if self._context.is_alone else (database, self._context.conversations.group_of(name))
 
     async def _watch(self, session: Session, keys: list[bytes]) -> bytes:
         if session.queued:
@@ -127,12 +127,14 @@ class Transactions:
             part.keys |= dict.fromkeys(named(database, key) for key in own)
             part.watched += 1
             requests = _in_turn(part.database, [(NOBODYS, database, request(b"WATCH", *own))])[1]
-            asked.append(self._reach.send_unit(session, part.first_key, units.WATCH, requests, part.watch))
+            asked.append(
+                self._context.send_transaction(session, part.first_key, transactions.WATCH, requests, part.watch)
+            )
         replies = await asyncio.gather(*asked)
         if session.conn is None:
             self.forget(session)
         # A watch that went with its lead has seen a change, as EXEC will say.
-        return next((reply for reply in replies if is_error(reply) and reply != LEAD_LOST), OK_LINE)
+        return next((reply for reply in replies if is_error(reply) and reply != LEADER_LOST), OK_LINE)
 
     def _take_watches(self, session: Session) -> dict[Owner, Part]:
         session.queued, session.is_watching = None, False
@@ -141,14 +143,16 @@ class Transactions:
     def _let_go(self, session: Session, parts: dict[Owner, Part]) -> None:
         for part in parts.values():
             if part.watched:
-                self._reach.spawn(self._reach.send_unit(session, part.first_key, units.UNWATCH, (), part.watch))
+                self._context.spawn(
+                    self._context.send_transaction(session, part.first_key, transactions.UNWATCH, (), part.watch)
+                )
 
     # ---- executing
 
     @property
     def _sets_deadlines(self) -> bool:
         """Whether this node's clock turns an expiry into a deadline. With the log, the leader's clock does."""
-        return not (self._reach.is_alone or self._reach.conversations.is_logged)
+        return not (self._context.is_alone or self._context.conversations.is_logged)
 
     def _multi(self, session: Session, _words: list[bytes]) -> bytes:
         if session.queued:
@@ -162,19 +166,19 @@ class Transactions:
         if session.queued.is_spoilt:
             self.forget(session)
             return error_line("transaction_aborted")
-        return self._as_plain_unit(session, session.queued) or Later(self._execute(session, session.queued))
+        return self._as_plain_transaction(session, session.queued) or Later(self._execute(session, session.queued))
 
-    def _as_plain_unit(self, session: Session, queued: Queued) -> Instead | None:
+    def _as_plain_transaction(self, session: Session, queued: Queued) -> Instead | None:
         """Most transactions need nothing of this node but the way. Not where the desk wants to see what was queued."""
-        reach, conversations = self._reach, self._reach.conversations
+        context, conversations = self._context, self._context.conversations
         if session.is_watching or session.tracking or conversations.attends_all or conversations.has_older_nodes:
             return None
-        if reach.config.distinct_errors:  # the reply has to be looked at
+        if context.config.distinct_errors:  # the reply has to be looked at
             return None
         keys, requests = packed(queued.commands, int(time.time() * 1000) if self._sets_deadlines else 0) or ((), ())
         if len(keys) != 1 and len({conversations.group_of(named(session.database, key)) for key in keys}) != 1:
             return None
-        return Instead(units.unit(keys, units.PLAIN, requests), session.end_transaction)
+        return Instead(transactions.unit(keys, transactions.PLAIN, requests), session.end_transaction)
 
     async def _execute(self, session: Session, queued: Queued) -> bytes:
         if session.queued is not queued:  # the client has gone, and its watches with it
@@ -183,18 +187,18 @@ class Transactions:
         replies: dict[Place, bytes] = {}
         refusal = await self._share_out(session, queued, parts) or await self._send_all(session, parts, replies)
         self._let_go(session, parts)
-        is_distinct = self._reach.config.distinct_errors
+        is_distinct = self._context.config.distinct_errors
         if is_distinct and queued.commands and distinct(refusal) != refusal:
             # In a pipeline phpredis passes over an error for EXEC; it throws for those among its replies.
             return array_of([distinct(refusal)] * len(queued.commands))
         if refusal:
-            return no_array(session.protocol) if refusal in NULLS else units.aborted(refusal)
+            return no_array(session.protocol) if refusal in NULLS else transactions.aborted(refusal)
         pieces: dict[int, list[bytes]] = {}
         for (place, _), reply in sorted(replies.items()):
-            is_scan = place >= 0 and queued.commands[place][0].name in ELEMENT_SCANS and self._reach.marks_cursors
+            is_scan = place >= 0 and queued.commands[place][0].name in ELEMENT_SCANS and self._context.marks_cursors
             pieces.setdefault(place, []).append(restarting(reply) if is_scan else reply)
         each = [
-            units.joined(row, pieces[place]) if place in pieces else await self._reply_to(session, row, words)
+            transactions.joined(row, pieces[place]) if place in pieces else await self._reply_to(session, row, words)
             for place, (row, words) in enumerate(queued.commands)
         ]
         return array_of(list(map(distinct, each)) if is_distinct else each)
@@ -210,7 +214,9 @@ class Transactions:
                 self._scripts.keep(words[1 if row.name == "eval" else 2])
             asked = request(*(whole := await self._scripts.with_text(words)))
             names = self._names_of(row, asked, database)
-            if row.resp3_shape == "script" and is_error(asked := self._scripts.for_unit(session, whole, database)):
+            if row.resp3_shape == "script" and is_error(
+                asked := self._scripts.for_transaction(session, whole, database)
+            ):
                 return asked
             if names is None:
                 of_all_keys = of_all_keys or (words[0] if row.name in OF_ALL_KEYS else b"")
@@ -218,7 +224,7 @@ class Transactions:
             is_as_asked = not self._sets_deadlines or isinstance(row, Described) or row.resp3_shape == "script"
             pieces = [(names, asked if is_as_asked else expiry.absolute(asked, now_ms))]
             if len({self._owner_of(database, name) for name in names}) > 1:
-                if not (each := units.by_key(row, words)):
+                if not (each := transactions.by_key(row, words)):
                     return error_line("transaction_spans_nodes")
                 pieces = [([name], piece) for name, piece in zip(names, each, strict=True)]
             for number, (own, piece) in enumerate(pieces):
@@ -227,27 +233,27 @@ class Transactions:
                 part.commands.append(((place, number), database, piece))
         if of_all_keys and parts:
             return error_line("transaction_of_all_keys", of_all_keys)
-        if len(parts) > 1 and self._reach.config.transactions is not enums.Transactions.SPLIT:
+        if len(parts) > 1 and self._context.config.transactions is not enums.Transactions.SPLIT:
             return error_line("transaction_spans_nodes")
         return b""
 
     def _names_of(self, row: Command, asked: bytes, database: int) -> list[bytes] | None:
         """The keys that say which datastore executes a command; None: the node does, or refuses it."""
-        reach = self._reach
-        if row.access == "none" and not (row.refusal and reach.is_alone and reach.config.admin_commands):
+        context = self._context
+        if row.access == "none" and not (row.refusal and context.is_alone and context.config.admin_commands):
             return None
-        if row.name in ELEMENT_SCANS and reach.marks_cursors and cursor_of(units.words_of(asked)[2]) != 0:
+        if row.name in ELEMENT_SCANS and context.marks_cursors and cursor_of(transactions.words_of(asked)[2]) != 0:
             return None  # the cursor says which datastore has the next page
         if isinstance(row, Described):
-            return [named(database, key) for key in row.keys_of(units.words_of(asked))] or [anchor(database)]
+            return [named(database, key) for key in row.keys_of(transactions.words_of(asked))] or [anchor(database)]
         found = frame_keys(asked)
         names = [named(database, key) for key in found.keys]
-        has_all = bool(database) or reach.has_one_owner
-        if reach.is_alone or (has_all and row.name in OF_DATABASE) or row.resp3_shape == "script":
+        has_all = bool(database) or context.has_one_owner
+        if context.is_alone or (has_all and row.name in OF_DATABASE) or row.resp3_shape == "script":
             return names or [anchor(database)]
         if row.name in ("move", "migrate"):
             return None
-        if row.name == "copy" and b"db" in map(bytes.lower, units.words_of(asked)[3:]):
+        if row.name == "copy" and b"db" in map(bytes.lower, transactions.words_of(asked)[3:]):
             return None
         return None if found.refusal == "sort_by_other_keys" and not has_all else names or None
 
@@ -272,7 +278,7 @@ class Transactions:
     ) -> bytes:
         places, requests = _in_turn(part.database, commands)
         watch, part.watched = part.watch, 0
-        reply = await self._reach.send_unit(session, list(part.keys), units.TOGETHER, requests, watch)
+        reply = await self._context.send_transaction(session, list(part.keys), transactions.TOGETHER, requests, watch)
         if reply in NULLS or is_error(reply):
             return reply
         replies.update(zip(places, elements_of(reply), strict=True))

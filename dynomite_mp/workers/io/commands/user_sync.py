@@ -14,7 +14,7 @@ from dynomite_mp.errors import ConfigError
 from dynomite_mp.node import user_changes, user_file
 from dynomite_mp.node.user_changes import Changes
 from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
-from dynomite_mp.workers.io.commands.reach import Reach
+from dynomite_mp.workers.io.commands.context import CommandContext
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -27,19 +27,19 @@ Answers = list[tuple[str, str]]  # of io workers: the node's place, and a proble
 class UserSync:
     """`load()` makes this io worker use the users in force, and returns a problem or ""."""
 
-    def __init__(self, reach: Reach, load: Callable[[], str]) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, load: Callable[[], str]) -> None:
+        self._context = context
         self._load = load
         self._ticks = 0
         self._is_behind = False
-        reach.hearing.handlers.update(
+        context.broadcasts.handlers.update(
             change_users=self._on_change, save_users=self._on_save, compare_users=self._on_compare
         )
 
     @property
     def scope(self) -> str:
         """The nodes that ACL commands reach."""
-        return ALL_NODES if self._reach.config.acl_scope is AclScope.CLUSTER else OWN_NODE
+        return ALL_NODES if self._context.config.acl_scope is AclScope.CLUSTER else OWN_NODE
 
     async def spread(self, change: Changes) -> Answers:
         return await self._ask("change_users", change.packed())
@@ -48,58 +48,58 @@ class UserSync:
         return await self._ask("save_users")
 
     def tick(self, *, needs_login: bool) -> None:
-        reach = self._reach
-        if reach.is_alone or self.scope == OWN_NODE or not reach.conversations.is_first_worker:
+        context = self._context
+        if context.is_alone or self.scope == OWN_NODE or not context.conversations.is_first_worker:
             return
         self._ticks += 1
         must_ask = self._is_behind or (needs_login and self._ticks <= FIRST_TICKS)
-        if must_ask or (self._ticks % COMPARE_TICKS == 0 and user_changes.read(reach.config).digest):
+        if must_ask or (self._ticks % COMPARE_TICKS == 0 and user_changes.read(context.config).digest):
             self._is_behind = False
-            reach.spawn(self._compare())
+            context.spawn(self._compare())
 
     async def _compare(self) -> None:
-        known = user_changes.read(self._reach.config)
+        known = user_changes.read(self._context.config)
         digest = known.digest
-        for packed in await self._reach.hearing.ask(ALL_NODES, "compare_users", digest):
+        for packed in await self._context.broadcasts.ask(ALL_NODES, "compare_users", digest):
             known.merge(Changes.unpacked(packed))
         if known.digest != digest:
             log.info("changes of users have come from other nodes")
-            await self._reach.hearing.ask(OWN_NODE, "change_users", self._reach.hearing.place, known.packed())
+            await self._context.broadcasts.ask(OWN_NODE, "change_users", self._context.broadcasts.place, known.packed())
 
     async def _ask(self, verb: str, *args: Any) -> Answers:
-        answers = await self._reach.hearing.ask(self.scope, verb, self._reach.hearing.place, *args)
+        answers = await self._context.broadcasts.ask(self.scope, verb, self._context.broadcasts.place, *args)
         return [(place, problem) for place, problem in answers]
 
     def _hears(self, sender: str) -> bool:
-        return self.scope == ALL_NODES or sender == self._reach.hearing.place
+        return self.scope == ALL_NODES or sender == self._context.broadcasts.place
 
     def _on_change(self, sender: str, packed: bytes) -> tuple[str, str] | None:
         if not self._hears(sender):
             return None
         try:
-            problem = user_changes.take(self._reach.config, Changes.unpacked(packed))
+            problem = user_changes.take(self._context.config, Changes.unpacked(packed))
         except (ConfigError, OSError) as failure:
             problem = str(failure)
         if problem:
             log.error("a change of users is not in force here: %s", problem)
-        return self._reach.hearing.place, self._load() or problem
+        return self._context.broadcasts.place, self._load() or problem
 
     def _on_save(self, sender: str) -> tuple[str, str] | None:
-        reach = self._reach
+        context = self._context
         if not self._hears(sender):
             return None
         try:
-            if reach.conversations.is_first_worker:
-                with user_file.changing(reach.config) as users:
-                    user_file.save(reach.config, users)
+            if context.conversations.is_first_worker:
+                with user_file.changing(context.config) as users:
+                    user_file.save(context.config, users)
         except (ConfigError, OSError) as failure:
-            return reach.hearing.place, str(failure)
-        return reach.hearing.place, ""
+            return context.broadcasts.place, str(failure)
+        return context.broadcasts.place, ""
 
     def _on_compare(self, digest: bytes) -> bytes | None:
-        if self.scope == OWN_NODE or not self._reach.conversations.is_first_worker:
+        if self.scope == OWN_NODE or not self._context.conversations.is_first_worker:
             return None
-        known = user_changes.read(self._reach.config)
+        known = user_changes.read(self._context.config)
         if known.digest == digest:
             return None
         self._is_behind = bool(digest)

@@ -18,7 +18,7 @@ from dynomite_mp.proto.redis.replies import error_line, is_error
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.io.commands.reach import Reach
+from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.io.path.datastore_conn import DatastoreConn
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links import dialling
@@ -38,8 +38,8 @@ Replied = Callable[[bytes], object]
 class LentConnection:
     """To the own datastore; it is not made again."""
 
-    def __init__(self, reach: Reach, path: RequestPath, store: DatastoreAddress) -> None:
-        self._clock = reach.loop.time
+    def __init__(self, context: CommandContext, path: RequestPath, store: DatastoreAddress) -> None:
+        self._clock = context.loop.time
         self._conn: DatastoreConn | None = None
         self._unsent: list[bytes] | None = []
         self._awaited: deque[Replied | None] = deque()
@@ -47,9 +47,9 @@ class LentConnection:
         self.is_lost = False
         self.asked_s = self._clock()
         self.database = 0
-        if login := DIALECTS[reach.config.data_store].login(store.user, store.password):
+        if login := DIALECTS[context.config.data_store].login(store.user, store.password):
             self.ask([login], None)
-        reach.spawn(self._connect(reach, path, store))
+        context.spawn(self._connect(context, path, store))
 
     @property
     def is_overdue(self) -> bool:
@@ -76,9 +76,9 @@ class LentConnection:
             if replied := self._awaited.popleft():
                 replied(self._refusal or error_line("no_lead"))
 
-    async def _connect(self, reach: Reach, path: RequestPath, store: DatastoreAddress) -> None:
+    async def _connect(self, context: CommandContext, path: RequestPath, store: DatastoreAddress) -> None:
         try:
-            sock = await dialling.dial(reach.loop, store.address)
+            sock = await dialling.dial(context.loop, store.address)
         except OSError as failure:
             log.warning("no further connection to the datastore: %s", failure)
             self.close()
@@ -114,8 +114,8 @@ class Watch:
 class Watches:
     """Those that one io worker keeps; each is named `id:times that the client has said WATCH`."""
 
-    def __init__(self, reach: Reach, path: RequestPath, store: DatastoreAddress | None) -> None:
-        self._reach = reach
+    def __init__(self, context: CommandContext, path: RequestPath, store: DatastoreAddress | None) -> None:
+        self._context = context
         self._path = path
         self._store = store
         self._watches: dict[bytes, Watch] = {}
@@ -149,7 +149,7 @@ class Watches:
         self._spare.append(watch.connection)
 
     def forget_old(self) -> None:
-        now_s = self._reach.loop.time()
+        now_s = self._context.loop.time()
         spare = set(self._spare)
         for connection in self._open:
             if connection.is_overdue or now_s > connection.asked_s + (SPARE_S if connection in spare else WATCH_S):
@@ -162,7 +162,7 @@ class Watches:
         assert self._store is not None  # the request has come as far as a connection to it
         while self._spare and self._spare[-1].is_lost:
             self._spare.pop()
-        connection = self._spare.pop() if self._spare else LentConnection(self._reach, self._path, self._store)
+        connection = self._spare.pop() if self._spare else LentConnection(self._context, self._path, self._store)
         self._open.add(connection)
         if connection.database != database:
             connection.database = database

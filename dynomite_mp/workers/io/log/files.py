@@ -6,7 +6,7 @@
     SHARD/entries-N, outbox-N  segments; N is the number of the first record
 
 A record is its length and its CRC-32, four bytes each and little-endian, and then its bytes. Appending is one write to
-the page cache, which outlives the process. The replication process syncs the segments (workers.replication.log_sync).
+the page cache, which outlives the process. The replication process syncs the segments (workers.replication.file_sync).
 """
 
 import logging

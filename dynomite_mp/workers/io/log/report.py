@@ -40,8 +40,8 @@ def lag_rows(node: LogNode) -> tuple[LagRow, ...]:
     exchanges = (one.role.exchange for one in node.replicas.values() if isinstance(one.role, Leader))
     shippers = [shipper for exchange in exchanges if exchange is not None for shipper in exchange.shippers]
     rows = []
-    for name in node.far:
-        own = [shipper for shipper in shippers if shipper.far.datacenter == name]
+    for name in node.remote:
+        own = [shipper for shipper in shippers if shipper.remote.datacenter == name]
         entries, sizes, ages = zip((0, 0, 0), *(shipper.lag() for shipper in own), strict=True)
         rows.append(LagRow(name, sum(entries), sum(sizes), max(ages), sum(shipper.sent for shipper in own)))
     return tuple(rows)

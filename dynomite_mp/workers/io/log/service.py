@@ -54,7 +54,7 @@ def limits_of(config: Config) -> Limits:
     skew_ms = min(config.max_clock_skew_ms, SKEW_MS_MOST)
     limits = Limits(config.peer_silence_ms, config.timeout, skew_ms, config.hint_log_bytes_max)
     homes = [(one.rule, one.datacenter) for one in config.homes]
-    return limits._replace(reads_far=config.read_other_datacenters, homes=homes)
+    return limits._replace(reads_remote=config.read_other_datacenters, homes=homes)
 
 
 class LogService:
@@ -100,7 +100,7 @@ class LogService:
         self._me = member_of(topology.local)
         self._has_one_shard = sum(self._me in shard.members for shard in shards) == 1
         limits = limits_of(self._context.config)
-        self.node = LogNode(self._me, shards, self, limits, self._mark.has_crashed, _far_shards(topology))
+        self.node = LogNode(self._me, shards, self, limits, self._mark.has_crashed, _remote_shards(topology))
         self._mark.begin()
         submits = [coordinator.submit for coordinator in self.node.coordinators]
         self._log_path.connect(self, self._map.ends, self._map.indexes, submits, self.node.outboxes.tokens)
@@ -121,7 +121,7 @@ class LogService:
 
     def swap(self, topology: Topology, links: Sequence[PeerLink]) -> None:
         """Takes a new topology into use. The replicas start anew from their files if a shard has changed."""
-        if (shards_of(topology.local_dc), _far_shards(topology)) != (self.node.shards, self.node.far):
+        if (shards_of(topology.local_dc), _remote_shards(topology)) != (self.node.shards, self.node.remote):
             log.warning("the racks or tokens have changed; the replicas of this node start anew")
             self._close()
             self._begin(topology)
@@ -368,7 +368,7 @@ def _backlog_bytes(link: PeerLink) -> float:
     return link.conn.waiting_bytes if link.conn is not None and link.is_up else math.inf
 
 
-def _far_shards(topology: Topology) -> dict[str, list[Shard]]:
+def _remote_shards(topology: Topology) -> dict[str, list[Shard]]:
     return {dc.name: shards_of(dc) for dc in topology.datacenters[1:]}
 
 

@@ -15,10 +15,10 @@ from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.bulletin import Bulletin, HomeRow
 from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.workers.base import WorkerContext
-from dynomite_mp.workers.io.log.far_mesh import FarMesh
 from dynomite_mp.workers.io.log.files import log_directory
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
+from dynomite_mp.workers.io.log.remote_mesh import RemoteMesh
 from dynomite_mp.workers.io.log.report import lag_rows
 from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -38,7 +38,7 @@ class WorkerLog:
         self._on_start = on_start
         self._directory = log_directory(context.data_dir)
         self._service: LogService | None = None
-        self._far: FarMesh | None = None
+        self._remote: RemoteMesh | None = None
         self._state = NodeState.NORMAL
         self._is_in_sync = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -55,13 +55,13 @@ class WorkerLog:
                 leave_log_to_first_worker(path)
                 return
             self._service = LogService(self._context, path, topology, self._on_readable)
-            self._far = FarMesh(path, self._context.config, self.on_link)
+            self._remote = RemoteMesh(path, self._context.config, self.on_link)
             self._service.set_state(self._state)
             self._on_start(self._service)
-        if self._service is not None and self._far is not None:
-            self._far.swap(topology)
+        if self._service is not None and self._remote is not None:
+            self._remote.swap(topology)
             service = self._service
-            service.swap(topology, [*links, *self._far.links])
+            service.swap(topology, [*links, *self._remote.links])
             self._spawn(forget_former_shards(self._context, self._directory, lambda: service.node))
 
     async def start(self) -> None:
@@ -75,8 +75,8 @@ class WorkerLog:
     async def close(self, end_s: float) -> None:
         if self._service is not None:
             await self._service.close(end_s)
-        if self._far is not None:
-            self._far.close()
+        if self._remote is not None:
+            self._remote.close()
 
     def tick(self) -> None:
         """To be called while nothing is in flight; otherwise the data path does it."""
@@ -97,8 +97,8 @@ class WorkerLog:
         if key == "home" and self._service is not None:
             verb, datacenter, rule = value.split("\n", 2)
             self._service.move_home(rule, datacenter, is_forced=verb == "force")
-        elif self._far is not None:
-            self._far.take_order(key, value)
+        elif self._remote is not None:
+            self._remote.take_order(key, value)
 
     def force_election(self) -> None:
         if self._service is not None:

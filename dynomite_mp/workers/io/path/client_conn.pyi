@@ -1,6 +1,6 @@
 from typing import final
 
-from dynomite_mp.workers.io.commands.connection import Session
+from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.path.source_conn import SourceConn
 from dynomite_mp.workers.links.hooks import DataPath
 

@@ -8,7 +8,7 @@ from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport RequestScan
 from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.staleness cimport Staleness
@@ -30,7 +30,7 @@ cdef class Conversations:
     cdef list prompt_askers         # while a prompt task runs up to its first wait
     cdef uint64_t busy_turn         # up to this turn tasks may wait for the event loop
     cdef public object log          # workers.io.log.service.LogService, in the io worker that has it
-    cdef public object desk
+    cdef public object dispatcher
     cdef public bint has_older_nodes
     cdef public bint attends_all
 

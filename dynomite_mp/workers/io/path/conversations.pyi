@@ -1,9 +1,9 @@
 from asyncio import Future
 from typing import final
 
-from dynomite_mp.workers.io.commands.connection import Session
-from dynomite_mp.workers.io.commands.desk import Desk
-from dynomite_mp.workers.io.commands.memcache_desk import MemcacheDesk
+from dynomite_mp.workers.io.commands.dispatcher import Dispatcher
+from dynomite_mp.workers.io.commands.memcache_dispatcher import MemcacheDispatcher
+from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 from dynomite_mp.workers.io.path.source_conn import SourceConn
@@ -12,7 +12,7 @@ from dynomite_mp.workers.io.path.source_conn import SourceConn
 class Conversations:
     """Requests of clients that do not simply go to the owner of their key."""
 
-    desk: Desk | MemcacheDesk | None
+    dispatcher: Dispatcher | MemcacheDispatcher | None
     log: LogService | None
     """Only the first io worker has it."""
     has_older_nodes: bool

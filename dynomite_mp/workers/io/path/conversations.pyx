@@ -14,8 +14,8 @@ from libc.stdint cimport uint32_t, uint64_t
 
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport (
-    ACCESS_WRITE, KEYS_NONE, LOCAL_DESK, LOCAL_HELLO, LOCAL_PING, LOCAL_RESET, ROUTING_ANSWERED, ROUTING_REFUSED,
-    SESSION_DESK,
+    ACCESS_WRITE, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO, LOCAL_PING, LOCAL_RESET, ROUTING_ANSWERED, ROUTING_REFUSED,
+    SESSION_DISPATCHER,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
@@ -57,19 +57,19 @@ cdef class Conversations:
         session, words = self.session_of(client), self.protocol.arguments(p, scan)
         taken = self.route(client, p, scan, row)
         if taken != HOLD:
-            self.desk.taken(session, row.id, words)
+            self.dispatcher.taken(session, row.id, words)
         return taken
 
     cdef int handle_unknown(self, ClientConn client, const char* p, RequestScan* scan) except -1:
         """One that fits no row of the table; the scratch of the answers says why."""
         refusal = buf_ptr(&self.answers.scratch)[:buf_len(&self.answers.scratch)]
-        if self.desk is None:
+        if self.dispatcher is None:
             self.count_error()
             return self.answers.answer_scratch(client)
         session, words = self.session_of(client), self.protocol.arguments(p, scan)
-        taken = self.take_verdict(client, self.desk.attend_unknown(session, words, refusal), scan.pos)
+        taken = self.take_verdict(client, self.dispatcher.attend_unknown(session, words, refusal), scan.pos)
         if taken != HOLD and self.is_told(client):
-            self.desk.taken(session, 0, words)
+            self.dispatcher.taken(session, 0, words)
         return taken
 
     cdef bint is_told(self, ClientConn client) except -1:
@@ -85,17 +85,17 @@ cdef class Conversations:
             return self.path.protocol_error(client, row.refuse_code)
         if row.local_code in (LOCAL_HELLO, LOCAL_RESET) and queue_len(&client.queue):
             return self.answers.hold(client, 0, False)  # replies awaited belong to the old protocol
-        if self.desk is not None and (
-                client.is_attended or row.session == SESSION_DESK or row.routing == ROUTING_REFUSED):
-            verdict = self.desk.attend(self.session_of(client), row.id, self.protocol.arguments(p, scan))
+        if self.dispatcher is not None and (
+                client.is_attended or row.session == SESSION_DISPATCHER or row.routing == ROUTING_REFUSED):
+            verdict = self.dispatcher.attend(self.session_of(client), row.id, self.protocol.arguments(p, scan))
             if verdict is not None:
                 taken = self.take_verdict(client, verdict, scan.pos)
-                if taken != HOLD and row.local_code == LOCAL_DESK:
+                if taken != HOLD and row.local_code == LOCAL_DISPATCHER:
                     self.path.slab.count_command(row.id)
                 return taken
         if row.routing == ROUTING_REFUSED:
             return self.answers.refuse(client, row.refuse_code)
-        if row.routing != ROUTING_ANSWERED or row.local_code > LOCAL_DESK:
+        if row.routing != ROUTING_ANSWERED or row.local_code > LOCAL_DISPATCHER:
             return self.send(client, p, scan, row, client.database)
         if row.local_code == LOCAL_PING and scan.argc == 1:
             self.path.slab.add(self.path.cells.local_requests, 1)
@@ -135,14 +135,14 @@ cdef class Conversations:
         if verdict.is_prompt:
             self.start_promptly(verdict.task, owed.give)
         else:
-            self.desk.start(verdict.task, owed.give)
+            self.dispatcher.start(verdict.task, owed.give)
         return TAKEN
 
     cdef int start_promptly(self, task, give) except -1:
         cdef list askers = []
         self.prompt_askers = askers
         try:
-            self.desk.reach.start_promptly(task, give)
+            self.dispatcher.context.start_promptly(task, give)
         finally:
             self.prompt_askers = None
         for asker in askers:

@@ -3,7 +3,7 @@ cimport cython
 from libc.stdint cimport uint64_t
 
 from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.steps cimport Steps

@@ -17,7 +17,7 @@ from dynomite_mp.ipc.message_codec cimport ACK_ANY
 from dynomite_mp.proto.command_lookup cimport CONFLICT_OVERWRITE, CommandRow, command_row
 from dynomite_mp.proto.verdicts cimport FATE_AWAY, FATE_UNDONE
 from dynomite_mp.workers.io.path.codes cimport E_DATASTORE_DOWN, E_PEER_TIMEOUT, E_UNKNOWN, STATE_NORMAL, STATE_STANDBY
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.steps cimport Steps

@@ -6,7 +6,7 @@ from dynomite_mp.cluster.replicas.past_numbers cimport PastNumbers
 from dynomite_mp.proto.command_lookup cimport EFFECT_NONE, CommandRow
 from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.admission cimport Admission
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites

@@ -50,7 +50,7 @@ from dynomite_mp.proto.verdicts cimport (
     EFFECT_FAILED, EFFECT_SAME, EFFECT_WRITTEN, EXPIRY_ABSOLUTE, FATE_AWAY, FATE_LARGE, FATE_UNDONE,
 )
 from dynomite_mp.workers.io.path.codes cimport E_NOT_LEAD, E_NO_LEAD, E_NO_MEMORY, E_NO_OWNER, E_UNKNOWN, REASON_DOUBT
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.fanout cimport Fanout, reads_ids

@@ -20,7 +20,7 @@ from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CommandRow
 from dynomite_mp.proto.dnode.header cimport DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_MOST, EXTENSION_NOT_EXECUTED
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, RequestScan, reply_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_STATE, E_TAKES_LESS
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.fanout cimport Fanout
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn

@@ -1,7 +1,7 @@
 # The face of outcomes.pyx: one outcome per rack, one answer per request.
 cimport cython
 from dynomite_mp.proto.protocol cimport Protocol
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.staleness cimport Staleness

@@ -23,7 +23,7 @@ from dynomite_mp.ipc.message_codec cimport COPY_READ
 from dynomite_mp.proto.command_lookup cimport command_row
 from dynomite_mp.proto.verdicts cimport FATE_OPEN
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NO_QUORUM, E_PEER_LOST, E_UNKNOWN
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn

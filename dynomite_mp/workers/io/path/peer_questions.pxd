@@ -4,7 +4,7 @@ from libc.stdint cimport uint64_t
 
 from dynomite_mp.proto.frames cimport RequestScan
 from dynomite_mp.proto.protocol cimport Protocol
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.steps cimport Steps

@@ -8,7 +8,7 @@ process as it came, and the answer goes back on the connection, in the order of 
     io worker: PeerInConn --DYNO CALL--> pass_on --PEER_CALL--> replication process
                           <-- deliver <-- answer <--PEER_ANSWER--+
 
-What it is not: it does not know what is asked (workers.replication.calls, workers.io.hearing).
+What it is not: it does not know what is asked (workers.replication.calls, workers.io.broadcasts).
 Invariants: a call that the replication process does not answer in time, because it ended, gets an error; an answer to
 a connection that is gone, or to a call of a predecessor of this process, is dropped.
 """
@@ -18,7 +18,7 @@ from libc.stdint cimport uint64_t
 from dynomite_mp.proto.buffer cimport buf_len, buf_ptr
 from dynomite_mp.proto.frames cimport RequestScan, arg_is
 from dynomite_mp.workers.io.path.codes cimport E_CALL_LOST, E_NO_MEMORY
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.steps cimport Steps

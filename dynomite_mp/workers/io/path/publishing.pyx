@@ -38,7 +38,7 @@ from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_LEAD, Comma
 from dynomite_mp.proto.dnode.header cimport EXTENSION_NO_RELAY
 from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.codes cimport ALL_RACKS, E_NOT_LEAD, E_UNKNOWN, REASON_DOUBT
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.leader_commands cimport LeaderCommands
 from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.owners cimport Owners

@@ -8,7 +8,7 @@ from dynomite_mp.proto.frames cimport RequestScan
 from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.conversations cimport Conversations
 from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.fanout cimport Fanout

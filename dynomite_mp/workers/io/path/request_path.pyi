@@ -3,11 +3,11 @@ from collections.abc import Callable, Iterable
 from dynomite_mp.cluster.route import RouteTable
 from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.ipc.key_journal import KeyJournal
-from dynomite_mp.workers.io.commands.connection import Sessions
+from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.path.admission import Admission
+from dynomite_mp.workers.io.path.answers import Answers
 from dynomite_mp.workers.io.path.budgets import Budgets
 from dynomite_mp.workers.io.path.client_conn import ClientConn
-from dynomite_mp.workers.io.path.completion import Answers
 from dynomite_mp.workers.io.path.conversations import Conversations
 from dynomite_mp.workers.io.path.errands import Errands
 from dynomite_mp.workers.io.path.fanout import Fanout

@@ -57,7 +57,7 @@ from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_SEVERAL_NODES, E_SPILL_FAILED, MS
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.conversations cimport Conversations
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.errands cimport NO_ERRAND, Errands
@@ -684,8 +684,8 @@ cdef class RequestPath(DataPath):
                 if not self.holds_writes and store.watch_silence(store_silence_ns):
                     self.slab.add(self.cells.store_ejects, 1)
                     self.commands.target_silent(store)
-        if self.conversations.desk is not None and self.conversations.is_store_slow():
-            self.conversations.desk.on_slow_store()
+        if self.conversations.dispatcher is not None and self.conversations.is_store_slow():
+            self.conversations.dispatcher.on_slow_store()
         for item in self.owners.peers:
             if item is not None:
                 peer = <PeerOutConn>item

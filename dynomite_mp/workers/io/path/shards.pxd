@@ -1,6 +1,6 @@
 # The face of shards.pyx: requests that travel between io workers.
 cimport cython
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.placing cimport Place
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink

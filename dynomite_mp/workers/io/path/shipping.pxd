@@ -6,7 +6,7 @@ from dynomite_mp.cluster.replicas.key_terms cimport KeyTerms
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.protocol cimport Protocol
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.fanout cimport Fanout
 from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites

@@ -24,7 +24,7 @@ from dynomite_mp.proto.command_lookup cimport (
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.proto.verdicts cimport EFFECT_SAME, FATE_AWAY
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NO_QUORUM
-from dynomite_mp.workers.io.path.completion cimport Answers
+from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.fanout cimport Fanout
 from dynomite_mp.workers.io.path.leads cimport TERM_NS, Leads
 from dynomite_mp.workers.io.path.missed_writes cimport HINT_MISSED, MissedWrites

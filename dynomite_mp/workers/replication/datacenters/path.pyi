@@ -5,7 +5,7 @@ from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.ipc.ring import SpscRing
 from dynomite_mp.workers.links.hooks import DataPath
 from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
-from dynomite_mp.workers.replication.write_log import HintLog
+from dynomite_mp.workers.replication.hint_log import HintLog
 
 class RemoteRack:
     def __init__(self, rack: Rack) -> None: ...

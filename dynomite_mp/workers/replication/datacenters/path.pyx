@@ -42,7 +42,7 @@ from dynomite_mp.proto.dnode.header cimport (
 from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, request_scan_reset
 from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport DataPath
-from dynomite_mp.workers.replication.write_log cimport HintLog
+from dynomite_mp.workers.replication.hint_log cimport HintLog
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.ipc.message_codec cimport ACK_ALL_NODES, ACK_ANY, ACK_NONE, ACK_WRITE
 from dynomite_mp.proto.protocol cimport Protocol

@@ -1,7 +1,7 @@
 # The face of queue.pyx: the writes for one other datacenter, in a log, and which of them are under way.
 from libc.stdint cimport uint32_t, uint64_t
 
-from dynomite_mp.workers.replication.write_log cimport HintLog
+from dynomite_mp.workers.replication.hint_log cimport HintLog
 
 cdef enum:
     WINDOW = 65536                  # records under way at most

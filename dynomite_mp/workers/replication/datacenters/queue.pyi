@@ -1,4 +1,4 @@
-from dynomite_mp.workers.replication.write_log import HintLog
+from dynomite_mp.workers.replication.hint_log import HintLog
 
 class WanQueue:
     name: str

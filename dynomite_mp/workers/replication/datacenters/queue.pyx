@@ -19,7 +19,7 @@ once; the log's acknowledged position is the end of a record that is done with, 
 from libc.stdint cimport uint64_t
 from libc.stdlib cimport calloc, free
 
-from dynomite_mp.workers.replication.write_log cimport HintLog
+from dynomite_mp.workers.replication.hint_log cimport HintLog
 
 cdef enum:
     ENTRY_SENT = 0

@@ -5,7 +5,7 @@ mended.
     Descent, `digest_nodes`                               the leaves that differ, 16 children a step
     own scan, and `keys_of_bucket`                        the keys in them that differ: suspects
     `lacking` at every peer                               who is known to have missed writes
-    KeyMending                                            of the suspects those that differ for good are mended
+    KeyRepair                                            of the suspects those that differ for good are mended
 
 What it is not: it does not choose when to compare, nor with whom (rounds.py).
 
@@ -20,7 +20,7 @@ from typing import Final
 from dynomite_mp.cluster.replicas.comparison import LEAVES, Descent, HashTree, KeyState, differing_keys
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.workers.replication.calls import UnknownVerbError
-from dynomite_mp.workers.replication.repair.key_mending import Asker, Found, KeyMending, Mend, Peer, parts
+from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, KeyRepair, Peer, Repair, parts
 from dynomite_mp.workers.replication.repair.key_trees import PAGE_ROWS, KeyTrees
 
 SETTLE_S: Final = 0.5
@@ -48,12 +48,12 @@ class Comparison:
         compared: Iterable[str] | None = None,
         lacking: Collection[str] = (),
         rate: int,
-        mend: Mend | None,
+        repair: Repair | None,
     ) -> None:
         self._name = name
         self._trees = trees
         self._rate = rate
-        self._keys = KeyMending(local, peers, trees, calls, token_of, mend, settle_s=SETTLE_S, lacking=lacking)
+        self._keys = KeyRepair(local, peers, trees, calls, token_of, repair, settle_s=SETTLE_S, lacking=lacking)
         self._compared = [peer.address for peer in peers] if compared is None else list(compared)
         self.found = self._keys.found
         self.found.peers = len(self._compared)

@@ -5,7 +5,7 @@
     queue of a datacenter    every node of one of its racks compares what it owns, with all datacenters
     whoever compares         asks all nodes who lacks something: where no stamps are left, that decides
 
-What it is not: it does not say when a lane is DIRTY (replication/write_log), and compares nothing itself (rounds).
+What it is not: it does not say when a lane is DIRTY (replication/hint_log), and compares nothing itself (rounds).
 
 Invariants: a lane is clean only when all of these comparisons have ended with nothing different and nobody left out,
 and nothing more was given up since they began; a lane whose nodes cannot be asked is tried again after AGAIN_S.
@@ -20,7 +20,7 @@ from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.hint_lane import now_ms
-from dynomite_mp.workers.replication.repair.key_mending import HOUR_MS, Asker
+from dynomite_mp.workers.replication.repair.key_repair import HOUR_MS, Asker
 
 log = logging.getLogger("dynomite_mp.replication")
 
@@ -74,9 +74,9 @@ class DirtyLanes:
         for name in self._dirty():
             is_due = loop.time() >= self._again_s.get(name, 0.0) and not self._is_bringing(name)
             if name not in self._tasks and is_due:
-                self._tasks[name] = loop.create_task(self._mend(topology, name))
+                self._tasks[name] = loop.create_task(self._repair(topology, name))
 
-    async def _mend(self, topology: Topology, name: str) -> None:
+    async def _repair(self, topology: Topology, name: str) -> None:
         try:
             await self._mend_lane(topology, name)
         finally:

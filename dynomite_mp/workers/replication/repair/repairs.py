@@ -12,7 +12,7 @@ from dynomite_mp.workers.replication.calls import PeerCalls
 from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.key_copies.copies import KeyCopies
 from dynomite_mp.workers.replication.repair.incomplete_logs import COMPARE_VERB, LACKING_VERB, DirtyLanes
-from dynomite_mp.workers.replication.repair.key_mending import OWN, Found
+from dynomite_mp.workers.replication.repair.key_repair import OWN, Found
 from dynomite_mp.workers.replication.repair.key_trees import KeyTrees
 from dynomite_mp.workers.replication.repair.rounds import (
     RepairRounds,
@@ -25,7 +25,7 @@ from dynomite_mp.workers.replication.repair.suspect_keys import FAR_S, Rests, Su
 from dynomite_mp.workers.replication.store_client import StoreClient
 
 COPY_VERB: Final = "copy"
-MEND_MS: Final = 600_000
+REPAIR_MS: Final = 600_000
 DOUBT_S, DOUBT_MAX_S = 0.5, 60.0  # until keys in doubt are looked at again
 
 
@@ -66,18 +66,18 @@ class Repairs:
         trees.lagging, trees.has_log = lagging, config.has_log
         calls.handlers.update(trees.verbs())
         settings = RepairSettings(config.anti_entropy_interval_ms, config.repair_rate)
-        self.rounds = RepairRounds(settings, slab, trees, calls, token_of, self._mend)
-        self.reads = SuspectKeys(trees, calls, token_of, self._mend, datacenter_replicas, self._count_read)
-        self.unheard = SuspectKeys(trees, calls, token_of, self._mend, replicas, self._let_publish, settle_s=FAR_S)
+        self.rounds = RepairRounds(settings, slab, trees, calls, token_of, self._repair)
+        self.reads = SuspectKeys(trees, calls, token_of, self._repair, datacenter_replicas, self._count_read)
+        self.unheard = SuspectKeys(trees, calls, token_of, self._repair, replicas, self._let_publish, settle_s=FAR_S)
         self.doubted = SuspectKeys(
-            trees, calls, token_of, self._mend, everywhere, self._look_again, settle_s=FAR_S, needs_proof=True
+            trees, calls, token_of, self._repair, everywhere, self._look_again, settle_s=FAR_S, needs_proof=True
         )
         self.dirty = DirtyLanes(hints, calls, self.rounds.compare)
         self.rounds.lacking = self.dirty.lacking
         calls.handlers[COMPARE_VERB] = self.rounds.compare
         calls.handlers[LACKING_VERB] = self.dirty.on_lacking
 
-    def mend_by(self, reload: Callable[[Sequence[bytes], str], Awaitable[Collection[bytes]]]) -> None:
+    def repair_by(self, reload: Callable[[Sequence[bytes], str], Awaitable[Collection[bytes]]]) -> None:
         """With the replication log, a key that differs is reloaded from its leader. If only other datacenters have the
         right value, `reload` gets the name of one."""
 
@@ -86,13 +86,13 @@ class Repairs:
 
         self._copy = self._calls.handlers[COPY_VERB] = copy
 
-    async def _mend(
+    async def _repair(
         self, address: str, keys: Sequence[bytes], sources: Sequence[str], loses_nothing: bool
     ) -> Collection[bytes]:
         if address == OWN:
             return await self._copy(keys, sources, "", loses_nothing)
         args = list(keys), list(sources), "", loses_nothing
-        failed = await self._calls.call(address, COPY_VERB, *args[: 4 if loses_nothing else 2], timeout_ms=MEND_MS)
+        failed = await self._calls.call(address, COPY_VERB, *args[: 4 if loses_nothing else 2], timeout_ms=REPAIR_MS)
         return [bytes(key) for key in failed]
 
     def _count_read(self, _keys: list[bytes], found: Found) -> None:

@@ -24,7 +24,7 @@ from dynomite_mp.errors import DynomiteError
 from dynomite_mp.ipc.bulletin import RepairRow
 from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.workers.replication.repair.comparison import Comparison
-from dynomite_mp.workers.replication.repair.key_mending import Asker, Found, Mend, Peer
+from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, Peer, Repair
 from dynomite_mp.workers.replication.repair.key_trees import KeyTrees
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -66,14 +66,14 @@ class RepairRounds:
         trees: KeyTrees,
         calls: Asker,
         token_of: Callable[[bytes], int],
-        mend: Mend,
+        repair: Repair,
     ) -> None:
         self._settings = settings
         self._slab = slab
         self._trees = trees
         self._calls = calls
         self._token_of = token_of
-        self._mend = mend
+        self._repair = repair
         self._topology: Topology | None = None
         self._task: asyncio.Task[Outcome] | None = None
         self._next: dict[frozenset[str], asyncio.Task[Outcome]] = {}  # by datacenters: not begun yet
@@ -173,7 +173,7 @@ class RepairRounds:
         self._read_before = self._trees.keys_read
         self._comparison = Comparison(
             f"{local.address}/{run}", local, peers, self._trees, self._calls, self._token_of,
-            compared=compared, lacking=self.lacking(), rate=self._settings.rate, mend=self._mend,
+            compared=compared, lacking=self.lacking(), rate=self._settings.rate, repair=self._repair,
         )  # fmt: skip
         self._slab.count("repair_runs")
         self._task = asyncio.get_running_loop().create_task(self._run(self._comparison, self._row))

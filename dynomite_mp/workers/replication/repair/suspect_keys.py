@@ -3,7 +3,7 @@
     io worker: a quorum read whose replies differ ------------------------------KEY_COPY--> want(key)
                a lead that is to publish a key which it has never heard of -----KEY_COPY--> want(key)   of another queue
                keys that a killed one was writing ------------------------------KEY_COPY--> want(key)   of a third one
-               <--KEY_COMPARED-- on_mended, when all replicas have answered <-- KeyMending <-- all, a bundle at a time
+               <--KEY_COMPARED-- on_mended, when all replicas have answered <-- KeyRepair <-- all, a bundle at a time
 
 What it is not: it delays no request, and finds nothing by itself.
 
@@ -24,7 +24,7 @@ from typing import Final
 
 from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.errors import DynomiteError
-from dynomite_mp.workers.replication.repair.key_mending import Asker, Found, KeyMending, Mend, Peer
+from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, KeyRepair, Peer, Repair
 from dynomite_mp.workers.replication.repair.key_trees import BEING_FILLED, KeyTrees
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -80,7 +80,7 @@ class SuspectKeys:
         trees: KeyTrees,
         calls: Asker,
         token_of: Callable[[bytes], int],
-        mend: Mend,
+        repair: Repair,
         replicas: Replicas,
         on_mended: Callable[[list[bytes], Found], None],
         *,
@@ -90,7 +90,7 @@ class SuspectKeys:
         self._trees = trees
         self._calls = calls
         self._token_of = token_of
-        self._mend = mend
+        self._repair = repair
         self._replicas = replicas
         self._on_mended = on_mended
         self._settle_s = settle_s
@@ -245,8 +245,8 @@ class SuspectKeys:
         writes, as was not known when this began: a key that lacks one and has another too many looks equal."""
         local, peers = self._replicas(topology)
         settle_s = self._settle_s if len(topology.datacenters) > 1 else SETTLE_S
-        made = KeyMending(
-            local, peers, self._trees, self._calls, self._token_of, self._mend,
+        made = KeyRepair(
+            local, peers, self._trees, self._calls, self._token_of, self._repair,
             settle_s=settle_s, needs_proof=self._needs_proof,
         )  # fmt: skip
         try:

@@ -5,7 +5,7 @@ tests/e2e/log/test_log_distant_datacenters.py has the cases that need real proce
 
 import pytest
 
-from tests.sim.log.datacenters import call, datacenter_of, datacenters, far_differences, settle_all
+from tests.sim.log.datacenters import call, datacenter_of, datacenters, remote_differences, settle_all
 from tests.sim.log.merge_rules import KINDS, RulesRun
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import stored
@@ -14,7 +14,7 @@ from tests.sim.log.world import Link
 
 def settled(world):
     settle_all(world)
-    assert far_differences(world) == []
+    assert remote_differences(world) == []
 
 
 def test_workers_in_both_datacenters_run_every_job():
@@ -152,13 +152,13 @@ def test_small_writes_to_a_large_key_from_both_sides_do_not_send_the_key_again(f
     size_bytes = 200_000
     call(sides[0], *fill.split(), world.rng.randbytes(size_bytes).hex())
     settled(world)
-    before = world.far_bytes
+    before = world.remote_bytes
     for number in range(240):
         words = writes[number // 2 % len(writes)].split()
         call(sides[number % 2], *(number if word == "N" else word for word in words))
         world.run(0.02)
     settled(world)
-    assert world.far_bytes - before < 3 * before, "the key has crossed the link more than twice"
+    assert world.remote_bytes - before < 3 * before, "the key has crossed the link more than twice"
 
 
 def test_a_slow_link_with_jitter_and_loss_delays_writes_and_loses_none():

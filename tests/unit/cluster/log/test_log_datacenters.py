@@ -5,19 +5,19 @@ import pytest
 from dynomite_mp.cluster.log.datacenters import exchange
 from dynomite_mp.cluster.log.ports import Limits
 from tests.kit.operations import Error
-from tests.sim.log.datacenters import FarPlan, FarRun, datacenter_of, far_differences, settle_all
+from tests.sim.log.datacenters import RemotePlan, RemoteRun, datacenter_of, remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, ask, partition, started
 from tests.sim.log.world import UNIX_START_US, World
 
 PLANS = {
-    "two of three racks": FarPlan(((3, 1), (3, 1)), rounds=2, think_ms=150),
-    "different tokens": FarPlan(((1, 2), (1, 3)), level="DC_ONE", rounds=2, think_ms=150),
-    "three": FarPlan(((1, 1), (1, 1), (1, 1))),
+    "two of three racks": RemotePlan(((3, 1), (3, 1)), rounds=2, think_ms=150),
+    "different tokens": RemotePlan(((1, 2), (1, 3)), level="DC_ONE", rounds=2, think_ms=150),
+    "three": RemotePlan(((1, 1), (1, 1), (1, 1))),
 }
 
 
 def datacenters(count=2, racks=1, limits=None):
-    world = started(0, racks, 1, limits, far=[(racks, 1)] * (count - 1))
+    world = started(0, racks, 1, limits, remote=[(racks, 1)] * (count - 1))
     settle_all(world)
     return world, *(next(one for one in world.machines.values() if one.datacenter == dc) for dc in world._maps)
 
@@ -28,12 +28,12 @@ def cut_off(world, machine):
 
 def settled(world):
     settle_all(world)
-    assert far_differences(world) == []
+    assert remote_differences(world) == []
 
 
 @pytest.mark.parametrize("name", PLANS)
 def test_random_writes_and_faults_leave_all_datacenters_equal(name):
-    run = FarRun(PLANS[name], 1).go()
+    run = RemoteRun(PLANS[name], 1).go()
     assert len(run.history) > 50
     assert run.problems == [], run.events
 
@@ -107,7 +107,7 @@ def test_a_local_write_does_not_wait_for_another_datacenter():
 
 
 def test_another_datacenter_stands_in_for_the_absent_node_of_a_single_rack():
-    world = started(0, 1, 2, far=[(1, 1)])
+    world = started(0, 1, 2, remote=[(1, 1)])
     asked, absent, _ = world.machines.values()
     key = next(key for key in map(str, range(99)) if world.shard_index(key.encode()) == 1)
     assert absent.member in world.shards[1].members
@@ -134,7 +134,7 @@ def test_a_single_rack_that_has_lost_its_data_is_filled_and_serves_no_miss(fault
 
 
 def test_datacenters_that_have_keys_when_they_first_meet_keep_all_of_them():
-    world = World(0, 1, far=[(1, 1)])
+    world = World(0, 1, remote=[(1, 1)])
     for machine in world.machines.values():
         for number in range(50):
             machine.store.execute([b"SET", f"{machine.datacenter}:{number}".encode(), b"v"], UNIX_START_US // 1000)

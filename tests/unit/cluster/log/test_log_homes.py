@@ -4,7 +4,7 @@ import pytest
 
 from dynomite_mp.cluster.log.ports import Limits
 from tests.kit.operations import Outcome
-from tests.sim.log.datacenters import datacenter_of, far_differences, settle_all
+from tests.sim.log.datacenters import datacenter_of, remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, ask, partition, send, started
 
 RULE = "prefix job"
@@ -12,7 +12,7 @@ LIMITS = Limits(homes=((RULE, "dc1"),))
 
 
 def datacenters(*sizes, seed=0):
-    world = started(seed, *sizes[0], LIMITS, far=sizes[1:])
+    world = started(seed, *sizes[0], LIMITS, remote=sizes[1:])
     settle_all(world)
     names = world.shards_by_datacenter
     return world, *(next(one for one in world.machines.values() if one.datacenter == name) for name in names)
@@ -49,7 +49,7 @@ class Counters:
         settle_all(self.world)
         given = [(key, reply) for key, outcome, reply in self.results if outcome is Outcome.REPLY]
         assert len(set(given)) == len(given) > 50
-        assert far_differences(self.world) == []
+        assert remote_differences(self.world) == []
 
 
 @pytest.mark.parametrize("sizes", [((3, 1), (3, 1)), ((1, 2), (1, 3), (1, 1))])
@@ -75,39 +75,39 @@ def test_no_value_is_given_twice_when_the_leader_at_home_is_killed():
 
 
 def test_a_client_elsewhere_reads_its_own_write_and_all_before_it_locally():
-    world, near, far = datacenters((3, 1), (3, 1))
+    world, near, remote = datacenters((3, 1), (3, 1))
     for number in range(5):
         ask(near, "HSET", f"job:{number}", "data", number)
         ask(near, "LPUSH", "jobs", number)
-        assert ask(far, "RPOP", "jobs") == b"%d" % number
+        assert ask(remote, "RPOP", "jobs") == b"%d" % number
         before_us = world.now_us
-        assert (ask(far, "HGET", f"job:{number}", "data"), ask(far, "LLEN", "jobs")) == (b"%d" % number, 0)
+        assert (ask(remote, "HGET", f"job:{number}", "data"), ask(remote, "LLEN", "jobs")) == (b"%d" % number, 0)
         assert world.now_us - before_us < world.delay_us
 
 
 def test_writes_are_refused_while_the_home_is_lost_until_it_is_moved_by_force():
-    world, near, far = datacenters((1, 1), (1, 1))
-    assert ask(far, "SET", "job", 1) == b"OK"
+    world, near, remote = datacenters((1, 1), (1, 1))
+    assert ask(remote, "SET", "job", 1) == b"OK"
     heal = partition(world, datacenter_of(world, near))
     world.run(5)
-    assert "home datacenter" in ask(far, "INCR", "job").text
-    assert (ask(far, "GET", "job"), ask(far, "INCR", "other")) == (b"1", 1)
-    move(far, "dc2")
+    assert "home datacenter" in ask(remote, "INCR", "job").text
+    assert (ask(remote, "GET", "job"), ask(remote, "INCR", "other")) == (b"1", 1)
+    move(remote, "dc2")
     world.run(1)
-    assert far.node.homes()[RULE] == {"dc1"}
-    move(far, "dc2", is_forced=True)
+    assert remote.node.homes()[RULE] == {"dc1"}
+    move(remote, "dc2", is_forced=True)
     world.run(1)
-    assert ask(far, "INCR", "job") == 2
+    assert ask(remote, "INCR", "job") == 2
     heal()
     settle_all(world)
     assert (homes(world), ask(near, "INCR", "job")) == ({"dc2"}, 3)
 
 
 def test_a_moved_home_stays_moved_when_all_nodes_restart():
-    world, near, far = datacenters((1, 1), (1, 1))
+    world, near, remote = datacenters((1, 1), (1, 1))
     move(near, "dc2")
     settle_all(world)
-    for restart in [FAULTS["kill"](world, machine) for machine in (near, far)]:
+    for restart in [FAULTS["kill"](world, machine) for machine in (near, remote)]:
         restart()
     settle_all(world)
     assert homes(world) == {"dc2"}
@@ -130,7 +130,7 @@ def test_a_write_is_merged_behind_the_write_of_a_third_datacenter_that_it_has_se
     assert world.run(1, lambda: two.store.keys.get(b"queue"))
     assert ask(two, "RPOP", "queue") == b"a"
     settle_all(world)
-    assert (far_differences(world), ask(one, "LLEN", "queue")) == ([], 0)
+    assert (remote_differences(world), ask(one, "LLEN", "queue")) == ([], 0)
 
 
 def test_a_large_value_travels_once_although_both_sides_keep_writing_it():
@@ -145,7 +145,7 @@ def test_a_large_value_travels_once_although_both_sides_keep_writing_it():
     logs = [replica.copy.log for machine in (one, other) for replica in machine.node.replicas.values()]
     sizes = [len(write[4]) for log in logs for page in log.pages(0) for entry in page
              for operation in entry.operations for write in operation[4]]  # fmt: skip
-    assert far_differences(world) == []
+    assert remote_differences(world) == []
     assert sum(size > 10_000 for size in sizes) <= 2
     assert world.counts["other", "the later value wins"] > 40
 
@@ -161,4 +161,4 @@ def test_a_write_that_has_overtaken_one_of_an_absent_datacenter_is_corrected_whe
     for heal in heals:
         heal()
     settle_all(world)
-    assert (far_differences(world), ask(one, "LLEN", "queue")) == ([], 0)
+    assert (remote_differences(world), ask(one, "LLEN", "queue")) == ([], 0)

@@ -12,7 +12,7 @@ from dynomite_mp.proto.memcache.client_text import requests_in
 from dynomite_mp.proto.memcache.commands import Manner
 from dynomite_mp.proto.memcache.forms import text_of
 from dynomite_mp.proto.memcache.replies import reply_size
-from dynomite_mp.proto.redis.units import words_of
+from dynomite_mp.proto.redis.transactions import words_of
 from dynomite_mp.store.memcache import MemcacheReplies
 from tests.fuzz import fuzz_memcache
 

@@ -6,7 +6,7 @@ from dynomite_mp.proto.redis.blocking import FORMS
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import encode_reply
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.units import Done
+from dynomite_mp.proto.redis.transactions import Done
 
 PENDING, NEW, OTHER_NEW = ["1-1", ["f", "v"], 900, 1], ["2-1", ["f", "v"], 0, 0], ["3-1", ["f", "v"], 0, 0]
 

@@ -5,15 +5,15 @@ import random
 import pytest
 
 from dynomite_mp.cluster.token import HASH_NAMES, hash_key, tagged
-from dynomite_mp.proto.redis import blocking, patterns, units
+from dynomite_mp.proto.redis import blocking, patterns, transactions
 from dynomite_mp.proto.redis.commands import COMMAND_IDS
 from dynomite_mp.proto.redis.databases import addressed, named, unaddressed
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import encode_reply
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.resp3_shape import reshape_frame
-from dynomite_mp.proto.redis.unit_commands import packed
-from dynomite_mp.proto.redis.units import Done
+from dynomite_mp.proto.redis.transaction_commands import packed
+from dynomite_mp.proto.redis.transactions import Done
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import Resp
 from tests.models import token_model
@@ -80,7 +80,7 @@ def test_only_commands_on_keys_make_a_plain_unit(line):
     assert packed(commands[:1], 0) == ([b"a"], [request("SETEX", "a", 2, "v")])
 
 
-@pytest.mark.parametrize("how", [units.SINGLE, units.READ])
+@pytest.mark.parametrize("how", [transactions.SINGLE, transactions.READ])
 def test_the_reply_to_a_single_command_at_a_lead_gets_its_shape(how):
-    asked = units.unit([b"h"], how, [request("HGETALL", "h")])
+    asked = transactions.unit([b"h"], how, [request("HGETALL", "h")])
     assert reshape_frame(COMMAND_IDS["dyno:unit"], asked, encode_reply([b"f", b"v"], 2)) == encode_reply({"f": "v"}, 3)

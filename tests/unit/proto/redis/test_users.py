@@ -3,9 +3,9 @@
 import pytest
 
 from dynomite_mp.errors import ConfigError
+from dynomite_mp.proto.redis.acl import users_of
 from dynomite_mp.proto.redis.categories import LISTED, categories
 from dynomite_mp.proto.redis.commands import COMMANDS, command_of
-from dynomite_mp.proto.redis.users import users_of
 
 
 def user_with(rules):

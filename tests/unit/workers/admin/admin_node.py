@@ -7,11 +7,11 @@ from pathlib import Path
 
 from dynomite_mp.config.reading import build
 from dynomite_mp.enums import ProcessState, Role
-from dynomite_mp.figures.node import NodeFigures, NodeIdentity, identity_of, read_node
 from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.ipc.segment import Fabric, Port, slab_name
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.ipc.wiring import Endpoint, expand
+from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics, identity_of, read_node
 
 KIB = 1024
 SIZES = dict.fromkeys(("replication_ring_bytes", "lane_overflow_bytes", "io_ring_bytes"), 64 * KIB)
@@ -59,7 +59,7 @@ class FakeNode:
             self.writer(Role.IO, index).set_gauge("server_connections:resp2", 1)
             self.writer(Role.IO, index).set_gauge("server_up", 1)
 
-    def read(self) -> NodeFigures:
+    def read(self) -> NodeMetrics:
         return read_node(self.slab, self.identity)
 
 

@@ -28,10 +28,10 @@ from dynomite_mp.ipc.segment import Fabric
 from dynomite_mp.ipc.wiring import expand
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.io.commands.connection import Sessions
-from dynomite_mp.workers.io.commands.desk import Desk
+from dynomite_mp.workers.io.broadcasts import Broadcasts
+from dynomite_mp.workers.io.commands.dispatcher import Dispatcher
+from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.datastore_link import DatastoreLink
-from dynomite_mp.workers.io.hearing import Hearing
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.conn import Listener
 
@@ -191,7 +191,9 @@ class Stage:
         await self.store.start()
         self._loop.add_reader(self.path.fd, self._turn)
         address = DatastoreAddress(Address("", 0, str(self.store.path)), managed=False)
-        self.desk = Desk(self.path, self.sessions, Hearing(self.path, lambda *_: False, 1), defaults(), address)
+        self.dispatcher = Dispatcher(
+            self.path, self.sessions, Broadcasts(self.path, lambda *_: False, 1), defaults(), address
+        )
         for group in (0, 1):
             for index in range(self._connections):
                 link = DatastoreLink(self.path, self._loop, address, REDIS, group, index, self._on_change)

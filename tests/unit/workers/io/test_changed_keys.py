@@ -52,14 +52,18 @@ def test_own_writes_are_bounded():
 
 @pytest.mark.asyncio
 async def test_news_of_all_racks_are_passed_on_behind_the_last_or_without_it():
-    places, hearing = ("dc/a/1", "dc/b/1", "dc/b/2"), SimpleNamespace(handlers={}, place="dc/a/1")
-    reach, told, each = SimpleNamespace(hearing=hearing, loop=asyncio.get_running_loop(), near=[]), asyncio.Queue(), []
+    places, broadcasts = ("dc/a/1", "dc/b/1", "dc/b/2"), SimpleNamespace(handlers={}, place="dc/a/1")
+    context, told, each = (
+        SimpleNamespace(broadcasts=broadcasts, loop=asyncio.get_running_loop(), near=[]),
+        asyncio.Queue(),
+        [],
+    )
     changes = changed_keys.ChangedKeys(
-        reach, None, lambda keys, _: each.append(keys), lambda keys: keys and told.put_nowait(keys)
+        context, None, lambda keys, _: each.append(keys), lambda keys: keys and told.put_nowait(keys)
     )
     changes.gathers = True
     changes._check(dict.fromkeys(places, 1))
-    hearing.handlers["changes"](places[0], 2, [b"both", b"one"])
+    broadcasts.handlers["changes"](places[0], 2, [b"both", b"one"])
     assert told.empty() and each[-1] == [b"both", b"one"]
-    hearing.handlers["changes"](places[2], 2, [b"both"])
+    broadcasts.handlers["changes"](places[2], 2, [b"both"])
     assert told.get_nowait() == [b"both"] and await asyncio.wait_for(told.get(), 30) == [b"one"]

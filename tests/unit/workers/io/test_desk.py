@@ -3,7 +3,7 @@
 import pytest
 import pytest_asyncio
 
-from dynomite_mp.workers.io.commands import reach
+from dynomite_mp.workers.io.commands import context
 from tests.unit.workers.io.io_stage import Stage
 
 pytestmark = pytest.mark.asyncio
@@ -75,14 +75,14 @@ async def test_a_write_wakes_the_first_who_waits_without_a_look(stage):
     writer.send("LPUSH", "l", "x")
     await serve(stage, ("LPUSH l x", b":1\r\n"), ("RPOP l", b"$1\r\nx\r\n"), ("RPOP l", NIL), ("TYPE l", b"+none\r\n"))
     assert await first.reply() == [b"l", b"x"]
-    stage.desk.tick()  # what has passed no node
+    stage.dispatcher.tick()  # what has passed no node
     await serve(stage, ("TYPE l", b"+list\r\n"), ("RPOP l", b"$1\r\ny\r\n"))
     assert await second.reply() == [b"l", b"y"]
 
 
 async def test_what_is_on_its_way_to_a_client_that_leaves_is_put_back(stage):
     client = await blocked(stage)
-    stage.desk.tick()
+    stage.dispatcher.tick()
     await serve(stage, ("TYPE l", b"+list\r\n"), ("RPOP l", None))
     client.close()
     await stage.until(lambda: stage.cell("client_eof"))
@@ -93,12 +93,12 @@ async def test_what_is_on_its_way_to_a_client_that_leaves_is_put_back(stage):
 
 async def test_a_node_that_ends_closes_who_waits(stage):
     client = await blocked(stage)
-    stage.desk.drain()
+    stage.dispatcher.drain()
     assert await client.at_eof()
 
 
 async def test_a_subscriber_that_does_not_read_is_closed(stage, monkeypatch):
-    monkeypatch.setattr(reach, "UNREAD_BYTES", 100_000)
+    monkeypatch.setattr(context, "UNREAD_BYTES", 100_000)
     slow, quick, publisher = [await stage.client() for _ in range(3)]
     for client in (slow, quick):
         await client.call("SUBSCRIBE", "news")
@@ -132,12 +132,12 @@ async def test_the_key_that_has_changed_first_serves_all_its_waiters_first(stage
 
 @pytest.mark.parametrize(("line", "times"), [("DBSIZE", 4), ("EVAL x 0", 1)])
 async def test_only_a_read_is_sent_again_after_a_lost_lead_and_as_often_as_it_takes(stage, monkeypatch, line, times):
-    replies = [b":7\r\n", *[reach.LEAD_LOST] * 3]
+    replies = [b":7\r\n", *[context.LEADER_LOST] * 3]
 
-    async def send_unit(*_):
+    async def send_transaction(*_):
         return replies.pop()
 
-    monkeypatch.setattr(reach.Reach, "send_unit", send_unit)
+    monkeypatch.setattr(context.CommandContext, "send_transaction", send_transaction)
     client = await stage.client()
     await client.call("SELECT", 1)
     reply = await client.call(*line.split())

@@ -3,7 +3,7 @@
 import hiredis
 import pytest
 
-from dynomite_mp.workers.io.commands.connection import Session, Sessions
+from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
 PING, ECHO, QUIT, RESET, HELLO, AUTH, SELECT, CLUSTER = 1, 2, 3, 4, 5, 6, 7, 8
 COMMAND, COUNT, DOCS, GETKEYS, GETKEYS_FLAGS, COMMAND_HELP, INFO, LIST = range(20, 28)

@@ -9,9 +9,9 @@ from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.enums import Consistency, NodeState, Role
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.ipc.bulletin import Bulletin, PeerRow, encode
-from dynomite_mp.workers.io.commands.connection import Sessions
+from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.topology_answer import TopologyAnswer
-from tests.unit.figures.test_describe import PUBLISHED
+from tests.unit.metrics.test_describe import PUBLISHED
 from tests.unit.workers.admin.admin_client import healthy_admin, one
 from tests.unit.workers.admin.admin_node import CONFIG
 

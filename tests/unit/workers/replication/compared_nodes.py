@@ -14,7 +14,7 @@ from dynomite_mp.errors import DynomiteError
 from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.workers.replication.repair import comparison as subject
 from dynomite_mp.workers.replication.repair.comparison import Comparison
-from dynomite_mp.workers.replication.repair.key_mending import OWN, Found
+from dynomite_mp.workers.replication.repair.key_repair import OWN, Found
 from dynomite_mp.workers.replication.repair.key_trees import BEING_FILLED, KeyTrees
 from dynomite_mp.workers.replication.repair.rounds import replicas
 from dynomite_mp.workers.replication.store_client import StoreClient

@@ -15,7 +15,7 @@ from dynomite_mp.config.reading import Address
 from dynomite_mp.errors import StoreError
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.replication.repair.incomplete_logs import who_lacks
-from dynomite_mp.workers.replication.repair.key_mending import OWN, Found, KeyMending
+from dynomite_mp.workers.replication.repair.key_repair import OWN, Found, KeyRepair
 from dynomite_mp.workers.replication.repair.key_trees import KeyTrees
 from dynomite_mp.workers.replication.store_client import StoreClient
 from tests.unit.workers.replication.compared_nodes import REDIS, Cluster, DictTrees, own_keys, token_of
@@ -253,7 +253,7 @@ def stamp_now() -> int:
 
 
 def look_at(cluster: Cluster, keys: Sequence[bytes]) -> Found:
-    made = KeyMending(
+    made = KeyRepair(
         cluster.local, cluster.peers, cluster.own, cluster, token_of, cluster.mend, settle_s=0, needs_proof=True
     )
     asyncio.run(made.run(keys))

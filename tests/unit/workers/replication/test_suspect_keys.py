@@ -8,7 +8,7 @@ import pytest
 
 from dynomite_mp.cluster.replicas.comparison import KeyState
 from dynomite_mp.workers.replication.repair import suspect_keys
-from dynomite_mp.workers.replication.repair.key_mending import Found
+from dynomite_mp.workers.replication.repair.key_repair import Found
 from dynomite_mp.workers.replication.repair.suspect_keys import Rests, SuspectKeys
 from tests.unit.workers.replication.compared_nodes import Cluster, own_keys, token_of
 

@@ -1,0 +1,125 @@
+"""Units: commands that a datastore executes with nothing between them, as one request between nodes.
+
+    DYNO:UNIT  numkeys key.. how watch request..    to the keys' lead; each request is an argument, as a datastore
+                                                    takes it
+    DYNO:APPLY numkeys key.. request..              what a unit or a script has written, for the other replicas
+
+The keys name the database (proto.key_names). A replica has all of a unit's writes or none, under one id.
+What it is not: it sends nothing (workers.io.commands.transactions, execution).
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.proto.redis import blocking, group_claims
+from dynomite_mp.proto.redis.commands import Command, command_of
+from dynomite_mp.proto.redis.databases import addressed
+from dynomite_mp.proto.redis.refusals import BECAUSE
+from dynomite_mp.proto.redis.replies import array_of, elements_of, is_error
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.proto.redis.transaction_commands import note_write, words_in
+
+# How a unit is executed
+TOGETHER: Final = b"exec"  # between MULTI and EXEC, if nothing has changed that its watch looks at
+PLAIN: Final = b"plain"  # the same of commands on keys, without a watch; the reply is the client's, a refusal too
+SINGLE: Final = b"one"
+READ: Final = b"read"  # a single one, of which replicas get nothing
+WATCH: Final = b"watch"  # its requests begin or widen the watch
+UNWATCH: Final = b"unwatch"
+
+MESSAGES: Final = frozenset({"publish", "spublish"})
+
+
+def unit(keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watch: bytes = b"") -> bytes:
+    return request(b"DYNO:UNIT", len(keys), *keys, how, watch, *requests)
+
+
+def words_of(frame: bytes) -> list[bytes]:
+    return words_in(frame)
+
+
+def aborted(refusal: bytes) -> bytes:
+    """Of EXEC, in Redis' words. That a datastore loads or is read-only stays as it is: clients try again after it."""
+    is_wrapped = refusal.startswith((b"-OOM ", b"-BUSY ", b"-NOREPLICAS ", b"-MASTERDOWN "))
+    return BECAUSE + refusal[1:] if is_wrapped else refusal
+
+
+def by_key(row: Command, words: Sequence[bytes]) -> list[bytes]:
+    """A request for each of its keys; none where it cannot be cut."""
+    step = 2 if row.split == "pairs" else 1
+    if row.split == "none" or (len(words) - 1) % step:
+        return []
+    return [request(words[0], *words[at : at + step]) for at in range(1, len(words), step)]
+
+
+def joined(row: Command, replies: Sequence[bytes]) -> bytes:
+    """Of the replies to those."""
+    if len(replies) == 1 or row.merge == "ok" or any(map(is_error, replies)):
+        return next(filter(is_error, replies), replies[0])
+    if row.merge == "sum":
+        return b":%d\r\n" % sum(int(reply[1:]) for reply in replies)
+    return array_of([elements_of(reply)[0] for reply in replies])
+
+
+@dataclass(slots=True)
+class Done:
+    """What a unit or a script has done."""
+
+    reply: bytes
+    database: int = 0
+    keys: dict[bytes, None] = field(default_factory=dict)
+    """Of its writes, as nodes call them."""
+    writes: list[bytes] = field(default_factory=list)
+    """That make an equal datastore equal again."""
+    messages: list[Sequence[bytes]] = field(default_factory=list)
+    """Requests that publish."""
+    by_value: Sequence[bytes] = ()
+    """Those of its keys that are made of unnamed ones, whose writes may reach a replica later: they are published."""
+    is_unsure: bool = False
+    """One of them is not in the table: it may have written any of the declared keys, and otherwise at a replica."""
+    is_plain: bool = True
+    """Each write is one that nodes take by itself."""
+    has_returned: bool = False
+    """A script has run to its end."""
+    _selected: int | None = None
+
+    def note(self, words: Sequence[bytes], reply: bytes, now_ms: int) -> None:
+        """One of its commands."""
+        row = command_of(words)
+        if is_error(reply) and not (row and row.resp3_shape == "script" and not reply.startswith(b"-NOSCRIPT")):
+            return
+        if row is None:  # of a module, or newer than the table: it may have written
+            self.is_unsure = True
+            self._add(request(*words))
+        elif row.name in MESSAGES:
+            self.messages.append(words)
+        elif row.name == "select":
+            self.select(int(words[1]))
+        elif row.name in blocking.POPS:
+            if reply not in blocking.NOTHING:
+                self.note(*blocking.POPS[row.name](words).as_attempt(reply), now_ms)
+        elif row.name == "xreadgroup" and group_claims.has_claim(words):
+            for step, step_reply in group_claims.steps_of(words, reply):
+                note_write(self, self.selected, request(*step), step_reply, now_ms)
+        elif row.access == "write":
+            note_write(self, self.selected, request(*words), reply, now_ms)
+
+    @property
+    def selected(self) -> int:
+        return self.database if self._selected is None else self._selected
+
+    def select(self, database: int) -> None:
+        if database != self.selected:
+            self._selected = database
+            self._add(request(b"SELECT", database))
+
+    def _add(self, write: bytes) -> None:
+        self.writes.append(write)
+        self.is_plain = False
+
+    def effect(self, keys: Sequence[bytes]) -> bytes:
+        """For the other replicas, by the way of these keys."""
+        if self.is_plain and len(self.writes) == 1 and list(self.keys) == keys:
+            return addressed(self.writes[0], self.database)
+        return request(b"DYNO:APPLY", len(keys), *keys, *self.writes)

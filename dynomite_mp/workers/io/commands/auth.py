@@ -1,0 +1,216 @@
+"""Whether a client may ask something, and the ACL commands. The users in force stand in node.user_file.
+
+Invariants: an io worker that cannot read the file at its start lets nobody in until it can; rights that a client has
+used for something that lasts, as a subscription, end with its connection.
+"""
+
+import copy
+import logging
+import secrets
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from dynomite_mp.errors import ConfigError
+from dynomite_mp.node import user_changes, user_file
+from dynomite_mp.node.user_file import Users
+from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.proto.redis.acl import DEFAULT, FOR_ALL, WORD, User
+from dynomite_mp.proto.redis.categories import categories
+from dynomite_mp.proto.redis.commands import Command, command_of
+from dynomite_mp.proto.redis.replies import (
+    OK_LINE,
+    Error,
+    Reply,
+    elements_of,
+    encode_reply,
+    error_line,
+    is_error,
+    text_of,
+)
+from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.proto.redis.shown_words import SECRET_SETTINGS
+from dynomite_mp.workers.io.commands.acl_log import AclLog
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.sessions import OK, Session, Sessions, help_of
+from dynomite_mp.workers.io.commands.user_sync import Answers, UserSync
+
+log = logging.getLogger("dynomite_mp.io")
+
+BITS_MOST: Final = 4096
+
+Answer = Callable[[Session, list[bytes]], Reply]
+Change = Callable[[Users, list[bytes]], bytes]
+
+
+class Auth:
+    """Of one io worker."""
+
+    def __init__(self, context: CommandContext, sessions: Sessions) -> None:
+        self._context = context
+        self._sessions = sessions
+        answers: dict[str, Answer] = {
+            "whoami": lambda session, _: session.user_name,
+            "users": lambda *_: sorted(sessions.users),
+            "list": lambda *_: sorted(user.line() for user in sessions.users.values()),
+            "getuser": self._describe,
+            "dryrun": self._try_out,
+            "cat": _category,
+            "genpass": _password,
+            "help": lambda *_: help_of("acl"),
+        }
+        self.handlers: Handlers = {f"acl|{name}": partial(_encoded, answer) for name, answer in answers.items()}
+        self._sync = UserSync(context, self._load)
+        self._log = AclLog(context, sessions, lambda: self._sync.scope)
+        self.handlers |= {
+            "acl|load": lambda *_: Later(self._change(self._read_file, [], [])),
+            "acl|setuser": lambda _, words: Later(self._change(_set_user, words[2:], words[2:3])),
+            "acl|deluser": lambda _, words: Later(self._change(_delete_users, words[2:], words[2:])),
+            "acl|save": lambda *_: Later(self._save()),
+            "acl|log": self._log.answer,
+            "config|get": self._get_settings,
+        }
+        sessions.users = {}
+        if problem := self._load():
+            log.error("nobody can log in: %s", problem)
+
+    def refusal(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        """Empty: it may."""
+        if session.user is None:
+            return b"" if row.name in FOR_ALL else error_line("no_auth")
+        why = "" if session.user.may_all else session.user.denial(row, words)
+        if why:
+            self._log.add(session, *session.user.denied_part(row, words), session.user.name)
+        return b"-NOPERM %b\r\n" % why.encode() if why else b""
+
+    def tick(self) -> None:
+        if not self._sessions.users:  # nobody could say ACL LOAD
+            self._load()
+        self._sync.tick(needs_login=self._sessions.guest is None)
+
+    async def _change(self, change: Change, args: list[bytes], names: list[bytes]) -> bytes:
+        """Change the users here, then at the other nodes. `names`: the users that are changed; none for ACL LOAD."""
+        config = self._context.config
+        try:
+            with user_file.changing(config) as users:
+                if is_error(reply := change(users, args)):
+                    return reply
+                recorded = user_changes.record(config, users, names, is_load=not names)
+        except (ConfigError, OSError) as problem:
+            return encode_reply(Error(f"ERR {problem}"), 2)
+        answers = await self._sync.spread(recorded)
+        if missing := self._unanswered(answers):
+            log.warning("%d nodes did not confirm a change of users; they get it when they can be reached", missing)
+        return self._problem_in(answers) or reply
+
+    def _read_file(self, users: Users, _args: list[bytes]) -> bytes:
+        if self._context.config.aclfile is None:
+            return error_line("no_aclfile")
+        user_file.load_into(self._context.config, users)
+        return OK_LINE
+
+    async def _save(self) -> bytes:
+        if self._context.config.aclfile is None:
+            return error_line("no_aclfile")
+        answers = await self._sync.save()
+        return self._problem_in(answers) or (error_line("not_saved") if self._unanswered(answers) else OK_LINE)
+
+    def _unanswered(self, answers: Answers) -> int:
+        return 0 if self._sync.scope == OWN_NODE else max(0, self._context.nodes - len(dict(answers)))
+
+    def _problem_in(self, answers: Answers) -> bytes:
+        own = self._context.broadcasts.place
+        for place, problem in answers:
+            if problem:
+                return encode_reply(Error(f"ERR {problem}" if place == own else f"ERR at node {place}: {problem}"), 2)
+        is_whole = sum(place == own for place, _ in answers) >= self._context.config.io_workers
+        return b"" if is_whole else error_line("call_lost")
+
+    def _get_settings(self, session: Session, words: list[bytes]) -> Later:
+        return Later(self._without_secrets(session, words))
+
+    async def _without_secrets(self, session: Session, words: list[bytes]) -> bytes:
+        """CONFIG GET, with the datastore's passwords shown as empty."""
+        reply = await self._context.ask(session, *words)
+        if is_error(reply):
+            return reply
+        parts = elements_of(reply)
+        for at in range(1, len(parts), 2):
+            if text_of(parts[at - 1]).lower() in SECRET_SETTINGS:
+                parts[at] = encode_reply(b"", 2)
+        return reply[: reply.index(b"\n") + 1] + b"".join(parts)
+
+    def _load(self) -> str:
+        """Why the users stay as they are, or nothing."""
+        try:
+            users = user_file.in_force(self._context.config)
+        except ConfigError as problem:
+            return str(problem)
+        self._sessions.users = users
+        for session in self._context.conversations.open_sessions():
+            if session.user is not None and (user := users.get(session.user.name)) != session.user:
+                session.user = user
+                if user is None or not user.is_on or session.is_in_the_middle:
+                    session.close()
+        self._context.conversations.follow_all()
+        return ""
+
+    def _describe(self, _session: Session, args: list[bytes]) -> Reply:
+        user = self._sessions.users.get(args[0])
+        if user is None:
+            return None
+        return {
+            "flags": frozenset(map(bytes.decode, user.flags)),
+            "passwords": sorted(user.hashes),
+            "commands": b" ".join(user.command_rules),
+            "keys": b" ".join(user.key_rules),
+            "channels": b" ".join(user.channel_rules),
+            "selectors": [],
+        }
+
+    def _try_out(self, _session: Session, args: list[bytes]) -> Reply:
+        name, *words = args
+        user, row = self._sessions.users.get(name), command_of(words)
+        if user is None:
+            return Error(f"ERR User {name.decode('latin-1')!a} not found")
+        if row is None:
+            return Error(f"ERR Command {words[0].decode('latin-1')!a} not found")
+        if not row.takes(words):
+            return Error(f"ERR wrong number of arguments for '{row.name}' command")
+        return user.denial(row, words) or OK
+
+
+def _encoded(answer: Answer, session: Session, words: list[bytes]) -> bytes:
+    return encode_reply(answer(session, words[2:]), session.protocol)
+
+
+def _set_user(users: Users, args: list[bytes]) -> bytes:
+    name, *rules = args
+    if not WORD.fullmatch(name):
+        return b"-ERR Usernames can't contain spaces or null characters\r\n"
+    user = copy.deepcopy(users.get(name)) or User(name)
+    for place, rule in enumerate(rules, 1):
+        if rule and not user.follow(rule):
+            return b"-ERR Error in ACL SETUSER modifier number %d: Syntax error, or one that no node serves\r\n" % place
+    users[name] = user
+    return OK_LINE
+
+
+def _delete_users(users: Users, names: list[bytes]) -> bytes:
+    if DEFAULT in names:
+        return b"-ERR The 'default' user cannot be removed\r\n"
+    return b":%d\r\n" % sum(users.pop(name, None) is not None for name in names)
+
+
+def _category(_session: Session, args: list[bytes]) -> Reply:
+    if not args:
+        return sorted(categories().keys() - {"all"})
+    name = b" ".join(args).decode("latin-1")
+    return sorted(categories().get(name.lower(), ())) or Error(f"ERR Unknown category {name!a}")
+
+
+def _password(_session: Session, args: list[bytes]) -> Reply:
+    bits = integer_of(b" ".join(args)) if args else 256
+    if bits is None or not 0 < bits <= BITS_MOST:
+        return Error(f"ERR ACL GENPASS argument must be the number of bits, a positive number up to {BITS_MOST}")
+    return secrets.token_hex(bits // 8 + 1)[: (bits + 3) // 4]

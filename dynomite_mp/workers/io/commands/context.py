@@ -1,0 +1,242 @@
+"""What the parts of the desk say of a request, and what they can reach: keys, other io workers, the cluster's shape."""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, Final, NamedTuple, TypeVar
+
+from dynomite_mp.cluster.log.shards import shard_counts
+from dynomite_mp.cluster.places import place_of
+from dynomite_mp.cluster.token import hash_key, tagged
+from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.config.reading import Config
+from dynomite_mp.enums import Consistency
+from dynomite_mp.proto.dnode.questions import ALL_NODES, ALL_NODES_LOCAL_ANSWERS, OWN_DATACENTER, OWN_NODE
+from dynomite_mp.proto.redis import transactions
+from dynomite_mp.proto.redis.commands import command_of
+from dynomite_mp.proto.redis.databases import anchor, named
+from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.replies import error_line
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.workers.io.broadcasts import Broadcasts
+from dynomite_mp.workers.io.commands.sessions import Session
+from dynomite_mp.workers.io.path.conversations import Conversations
+
+log = logging.getLogger("dynomite_mp.io")
+
+UNREAD_BYTES: Final = 32 << 20  # as client-output-buffer-limit of Redis
+ANSWER_S: Final = 12.0  # a datastore may be busy, and listen again only after seconds
+LOGGED_POLL_S: Final = 0.001
+LEADER_LOST: Final = error_line("outcome_unknown")
+
+T = TypeVar("T")
+
+
+class Instead(NamedTuple):
+    """Goes its way in the place of the client's request."""
+
+    request: bytes
+    when_taken: Callable[[], None] | None = None
+    """Called when it is not judged again."""
+
+
+class Later(NamedTuple):
+    """Finds the reply."""
+
+    task: Coroutine[Any, Any, bytes]
+    may_overlap: bool = False
+    """With others of its kind, and with the client's next requests."""
+    is_prompt: bool = False
+    """What it asks first is ahead of all requests that come later, of any client. It runs outside of any asyncio.Task,
+    so it may await futures but set no time-out of asyncio."""
+
+
+Verdict = bytes | Instead | Later | None
+"""The reply, or one of the above, or None: as the table of commands says. Only who gives the reply itself may have
+changed anything by then: a request that has to wait is judged again."""
+Handlers = dict[str, Callable[[Session, list[bytes]], Verdict]]
+
+
+class CommandContext:
+    """One an io worker."""
+
+    def __init__(self, conversations: Conversations, broadcasts: Broadcasts, config: Config) -> None:
+        self.conversations = conversations
+        self.broadcasts = broadcasts
+        self.config = config
+        self.loop = asyncio.get_running_loop()
+        self.is_alone = True
+        self.has_one_owner = True  # in every rack
+        self.nodes = 1
+        self.near: list[Node] = []  # those of this datacenter
+        self.positions = 0  # the keys of the replication log in this node's datastore
+        broadcasts.handlers["copies"] = lambda _serial: None
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def swap(self, topology: Topology) -> None:
+        sizes = [len(rack.nodes) for dc in topology.datacenters for rack in dc.racks]
+        self.is_alone = self.broadcasts.is_alone = sum(sizes) == 1
+        self.nodes = sum(sizes)
+        self.has_one_owner = max(sizes) == 1
+        self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
+        self.broadcasts.place = place_of(topology.local)
+        self.positions = shard_counts(topology).get(topology.local, 0) if self.config.has_log else 0
+
+    def whom_to_tell(self, session: Session | None) -> str:
+        """Address a broadcast for this client to all nodes. At a local level only this datacenter answers."""
+        is_local = self._is_local(session.write_consistency if session else None)
+        return ALL_NODES_LOCAL_ANSWERS if is_local else ALL_NODES
+
+    def whom_to_ask(self, session: Session | None) -> str:
+        """Address a question of this client: to this datacenter at a local level, or else to all nodes."""
+        is_local = self._is_local(session.read_consistency if session else None)
+        return OWN_DATACENTER if is_local else ALL_NODES
+
+    def _is_local(self, level: Consistency | None) -> bool:
+        """With `fanout`, these replies cover all datacenters at every level, as in earlier releases."""
+        return self.config.has_log and level is not Consistency.DC_EACH_SAFE_QUORUM
+
+    def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
+        """With that client's protocol and levels."""
+        future: asyncio.Future[bytes] = self.loop.create_future()
+        self.conversations.ask(asked, database, session, future)
+        return future
+
+    def ask(self, session: Session, *words: bytes | str | int) -> asyncio.Future[bytes]:
+        """The same, in its database."""
+        return self.send(session, request(*words), session.database)
+
+    async def send_transaction(
+        self, session: Session, keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watch: bytes = b""
+    ) -> bytes:
+        """A lone datastore has all keys, whichever io worker asks it."""
+        if self.conversations.has_older_nodes:
+            return error_line("older_nodes")
+        return await self.send(session, transactions.unit(keys[:1] if self.is_alone else keys, how, requests, watch))
+
+    async def at_leader(self, session: Session, asked: bytes) -> bytes:
+        """As it is, in the datastore of its keys' lead; without keys, in that of its database."""
+        keys, row = self.keys_of(session, asked), command_of(transactions.words_of(asked))
+        if row is not None and row.access == "read":
+            return await self.read_at_leader(session, keys, asked)
+        return await self.send_transaction(session, keys, transactions.SINGLE, [asked])
+
+    async def read_at_leader(self, session: Session, keys: Sequence[bytes], asked: bytes) -> bytes:
+        """Again whenever the lead is lost meanwhile, for `timeout` from the first loss. One loss can take several
+        attempts with it: every connection, and every node that relays, learns of it by itself."""
+        until_s = math.inf
+        while (reply := await self.send_transaction(session, keys, transactions.READ, [asked])) == LEADER_LOST:
+            until_s = min(until_s, self.loop.time() + self.config.timeout / 1000)
+            if self.loop.time() >= until_s:
+                break
+        return reply
+
+    async def ask_all(
+        self, word: str, protocol: int, database: int, options: list[bytes], name: bytes | None = None
+    ) -> bytes:
+        """Let the replication process ask the nodes (replication.cluster_scan), and return the reply for the client.
+
+        It asks only replicas of the key `name`, if that is given, or else of the database, if that is not 0.
+        """
+        if database and self.conversations.has_older_nodes:
+            return error_line("older_nodes")
+        await self.until_logged()
+        name = anchor(database) if database else name
+        token = None if name is None else self._token_of(name)
+        reply: asyncio.Future[bytes] = self.loop.create_future()
+        self.broadcasts.call((word, protocol, database, options, token), ANSWER_S, reply.set_result)
+        return await reply or error_line("call_lost")
+
+    async def copies(self, serial: int | None) -> tuple[int | None, int]:
+        """See LogService.copies."""
+        return next(map(tuple, await self.broadcasts.ask(OWN_NODE, "copies", serial)), (serial, 0))
+
+    async def until_logged(self) -> None:
+        """Waits until the datastores have the overwrites that this node has acknowledged, at most for `timeout`."""
+        serial, end_s = None, self.loop.time() + self.config.timeout / 1000
+        while self.conversations.is_logged and self.loop.time() < end_s:
+            serial, copies = await self.copies(serial)
+            if copies:
+                return
+            await asyncio.sleep(LOGGED_POLL_S)
+
+    def _token_of(self, name: bytes) -> int | None:
+        """Return None for a key with an empty hash tag that stays at the node that was asked."""
+        config = self.config
+        hashed = tagged(name, config.hash_tag)
+        has_owner = hashed or not name or config.owns_empty_tags
+        return hash_key(config.hash, hashed) if has_owner else None
+
+    @property
+    def marks_cursors(self) -> bool:
+        """Whether cursors of HSCAN, SSCAN and ZSCAN name their datastore (proto.redis.element_cursors)."""
+        return not (self.is_alone or self.conversations.has_older_nodes)
+
+    @staticmethod
+    def keys_of(session: Session, asked: bytes) -> list[bytes]:
+        """That say the way of a unit."""
+        return [named(session.database, key) for key in frame_keys(asked).keys] or [anchor(session.database)]
+
+    async def reply_by(self, session: Session, verdict: bytes | Instead | Later) -> bytes:
+        if isinstance(verdict, bytes):
+            return verdict
+        if isinstance(verdict, Later):
+            return await verdict.task
+        if verdict.when_taken is not None:
+            verdict.when_taken()
+        return await self.send(session, verdict.request, session.database)
+
+    def push(self, session: Session, message: bytes) -> None:
+        """Behind the replies that it is owed; one that leaves too much unread is closed."""
+        if session.conn is None:
+            return
+        if session.conn.unread_bytes > UNREAD_BYTES:
+            log.warning("%s closed: more than %d bytes of messages unread", session.address, UNREAD_BYTES)
+            session.close()
+        else:
+            self.conversations.push(session.conn, message)
+
+    def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
+        """Of a Later: its client gets a reply whatever happens."""
+
+        async def run() -> None:
+            try:
+                give(await task)
+            except Exception:
+                give(error_line("internal"))
+                raise
+
+        self.spawn(run())
+
+    def start_promptly(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
+        """The same, and it has run up to its first wait when this returns. Its reply comes later."""
+
+        def go_on(awaited: object = None) -> None:
+            try:
+                task.send(None).add_done_callback(go_on)
+                return
+            except StopIteration as end:
+                reply = end.value
+            except Exception:
+                log.exception("what was done for a client has failed")
+                reply = error_line("internal")
+            if awaited is None:
+                self.loop.call_soon(give, reply)
+                self.conversations.make_way()
+            else:
+                give(reply)
+
+        go_on()
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = self.loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._ended)
+        self.conversations.make_way()
+        return task
+
+    def _ended(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and task.exception():
+            log.error("what was done for a client has failed", exc_info=task.exception())

@@ -1,0 +1,279 @@
+"""Where a client's request goes when it does not simply go to the owner of its key: one table of handlers, by name.
+
+    attend: allowed? -> busy? -> paused? -> has it woken somebody? -> logged, or no reply wanted? -> subscribed?
+            -> within MULTI? -> handler -> watching?
+
+What it is not: it carries out no command; the modules beside it do. A GET of a client that is in none of these states
+does not come here (path.conversations).
+"""
+
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from dynomite_mp.config.reading import Config
+from dynomite_mp.proto.command_lookup import row_fields
+from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMAND_IDS, COMMANDS, Command
+from dynomite_mp.proto.redis.key_specs import Described
+from dynomite_mp.proto.redis.replies import error_line
+from dynomite_mp.proto.redis.transactions import aborted
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.broadcasts import Broadcasts
+from dynomite_mp.workers.io.commands import audit
+from dynomite_mp.workers.io.commands.administration import Administration
+from dynomite_mp.workers.io.commands.auth import Auth
+from dynomite_mp.workers.io.commands.blocking import BlockedClients
+from dynomite_mp.workers.io.commands.busy_store import BusyStore
+from dynomite_mp.workers.io.commands.channels import Channels
+from dynomite_mp.workers.io.commands.clients import Clients
+from dynomite_mp.workers.io.commands.cluster_mode import ClusterCommands
+from dynomite_mp.workers.io.commands.command_info import CommandInfo
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
+from dynomite_mp.workers.io.commands.element_scans import ElementScans
+from dynomite_mp.workers.io.commands.execution import Execution
+from dynomite_mp.workers.io.commands.functions import Functions
+from dynomite_mp.workers.io.commands.info import Info
+from dynomite_mp.workers.io.commands.key_events import KeyEvents
+from dynomite_mp.workers.io.commands.keyspace import Keyspace
+from dynomite_mp.workers.io.commands.monitor_pause import MonitorPause
+from dynomite_mp.workers.io.commands.newer_commands import NewerCommands
+from dynomite_mp.workers.io.commands.running_scripts import RunningScripts
+from dynomite_mp.workers.io.commands.scripts import Scripts
+from dynomite_mp.workers.io.commands.sessions import Session, Sessions
+from dynomite_mp.workers.io.commands.slow_log import SlowLog
+from dynomite_mp.workers.io.commands.tracking import TrackedClients
+from dynomite_mp.workers.io.commands.transactions import Transactions
+from dynomite_mp.workers.io.commands.wait import Wait
+from dynomite_mp.workers.io.commands.watches import Watches
+from dynomite_mp.workers.io.log.service import LogService
+from dynomite_mp.workers.io.path.request_path import RequestPath
+
+WRONG_ARITY: Final = b"-ERR wrong number of arguments for '%b' command\r\n"
+ALWAYS_ANSWERED: Final = frozenset({"client|reply", "reset"})
+NEVER_QUEUED: Final = frozenset({"multi", "exec", "discard", "watch", "quit", "reset"})
+REFUSED_IN_MULTI: Final = frozenset({"save", "shutdown", "sync", "psync"})
+
+
+class Dispatcher:
+    """One an io worker; it makes itself known to the path and to the sessions."""
+
+    def __init__(
+        self,
+        path: RequestPath,
+        sessions: Sessions,
+        broadcasts: Broadcasts,
+        config: Config,
+        store: DatastoreAddress | None,
+    ) -> None:
+        self.context = context = CommandContext(path.conversations, broadcasts, config)
+        self._sessions = sessions
+        self._auth = Auth(context, sessions)
+        self._channels = Channels(context)
+        self._blocked = BlockedClients(context)
+        self._execution = Execution(context, self._channels, Watches(context, path, store), store, self._blocked.woken)
+        self._events = KeyEvents(context, store)
+        self._functions = Functions(context)
+        self._newer = NewerCommands(context)
+        self._replicas = Wait(context)
+        self._tracked = TrackedClients(context, sessions, store)
+        self._slow = SlowLog(context, self._follow)
+        self._administration = Administration(context, self._events, store, self._configured)
+        self._cluster = ClusterCommands(context, sessions)
+        scripts = Scripts(context, self._functions)
+        running = RunningScripts(context, self._functions)
+        self._busy = BusyStore(context, path, store, running, self._follow)
+        self._monitor_pause = MonitorPause(context, scripts, store, self._follow)
+        self._transactions = Transactions(context, sessions, scripts, self._reply_to)
+        self._handlers: Handlers = {
+            **self._auth.handlers,
+            **self._monitor_pause.handlers,
+            **self._busy.handlers,
+            **running.handlers,
+            **self._slow.handlers,
+            **self._cluster.handlers,
+            **CommandInfo(context, self._newer, self._by_table).handlers,
+            **self._replicas.handlers,
+            **self._tracked.handlers,
+            **Info(context, self._tracked.figures).handlers,
+            **self._channels.handlers,
+            **self._blocked.handlers,
+            **self._functions.handlers,
+            **scripts.handlers,
+            **self._transactions.handlers,
+            **Keyspace(context, sessions).handlers,
+            **ElementScans(context).handlers,
+            **Clients(context, sessions).handlers,
+            **self._administration.handlers,
+            "reset": self._reset,
+        }
+        sessions.on_leaving, sessions.on_closed = self._blocked.leave, self._closed
+        path.conversations.dispatcher = self
+        path.forms.connect(self._execution)
+
+    def serve_log(self, service: LogService) -> None:
+        service.tell_written, service.publish = self._execution.written, self._execution.publish
+        self.context.broadcasts.handlers["copies"] = service.copies
+
+    def attend(self, session: Session, command_id: int, words: list[bytes]) -> Verdict:
+        return self._attend(session, COMMANDS[command_id - 1], words)
+
+    def attend_unknown(self, session: Session, words: list[bytes], refusal: bytes) -> Verdict:
+        """`refusal`: what the table says of it."""
+        name = words[0].lower()
+        row = self._newer.rows.get(name)
+        if row is None and self._newer.is_due and session.user and name.decode("latin-1") not in COMMAND_BY_NAME:
+            return Later(self._after_learning(session, words, refusal))
+        if row is not None and not row.refusal and row.takes(words):
+            return self._attend(session, row, words)
+        if row is not None:
+            refusal = error_line(row.refusal) if row.refusal else WRONG_ARITY % name
+        self.context.conversations.count_error()
+        return self._refuse(session, refusal)
+
+    async def _after_learning(self, session: Session, words: list[bytes], refusal: bytes) -> bytes:
+        await self._newer.learn()
+        self.taken(session, 0, words)
+        verdict = self.attend_unknown(session, words, refusal)
+        assert verdict is not None
+        return await self.context.reply_by(session, verdict)
+
+    def _attend(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
+        if refusal := self._auth.refusal(session, row, words) or self._busy.refusal(session, row.name):
+            if row.name == "exec":
+                self._transactions.forget(session)
+                refusal = aborted(refusal)
+            return self._refuse(session, refusal)
+        if self.context.conversations.attends_all and self._monitor_pause.may_hold(session, row, words):
+            return Later(self._after_pause(session, row, words))
+        if session.has_woken and self._blocked.would_overtake(session, row):
+            return Later(self._after_woken(session, row, words))
+        if self._slow.logs_all or (session.unanswered and row.name not in ALWAYS_ANSWERED):
+            return Later(self._late_reply(session, row, words))
+        return self._judge(session, row, words)
+
+    def taken(self, session: Session, command_id: int, words: list[bytes]) -> None:
+        """Of a client that is tracked, and of all during a MONITOR; 0: it is not in the table."""
+        row = COMMANDS[command_id - 1] if command_id else self._newer.rows.get(words[0].lower())
+        if row is not None and self.context.conversations.attends_all:
+            self._monitor_pause.show(session, row, words)
+        if row is not None and session.tracking:
+            self._tracked.taken(session, session.tracking, row, words)
+
+    def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
+        self.context.start(task, give)
+
+    def tick(self) -> None:
+        """Once a second."""
+        self._blocked.look_again()
+        self._execution.forget_old()
+        self._events.tick()
+        self._auth.tick()
+        self._tracked.tick()
+        self._monitor_pause.tick()
+        self._functions.tick()
+        self._busy.tick()
+
+    def on_slow_store(self) -> None:
+        self._busy.on_slow()
+        self._slow.on_slow()
+
+    def on_new_datastore(self) -> None:
+        self._functions.on_new_datastore()
+        self._newer.on_new_datastore()
+
+    def drain(self) -> None:
+        self._replicas.drain()
+        self._blocked.drain()
+        self._monitor_pause.unpause()
+
+    def _configured(self, settings: dict[bytes, bytes]) -> None:
+        self._tracked.configured(settings)
+        self._slow.configured(settings)
+
+    def _follow(self) -> None:
+        conversations = self.context.conversations
+        if conversations.attends_all != (self._monitor_pause.is_on or self._busy.is_busy or self._slow.logs_all):
+            conversations.attends_all = not conversations.attends_all
+            conversations.follow_all()
+
+    def _refuse(self, session: Session, refusal: bytes) -> bytes:
+        session.note_refusal()
+        if session.unanswered:
+            session.unanswered -= 1
+            return b""
+        return refusal
+
+    async def _after_pause(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        await self._monitor_pause.wait(session, row, words)
+        if session.conn is None or session.is_leaving:  # it has given up, and may have asked another node
+            session.close()
+            return b""
+        return await self._late_reply(session, row, words)
+
+    async def _after_woken(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        await self._blocked.until_served(session)
+        return await self._late_reply(session, row, words)
+
+    async def _late_reply(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        is_silent = session.unanswered and row.name not in ALWAYS_ANSWERED
+        reply = (self._without_reply if is_silent else self._reply_to)(session, row, words)
+        return await (self._slow.timed(session, row, words, reply) if self._slow.logs_all else reply)
+
+    def _judge(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
+        if row.tested_by == "between_nodes":
+            session.note_refusal()
+            return b"-ERR unknown command '%b'\r\n" % words[0]
+        if session.queued and row.name in REFUSED_IN_MULTI:
+            session.note_refusal()
+            return b"-ERR Command not allowed inside a transaction\r\n"
+        if row.refusal and not (self._administration.serves(row.name, words) or self._cluster.serves(row.name)):
+            session.note_refusal()
+            return None
+        if session.subscriptions and (reply := self._channels.to_subscriber(session, row.name, words)):
+            return reply
+        if row.name in audit.AUDITED:
+            return audit.logged(self.context, session, row.name, words, lambda: self._dispatch(session, row, words))
+        return self._dispatch(session, row, words)
+
+    def _dispatch(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
+        if session.queued and row.name not in NEVER_QUEUED:
+            return self._transactions.queue(session.queued, row, words)
+        if isinstance(row, Described):
+            return self._newer.carry_out(row, words)
+        verdict = self._handlers[row.name](session, words) if row.name in self._handlers else None
+        if session.is_watching and row.access == "read" and row.key_spec != "none":
+            if verdict is None:
+                return Later(self._transactions.read(session, row, words))
+            if isinstance(verdict, Instead):
+                return Later(self.context.at_leader(session, verdict.request))
+        return verdict
+
+    async def _reply_to(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        """As if the client asked now."""
+        verdict = self._judge(session, row, words)
+        if verdict is not None:
+            return await self.context.reply_by(session, verdict)
+        if row.refusal:
+            return error_line(row.refusal)
+        if row.routing == "answered" and row.session != "desk":
+            return self._by_table(session, row, words)
+        return await self.context.ask(session, *words)
+
+    def _by_table(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        fields: Any = row_fields(COMMAND_IDS[row.name])
+        return self._sessions.answer(session, fields["local_code"], words)
+
+    async def _without_reply(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        session.unanswered -= 1
+        reply = await self._reply_to(session, row, words)
+        return reply if row.name.endswith("subscribe") else b""  # those are messages
+
+    def _reset(self, session: Session, _words: list[bytes]) -> None:
+        """The session itself answers, at once."""
+        self._channels.forget(session)
+        self._tracked.forget(session)
+        self._monitor_pause.forget(session)
+        self._transactions.forget(session)
+
+    def _closed(self, session: Session) -> None:
+        self._blocked.leave(session)
+        self._reset(session, [])

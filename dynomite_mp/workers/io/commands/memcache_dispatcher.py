@@ -1,0 +1,256 @@
+"""What memcached's clients ask that does not simply go to the owner of a key: stats, flush_all, quit, a very long gat.
+
+It stands where desk does for Redis. A datastore empties itself at once, but one that is away does not hear of it, and
+writes that are on their way would come behind it. So where that may be, flush_all first deletes key by key: these are
+writes like others, which nobody misses. With the replication log, flush_all is an entry in the log of every shard.
+"""
+
+import asyncio
+import base64
+import re
+import secrets
+import time
+from collections import Counter
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from dynomite_mp import __version__
+from dynomite_mp.config.reading import Config
+from dynomite_mp.enums import Consistency
+from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_DATACENTER, OWN_NODE
+from dynomite_mp.proto.log.messages import AT_MAJORITY
+from dynomite_mp.proto.memcache.cas_ids import MARKS, CasIds
+from dynomite_mp.proto.memcache.log.transactions import ITEMS_PER_SHARD
+from dynomite_mp.proto.memcache.log.writes import FLUSH
+from dynomite_mp.proto.redis.replies import elements_of, error_line, is_error, text_of
+from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.broadcasts import Broadcasts
+from dynomite_mp.workers.io.commands import audit
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session, Sessions
+from dynomite_mp.workers.io.commands.wait import Wait
+from dynomite_mp.workers.io.log.service import LogService
+from dynomite_mp.workers.io.path.request_path import RequestPath
+
+OK, END = b"OK\r\n", b"END\r\n"
+KEYS_A_LINE: Final = 7  # of the longest ones: more may close the datastore's connection
+ARRIVAL_S, FLUSH_S, LOOK_S = 0.2, 2.0, 0.005
+PAGE_S: Final = 600.0  # the first one waits for the list of all keys of a datastore
+FLUSHES_KEPT: Final = 1024
+
+
+class MemcacheDispatcher:
+    """One an io worker; it makes itself known to the path."""
+
+    def __init__(
+        self,
+        path: RequestPath,
+        _sessions: Sessions,
+        broadcasts: Broadcasts,
+        config: Config,
+        _store: DatastoreAddress | None,
+    ) -> None:
+        self.context = context = CommandContext(path.conversations, broadcasts, config)
+        self._ids = path.forms.ids = CasIds(_mark())
+        self._replicas = Wait(context)  # it says who lags
+        self._flushes: dict[int, asyncio.Future[bytes]] = {}
+        self._serials: dict[int, int] = {}  # for each flush, the last overwrite that this node had acknowledged
+        self._service: LogService | None = None
+        self._log_path = path.log
+        broadcasts.handlers |= {
+            "flush": self._flush_here,
+            "flush_shards": self._flush_shards,
+            "flush_far_shards": self._flush_far_shards,
+            "is_logged": self._is_logged,
+            "count_clients": lambda: path.clients,
+        }
+        self._handlers: Handlers = {
+            "mc:say": lambda _, words: words[1],
+            "mc:echoing": lambda session, words: Later(self._with_key(session, words[1:])),
+            "mc:quit": _quit,
+            "mc:stats": lambda session, words: Later(self._statistics(session, words[1:])),
+            "mc:flush_all": lambda session, words: Later(self._flush(session, int(words[1]))),
+            "mc:gat.long": lambda session, words: Later(self._in_lines(session, words[1], words[2:-1], words[-1])),
+        }
+        path.conversations.dispatcher = self
+
+    def serve_log(self, service: LogService) -> None:
+        self._service = service
+        self.context.broadcasts.handlers["copies"] = service.copies
+
+    def attend(self, session: Session, _command_id: int, words: list[bytes]) -> Verdict:
+        return self._handlers[words[0].decode()](session, words)
+
+    def attend_unknown(self, _session: Session, _words: list[bytes], refusal: bytes) -> Verdict:
+        return refusal
+
+    def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
+        self.context.start(task, give)
+
+    def on_new_datastore(self) -> None:
+        self._ids.mark = _mark()
+
+    def tick(self) -> None:
+        for kept in (self._flushes, self._serials):
+            for number in list(kept)[:-FLUSHES_KEPT]:
+                del kept[number]
+
+    def on_slow_store(self) -> None:
+        """Nothing keeps memcached busy for long."""
+
+    def drain(self) -> None:
+        self._replicas.drain()
+
+    async def _with_key(self, session: Session, words: list[bytes]) -> bytes:
+        line, end, data = (await self.context.ask(session, *words)).partition(b"\r\n")
+        is_code = len(line.partition(b" ")[0]) == len(b"HD")
+        return line + b" k%b b" % base64.b64encode(words[1]) * is_code + end + data
+
+    async def _in_lines(self, session: Session, name: bytes, keys: list[bytes], expiry: bytes) -> bytes:
+        lines = (keys[at : at + KEYS_A_LINE] for at in range(0, len(keys), KEYS_A_LINE))
+        replies = await asyncio.gather(*(self.context.ask(session, b"mc:" + name, *some, expiry) for some in lines))
+        return b"".join(reply.removesuffix(END) for reply in replies if reply.endswith(END)) + END
+
+    async def _statistics(self, session: Session, words: list[bytes]) -> bytes:
+        reply = await self.context.ask(session, b"mc:local", b" ".join((b"stats", *words)) + b"\r\n")
+        if words or not reply.endswith(END):
+            return reply
+        clients = sum(await self.context.broadcasts.ask(OWN_NODE, "count_clients"))
+        config = self.context.config
+        own = {
+            "version": __version__,
+            "datacenter": config.datacenter,
+            "rack": config.rack,
+            "nodes": self.context.nodes,
+        }
+        lines = "".join(f"STAT dynomite_{name} {value}\r\n" for name, value in own.items()).encode()
+        hidden = ITEMS_PER_SHARD * self.context.positions
+        reply = re.sub(rb"(?<=STAT curr_items )\d+", lambda found: b"%d" % max(int(found[0]) - hidden, 0), reply)
+        return re.sub(rb"(?<=STAT curr_connections )\d+", b"%d" % clients, reply).removesuffix(END) + lines + END
+
+    # ---- flush_all
+
+    async def _flush(self, session: Session, delay_s: int) -> bytes:
+        context = self.context
+        audit.write(session, "flush_all", [b"flush_all", b"%d" % delay_s])
+        if context.is_alone:
+            return await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
+        if context.conversations.is_logged and not delay_s:
+            return await self._flush_by_log(session)
+        is_by_key = not (delay_s or await self._have_all_writes())
+        if is_by_key and (refusal := await self._delete_each(session)):
+            return refusal
+        number, end_s = secrets.randbits(63), context.loop.time() + FLUSH_S
+        while not all(said := await context.broadcasts.ask(ALL_NODES, "flush", number, delay_s)):
+            if context.loop.time() > end_s:
+                break
+            await asyncio.sleep(LOOK_S)
+        if refusal := next((one for one in said if one.startswith(b"CLIENT_ERROR")), b""):
+            return refusal
+        if said.count(OK) == context.nodes or is_by_key:
+            return OK
+        return error_line("not_everywhere")
+
+    async def _flush_by_log(self, session: Session) -> bytes:
+        """Flush every shard at its leader, behind the overwrites that reachable nodes have acknowledged.
+
+        A flush cannot be merged into another log. So where one may follow, the items are deleted one by one.
+        """
+        context, number = self.context, secrets.randbits(63)
+        end_s = context.loop.time() + FLUSH_S
+        while (
+            not all(await context.broadcasts.ask(OWN_DATACENTER, "is_logged", number)) and context.loop.time() < end_s
+        ):
+            await asyncio.sleep(LOOK_S)
+        if len(context.near) < context.nodes:
+            if refusal := await self._delete_each(session):
+                return refusal
+            until_s = time.time() + FLUSH_S  # other datacenters may hold items that this one has evicted
+            asked = ALL_NODES, "flush_far_shards", number, context.config.datacenter, until_s
+            while not all(await context.broadcasts.ask(*asked)) and time.time() < until_s:
+                await asyncio.sleep(LOOK_S)
+        while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number)) == [b""]:
+            await asyncio.sleep(LOOK_S)
+        if said == [error_line("no_majority")] and session.write_consistency is Consistency.DC_ONE:
+            return await self._delete_each(session) or OK
+        return said[0] if said else error_line("call_lost")
+
+    def _is_logged(self, number: int) -> bool | None:
+        """Whether the leaders have the overwrites that this node had acknowledged when it first heard of that flush."""
+        if self._service is None:
+            return None
+        outboxes = self._service.node.outboxes
+        return outboxes.is_confirmed(self._serials.setdefault(number, outboxes.serial))
+
+    def _flush_far_shards(self, number: int, datacenter: str, until_s: float) -> bytes | None:
+        """Flush the shards that this node leads, for a client in another datacenter who is still waiting."""
+        is_wanted = datacenter != self.context.config.datacenter and time.time() < until_s
+        return self._flush_shards(number, only_led=True) if is_wanted else None
+
+    def _flush_shards(self, number: int, *, only_led: bool = False) -> bytes | None:
+        """Start that flush if it is new. Return nothing until every shard has answered, then OK or an error."""
+        if self._service is None:
+            return None
+        if number not in self._flushes:
+            node, replies = self._service.node, list[bytes]()
+            led = {name for name, replica in node.replicas.items() if replica.status().term}
+            shards = zip(node.shards, node.coordinators, strict=True)
+            coordinators = [one for shard, one in shards if not only_led or shard.name in led]
+            if not coordinators:
+                return None
+            done = self._flushes[number] = self.context.loop.create_future()
+
+            def note(reply: bytes) -> None:
+                replies.append(reply)
+                if len(replies) == len(coordinators):
+                    done.set_result(next((one for one in replies if one != OK), OK))
+
+            node.read_clock()
+            for coordinator in coordinators:
+                coordinator.submit(note, FLUSH, -1, is_write=True, level=AT_MAJORITY, protocol=0)
+            self._log_path.wake()
+        return self._flushes[number].result() if self._flushes[number].done() else b""
+
+    async def _have_all_writes(self) -> bool:
+        """All nodes; what is on its way to another datacenter, no io worker knows."""
+        context, began_ns = self.context, time.monotonic_ns()
+        while len(context.near) == context.nodes and time.monotonic_ns() - began_ns < ARRIVAL_S * 1e9:
+            said = await context.broadcasts.ask(ALL_NODES, "lagging", time.monotonic_ns() - began_ns)
+            answers = Counter(place for place, _, _ in said)
+            if len(answers) == context.nodes and all(answers[at] == count and not lag for at, count, lag in said):
+                return True
+            await asyncio.sleep(LOOK_S)
+        return False
+
+    async def _delete_each(self, session: Session) -> bytes:
+        """Why not, or nothing."""
+        cursor = b""
+        while cursor != b"0":
+            told: asyncio.Future[bytes] = self.context.loop.create_future()
+            self.context.broadcasts.call(("page", 2, 0, [cursor or b"0"]), PAGE_S, told.set_result)
+            if is_error(page := await told or error_line("call_lost")):
+                return page
+            after, keys = elements_of(page)
+            cursor = text_of(after)
+            deletions = (self.context.ask(session, b"mc:delete", text_of(key)) for key in elements_of(keys))
+            if refusal := next(filter(is_error, await asyncio.gather(*deletions)), b""):
+                return refusal
+        return b""
+
+    def _flush_here(self, number: int, delay_s: int) -> bytes | None:
+        """It begins when it is asked first; empty until the datastore has answered."""
+        if not self.context.conversations.is_first_worker:
+            return None
+        if number not in self._flushes:
+            self._flushes[number] = self.context.send(None, request(b"mc:local", b"flush_all %d\r\n" % delay_s))
+        return self._flushes[number].result() if self._flushes[number].done() else b""
+
+
+def _mark() -> int:
+    return secrets.randbelow(MARKS) + 1
+
+
+def _quit(session: Session, _words: list[bytes]) -> bytes:
+    session.is_closing = True
+    return OK

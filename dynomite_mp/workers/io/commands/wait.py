@@ -1,0 +1,75 @@
+"""WAIT: how many racks of this datacenter, beyond one, have taken all that was written before it.
+
+Every io worker says for which nodes it still has a write of that time, on its way or missed. A rack counts when all of
+its io workers answer and none of its nodes is named. So no write pays for a WAIT that may follow, and the number may be
+too low: it is about the writes of all clients. With the replication log, the count is that of the in-sync replicas.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections import Counter
+from collections.abc import AsyncIterator
+from typing import Final
+
+from dynomite_mp.cluster.places import place_of
+from dynomite_mp.proto.dnode.questions import OWN_DATACENTER
+from dynomite_mp.proto.redis.replies import error_line
+from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.sessions import Session
+
+FIRST_REST_S, LONGEST_REST_S = 0.001, 0.25
+NO_TIMEOUT: Final = b"-ERR timeout is not an integer or out of range\r\n"
+
+
+class Wait:
+    """Of one io worker."""
+
+    def __init__(self, context: CommandContext) -> None:
+        self._context = context
+        self._is_draining = False
+        context.broadcasts.handlers["lagging"] = self._lagging
+        self.handlers: Handlers = {"wait": lambda session, words: Later(self._wait(session, words))}
+
+    def drain(self) -> None:
+        self._is_draining = True
+
+    async def _wait(self, session: Session, words: list[bytes]) -> bytes:
+        wanted, timeout_ms = map(integer_of, words[1:])
+        if wanted is None:
+            return error_line("not_an_integer")
+        if timeout_ms is None or timeout_ms < 0:
+            return NO_TIMEOUT if timeout_ms is None else b"-ERR timeout is negative\r\n"
+        rest_s, count, counts = FIRST_REST_S, 0, self._counts()
+        session.is_blocked = True
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_ms / 1000 or None):
+                while (count := await anext(counts)) < wanted and not (session.is_leaving or self._is_draining):
+                    await asyncio.sleep(rest_s)
+                    rest_s = min(2 * rest_s, LONGEST_REST_S)
+        session.is_blocked = False
+        return b":%d\r\n" % count
+
+    async def _counts(self) -> AsyncIterator[int]:
+        began_ns, serial = time.monotonic_ns(), None
+        while self._context.conversations.is_logged:
+            serial, copies = await self._context.copies(serial)
+            yield max(copies - 1, 0)
+        while True:
+            yield await self._count(began_ns)
+
+    async def _count(self, began_ns: int) -> int:
+        said = await self._context.broadcasts.ask(OWN_DATACENTER, "lagging", time.monotonic_ns() - began_ns)
+        answers = Counter(place for place, _, _ in said)
+        level = {place for place, workers, _ in said if answers[place] == workers}
+        level -= {place for _, _, lagging in said for place in lagging}
+        near = self._context.near
+        racks = {node.rack for node in near} - {node.rack for node in near if place_of(node) not in level}
+        return max(len(racks) - 1, 0)
+
+    def _lagging(self, ago_ns: int) -> tuple[str, int, list[str]]:
+        context = self._context
+        addresses = context.conversations.lagging(ago_ns)
+        places = [place_of(node) for node in context.near if node.address.encode() in addresses]
+        return context.broadcasts.place, context.config.io_workers, places

@@ -1,0 +1,150 @@
+"""The listening sockets of an io worker: who is let in, and what happens when there is no room."""
+
+import asyncio
+import logging
+import math
+import os
+import socket
+import time
+from functools import partial
+from typing import Any
+
+from dynomite_mp.config.reading import Config
+from dynomite_mp.config.values import ClientUser
+from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.proto.dnode.introduction import Refusal
+from dynomite_mp.workers.io.commands.sessions import Sessions
+from dynomite_mp.workers.io.gauges import IoGauges
+from dynomite_mp.workers.io.path.client_conn import ClientConn
+from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.links.conn import Listener
+from dynomite_mp.workers.links.peer_cipher import NodeKey
+from dynomite_mp.workers.links.peer_gate import PeerGate
+from dynomite_mp.workers.links.security import HANDSHAKE_S, SECURITY, certificate_field
+
+log = logging.getLogger("dynomite_mp.io")
+
+ACCEPT_PAUSE_S = 0.1
+REPORT_S = 60.0
+HANDSHAKES_MOST = 4096  # of clients at a time, about 40 KB each; further clients wait in the backlog
+USER_FIELDS = {ClientUser.CN: "commonName", ClientUser.URI: "URI"}
+
+
+class Listeners:
+    """Of the io worker with this index; `config` is replaced when a setting changes."""
+
+    def __init__(
+        self, path: RequestPath, gauges: IoGauges, key: NodeKey | None, index: int, config: Config, sessions: Sessions
+    ) -> None:
+        self._sessions = sessions
+        self._gates: list[PeerGate] = []
+        self._handshakes: dict[ClientConn, float] = {}  # TLS clients, and when they were accepted
+        self._tls_listener: Listener | None = None
+        self._path = path
+        self._gauges = gauges
+        self._key = key
+        self._index = index
+        self._listeners: list[Listener] = []
+        self._reported_s = -math.inf
+        self.config = config
+
+    def open_to_clients(self, *sockets: socket.socket) -> None:
+        """Listen on the client sockets. If tls_listen is set, the last one is its socket."""
+        for sock in sockets:
+            uses_tls = self.config.tls_listen is not None and sock is sockets[-1]
+            self._listeners.append(Listener(self._path, sock, partial(self._on_client, uses_tls), self._on_exhausted))
+            if uses_tls:
+                self._tls_listener = self._listeners[-1]
+
+    def open_to_peers(self, sock: socket.socket) -> None:
+        self._listeners.append(Listener(self._path, sock, self._on_peer, self._on_exhausted))
+
+    def close(self) -> None:
+        for listener in self._listeners:
+            listener.close()
+
+    def tick(self) -> None:
+        """Forget closed connections, and end TLS handshakes that take too long. Time in the queue does not count."""
+        self._gates = [gate for gate in self._gates if gate.conn.fd >= 0]
+        for client, accepted_s in list(self._handshakes.items()):
+            tls = client.tls
+            if client.fd < 0 or tls is None:
+                del self._handshakes[client]
+            elif not tls.is_queued and time.monotonic() > accepted_s + tls.waited_ns / 1e9 + HANDSHAKE_S:
+                _report(client, Refusal(f"it did not finish the TLS handshake within {HANDSHAKE_S:.0f} s", "timeout"))
+                client.close()
+        if self._tls_listener is not None and len(self._handshakes) < HANDSHAKES_MOST:
+            self._tls_listener.restart()
+
+    def _on_client(self, uses_tls: bool, fd: int, address: Any) -> None:
+        if self._path.clients >= _share(self.config.client_connections, self._index, self.config.io_workers):
+            (_refuse_tls if uses_tls else _refuse)(fd)
+            return
+        client = self._path.accept(fd, _text(address) or str(self.config.listen))
+        self._path.conversations.receive(client)
+        self._gauges.count("client_connections_total")
+        if uses_tls:
+            client.accept_tls(SECURITY.from_client(self._on_handshake))
+            self._handshakes[client] = time.monotonic()
+            if self._tls_listener is not None and len(self._handshakes) >= HANDSHAKES_MOST:
+                self._tls_listener.stop()
+
+    def _on_handshake(self, client: ClientConn) -> None:
+        self._handshakes.pop(client, None)
+        tls = client.tls
+        assert tls is not None
+        if tls.failure is not None:
+            _report(client, SECURITY.refusal_of(tls.failure, is_peer=False))
+            return
+        SECURITY.count("tls_handshakes")
+        field = USER_FIELDS.get(SECURITY.credentials.client_user)
+        if field and (names := certificate_field(tls, field)):
+            self._sessions.log_in_by_certificate(self._path.conversations.session_of(client), names)
+            self._path.conversations.follow(client)
+
+    def _on_peer(self, fd: int, address: Any) -> None:
+        conn = self._path.accept_peer(fd, _text(address), self._key)
+        self._gates.append(PeerGate(conn, self.config.secure_server_option))
+        self._gauges.count("dnode_client_connections_total")
+
+    def _on_exhausted(self) -> None:
+        """No file descriptor left: the listener rests, the clients that are there are served."""
+        self._gauges.count("accept_pauses")
+        loop = asyncio.get_running_loop()
+        if loop.time() > self._reported_s + REPORT_S:
+            self._reported_s = loop.time()
+            log.error("no file descriptor is left, so new connections wait; raise `ulimit -n` or LimitNOFILE=")
+        for listener in self._listeners:
+            loop.call_later(ACCEPT_PAUSE_S, listener.restart)
+
+
+def _share(limit: int, index: int, workers: int) -> float:
+    """This worker's part of a limit on the whole node; 0 means none."""
+    return limit // workers + (index < limit % workers) if limit else math.inf
+
+
+def _text(address: Any) -> str:
+    """host:port of a peer name; a unix socket has none."""
+    if not isinstance(address, tuple):
+        return ""
+    return f"{address[0]}:{address[1]}" if ":" not in address[0] else f"[{address[0]}]:{address[1]}"
+
+
+def _report(client: ClientConn, refusal: Refusal) -> None:
+    SECURITY.report(f"a client at {client.address.rpartition(':')[0] or 'this host'}", refusal, is_peer=False)
+
+
+def _refuse_tls(fd: int) -> None:
+    """Close without a reply: plain text would mean nothing to the client, and a handshake costs too much."""
+    os.close(fd)
+    SECURITY.report("a TLS client", Refusal("client_connections is reached", "other"), is_peer=False)
+
+
+def _refuse(fd: int) -> None:
+    """One client too many: say so and close."""
+    try:
+        os.write(fd, WIRE_ERRORS["max_clients"].line)
+    except OSError as failure:
+        log.debug("refused client had gone: %s", failure)
+    finally:
+        os.close(fd)

@@ -1,0 +1,34 @@
+# The face of answers.pyx: how requests end, and how they wait to begin.
+cimport cython
+from libc.stdint cimport uint16_t, uint32_t
+
+from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.workers.io.path.source_conn cimport SourceConn
+from dynomite_mp.workers.io.path.write_order cimport WriteOrder
+from dynomite_mp.workers.links.conn cimport Conn
+from dynomite_mp.workers.links.hooks cimport DataPath
+from dynomite_mp.workers.links.request cimport Request
+
+
+@cython.final
+cdef class Answers:
+    cdef DataPath path
+    cdef const Protocol* protocol
+    cdef WriteOrder order
+    cdef Buf scratch                # a reply being made here
+    cdef Buf merged                 # the reply of a split request
+    cdef list held                  # SourceConn whose next request waits, oldest first
+    cdef bint rerunning
+    cdef list shards                # ShardLink by io worker index, None for this one
+
+    cdef int complete(self, Request* request, const char* p, size_t n) except -1
+    cdef int fail(self, Request* request, uint16_t code) except -1
+    cdef int part_complete(self, Request* part, const char* p, size_t n) except -1
+    cdef void refuse_begin(self) noexcept
+    cdef int refuse(self, SourceConn source, uint16_t code) except -1
+    cdef int answer_scratch(self, SourceConn source) except -1
+    cdef int answer(self, SourceConn source, const char* p, size_t n) except -1
+    cdef int hold(self, SourceConn source, uint32_t bucket, bint is_order) except -1
+    cdef int rerun_held(self) except -1
+    cdef void stop_waiting(self, Conn conn) noexcept

@@ -1,0 +1,347 @@
+"""What a client asks of all nodes, because no datastore alone can say or do it.
+
+    client --> io worker --PEER_CALL--> answer(word) --calls--> each node of a rack: its own datastore --> one reply
+
+Keys are asked of a rack whose nodes all answer, and miss nothing if there is one: this node's own, or else another.
+A client may go through them page by page at any node: its cursor says where it is.
+
+    cursor   inner cursor | mark of the datastore's identity | number of the node     0: the begin, and the end
+
+A datastore that was restarted has another order of keys, so its pages begin anew; and when a node is away, another
+rack's do. Then keys come twice, but none that was there throughout is left out.
+
+A database from 1 up is on one node of each rack, so only that node is asked. The same holds for a scan of the elements
+of one key, whose cursor is described in proto.redis.element_cursors.
+
+Not here: commands that go to the owners of keys (workers.io.path).
+"""
+
+import asyncio
+import itertools
+import logging
+import random
+import zlib
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeVar
+
+from dynomite_mp.cluster.continuum import Continuum, continuum_of
+from dynomite_mp.cluster.topology import Node, Rack, Topology
+from dynomite_mp.errors import WIRE_ERRORS, DynomiteError
+from dynomite_mp.store.dialect import reply_of
+from dynomite_mp.store.question import DatastoreUnreachable, ElementPage, Question, Refused, Requests, answer
+from dynomite_mp.workers.replication.calls import CallError, PeerCalls
+from dynomite_mp.workers.replication.store_client import StoreClient
+
+log = logging.getLogger("dynomite_mp.replication")
+
+ANSWER_MS: Final = 10_000
+LACKS_MS: Final = 1000
+AWAY_S, AGAIN_S = 3.0, 0.1  # connections may be lost for a moment
+NODE_BITS, MARK_BITS = 14, 8
+WHOLE, LACKING, AWAY = 0, 1, 2
+"""What a node says of its keys."""
+LOST: Final = 0, WIRE_ERRORS["datastore_refused"].line
+
+T = TypeVar("T")
+
+
+class Scope(NamedTuple):
+    """The keys that a client asks about."""
+
+    database: int
+    token: int | None
+    """If given, only the replicas of this token hold those keys."""
+
+
+class ClusterScan:
+    """`connect()` makes a client of the own datastore; `is_lacking()`: it may miss writes."""
+
+    def __init__(
+        self,
+        calls: PeerCalls,
+        connect: Callable[[], StoreClient],
+        is_lacking: Callable[[], bool],
+    ) -> None:
+        self._calls = calls
+        self._connect = connect
+        self._is_lacking = is_lacking
+        self._pages = connect()
+        self._dialect = self._pages.dialect
+        self._topology: Topology | None = None
+        self._racks: list[tuple[Rack, Continuum]] = []  # the own rack first, then its datacenter, then the others
+        self._last_scanned: dict[frozenset[Node], Node] = {}  # for each set of replicas
+        self._has_databases = False
+        self.positions: dict[Node, int] = {}  # the keys of the replication log in each node's database 0
+        self._words: dict[str, Callable[[Scope, Sequence[bytes]], Awaitable[Any]]] = {
+            "count": partial(self._anew, self._count),
+            "keys": partial(self._anew, self._keys),
+            "any_key": partial(self._anew, self._any_key),
+            "page": partial(self._anew, self._page),
+            "elements": partial(self._anew, self._elements),
+            "databases": partial(self._anew, self._databases),
+            "tallies": partial(self._anew, self._tallies),
+        }
+        calls.handlers["end_script"] = self._end_own_script
+        calls.handlers["lacks_keys"] = self._lacks_keys
+        calls.handlers["page"] = self._own_page
+
+    def swap(self, topology: Topology) -> None:
+        self._topology = topology
+        local, *far = topology.datacenters
+        place = local.racks.index(topology.local_rack)
+        racks = [*local.racks[place:], *local.racks[:place], *(rack for dc in far for rack in dc.racks)]
+        self._racks = [(rack, continuum_of(rack)) for rack in racks]
+        self._last_scanned.clear()
+
+    def close(self) -> None:
+        self._pages.close()
+
+    async def answer(
+        self, word: str, protocol: int, database: int, options: Sequence[bytes], token: int | None = None
+    ) -> bytes:
+        """The reply for the client."""
+        if word == "end_script":
+            return await self._end_script(options)
+        try:
+            return self._dialect.told(await self._words[word](Scope(database, token), options), protocol)
+        except Refused as refusal:
+            return self._dialect.refused(refusal.detail)
+        except DynomiteError as problem:
+            log.warning("what a client asked of all nodes has failed: %s", problem)
+            return self._dialect.refused(f"ERR dynomite-mp: {problem}")
+
+    # ---- whom to ask
+
+    async def _anew(self, ask: Callable[..., Awaitable[T]], *args: Any) -> T:
+        """A node may go after it was chosen; then others are."""
+        clock = asyncio.get_running_loop().time
+        end_s = clock() + AWAY_S
+        while True:
+            try:
+                return await ask(*args)
+            except (CallError, DatastoreUnreachable) as problem:
+                if clock() > end_s:
+                    raise
+                log.info("all nodes are asked again: %s", problem)
+            await asyncio.sleep(AGAIN_S)
+
+    def _holders(self, scope: Scope) -> list[Sequence[Node]]:
+        """Return for each rack, nearest first, the nodes that together hold the keys."""
+        if scope.token is None:
+            return [rack.nodes for rack, _ in self._racks]
+        return [(rack.nodes[continuum.owner(scope.token)],) for rack, continuum in self._racks]
+
+    async def _rack(self, scope: Scope) -> Sequence[Node]:
+        """Return the holders in the first rack that is up to date, or else in the first one that answers."""
+        end_s = asyncio.get_running_loop().time() + AWAY_S
+        while True:
+            found: tuple[int, Sequence[Node]] = AWAY, ()
+            for nodes in self._holders(scope):
+                worst = max(await asyncio.gather(*(self._lacks(node) for node in nodes)))
+                if worst == WHOLE:
+                    return nodes
+                found = min(found, (worst, nodes), key=lambda one: one[0])
+            if found[0] != AWAY:
+                return found[1]
+            if asyncio.get_running_loop().time() > end_s:
+                raise CallError("in no rack all nodes answer", "see dynomite-mp status")
+            await asyncio.sleep(AGAIN_S)
+
+    async def _lacks(self, node: Node) -> int:
+        if node.is_local:
+            return await self._lacks_keys()
+        try:
+            return int(await self._calls.call(node.address, "lacks_keys", timeout_ms=LACKS_MS, is_hasty=True))
+        except CallError:
+            return AWAY
+
+    async def _lacks_keys(self) -> int:
+        return LACKING if self._is_lacking() else WHOLE
+
+    async def _ask(self, node: Node, question: Question[T]) -> T:
+        if node.is_local:
+            return await self._pages.ask(question)
+
+        async def exchange(asked: Requests) -> list[Any]:
+            replies = await self._calls.ask_many(node.address, asked.payloads, timeout_ms=ANSWER_MS, is_hasty=True)
+            return [reply_of(self._dialect, reply) for reply, _ in replies]
+
+        return await answer(question, exchange)
+
+    async def _ask_rack(self, scope: Scope, ask: Callable[[], Question[T]]) -> list[T]:
+        return await asyncio.gather(*(self._ask(node, ask()) for node in await self._rack(scope)))
+
+    async def _check_database(self, database: int) -> None:
+        """Refuse to list the keys of database 0 as those of another one."""
+        if database and not self._has_databases:
+            if await self._pages.ask(self._dialect.ignores_databases()):
+                raise Refused(WIRE_ERRORS["datastore_ignores_select"].text[1:])
+            self._has_databases = True
+
+    # ---- keys
+
+    async def _count(self, scope: Scope, _options: Sequence[bytes]) -> int:
+        return sum((await self._counts(scope)).values())
+
+    async def _counts(self, scope: Scope) -> dict[Node, int]:
+        nodes = await self._rack(scope)
+        sizes = await asyncio.gather(*(self._ask(node, self._dialect.sizes()) for node in nodes))
+        hidden = {} if scope.database else self.positions
+        found = zip(nodes, sizes, strict=True)
+        return {node: max(own.get(scope.database, 0) - hidden.get(node, 0), 0) for node, own in found}
+
+    async def _databases(self, scope: Scope, _options: Sequence[bytes]) -> list[int]:
+        """That may have keys."""
+        return sorted({database for sizes in await self._ask_rack(scope, self._dialect.sizes) for database in sizes})
+
+    async def _tallies(self, scope: Scope, _options: Sequence[bytes]) -> list[list[int]]:
+        """For each database its number, its keys, those that expire, and in how many milliseconds on average."""
+        nodes = await self._rack(scope)
+        found = await asyncio.gather(*(self._ask(node, self._dialect.tallies()) for node in nodes))
+        rows = []
+        for number in sorted({number for one in found for number in one}):
+            keys, expiring, left_ms = map(sum, zip(*(one[number] for one in found if number in one), strict=True))
+            keys -= 0 if number else sum(self.positions.get(node, 0) for node in nodes)
+            if keys > 0:
+                rows.append([number, keys, expiring, left_ms // max(expiring, 1)])
+        return rows
+
+    async def _keys(self, scope: Scope, options: Sequence[bytes]) -> Sequence[bytes]:
+        nodes = await self._rack(scope)
+        if any(node.is_local for node in nodes):
+            await self._check_database(scope.database)
+        asked = (self._ask(node, self._dialect.matching(scope.database, options)) for node in nodes)
+        found = await asyncio.gather(*asked)
+        return list(dict.fromkeys(itertools.chain.from_iterable(found)))
+
+    async def _any_key(self, scope: Scope, _options: Sequence[bytes]) -> bytes | None:
+        """Of a node that has many, one comes as often as it would from one datastore."""
+        counts = await self._counts(scope)
+        if not any(counts.values()):  # Kvrocks reports 0 although it has keys
+            keys = await asyncio.gather(*(self._ask(node, self._dialect.any_key(scope.database)) for node in counts))
+            return random.choice([key for key in keys if key is not None] or [None])
+        (node,) = random.choices(list(counts), list(counts.values()))
+        return await self._ask(node, self._dialect.any_key(scope.database))
+
+    async def _page(self, scope: Scope, options: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
+        if not options[0].isdigit():
+            raise Refused("ERR invalid cursor")
+        after, keys = await self._page_at(scope, int(options[0]), options[1:])
+        return b"%d" % after, keys
+
+    async def _page_at(self, scope: Scope, cursor: int, options: Sequence[bytes]) -> tuple[int, list[bytes]]:
+        assert self._topology is not None
+        numbers = {node.address: number for number, node in enumerate(sorted(self._topology.nodes(), key=place_of), 1)}
+        racks = self._holders(scope)
+        spots = {numbers[node.address]: (rack, place) for rack in racks for place, node in enumerate(rack)}
+        rack: Sequence[Node]
+        rack, place = spots.get(cursor % (1 << NODE_BITS), ((), 0))
+        inner = cursor >> NODE_BITS
+        found = await self._page_of(rack[place], scope.database, inner, options, is_chosen=False) if rack else None
+        if found is None:
+            chosen = await self._rack(scope)
+            if chosen != rack:  # all of that one: its nodes may have other shares of the keys
+                rack, place, inner = chosen, 0, 0
+            found = await self._page_of(rack[place], scope.database, inner, options, is_chosen=True)
+        if found is None:
+            raise CallError(f"{rack[place].address} does not answer")
+        after, mark, keys = found
+        if after:
+            return (after << MARK_BITS | mark) << NODE_BITS | numbers[rack[place].address], keys
+        return (numbers[rack[place + 1].address] if place + 1 < len(rack) else 0), keys
+
+    async def _page_of(
+        self, node: Node, database: int, cursor: int, options: Sequence[bytes], *, is_chosen: bool
+    ) -> tuple[int, int, list[bytes]] | None:
+        """None: it does not answer, or another one may have more."""
+        args: list[Any] = [cursor >> MARK_BITS, cursor % (1 << MARK_BITS), list(options), is_chosen]
+        args += [database] if database else []  # older nodes know none
+        try:
+            if node.is_local:
+                found = await self._own_page(*args)
+            else:
+                found = await self._calls.call(node.address, "page", *args, timeout_ms=ANSWER_MS, is_hasty=True)
+        except (CallError, DatastoreUnreachable) as problem:
+            log.info("keys are read elsewhere: %s", problem)
+            return None
+        if isinstance(found, str):
+            raise Refused(found)
+        return found if found is None else (found[0], found[1], found[2])
+
+    async def _own_page(
+        self, inner: int, mark: int, options: Sequence[bytes], is_chosen: bool, database: int = 0
+    ) -> tuple[int, int, list[bytes]] | str | None:
+        """Behind that cursor of the datastore that had this mark; a refusal as text."""
+        own_mark = zlib.crc32(await self._pages.ask(self._dialect.identity())) % (1 << MARK_BITS)
+        is_same = not inner or mark == own_mark
+        if not is_chosen and (self._is_lacking() or not is_same):
+            return None
+        try:
+            await self._check_database(database)
+            after, keys = await self._pages.ask(self._dialect.page_as_asked(database, inner if is_same else 0, options))
+        except Refused as refusal:
+            return refusal.detail
+        return after, own_mark, keys
+
+    # ---- the elements of one key
+
+    async def _elements(self, scope: Scope, options: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
+        """Continue at the replica that the cursor names. If none can continue, start again at the nearest one.
+
+        `options` are the command, the key, the cursor and the client's own options.
+        """
+        assert self._topology is not None
+        replicas = [self._topology.local] if scope.token is None else [node for (node,) in self._holders(scope)]
+        if options[2] != b"0":  # so that not every page waits for a nearer replica that is unresponsive
+            likely = self._last_scanned.get(frozenset(replicas))
+            replicas.sort(key=lambda node: node != likely)
+        for worst in (WHOLE, LACKING):
+            others = []
+            for node in replicas:
+                if await self._lacks(node) <= worst and (page := await self._elements_at(node, options)):
+                    if page.is_continued:
+                        self._last_scanned[frozenset(replicas)] = node
+                        return page.cursor, page.elements
+                    others.append(node)
+            for node in others:
+                if page := await self._elements_at(node, options, restarts=True):
+                    self._last_scanned[frozenset(replicas)] = node
+                    return page.cursor, page.elements
+        raise CallError("no replica of the key answers", "see dynomite-mp status")
+
+    async def _elements_at(self, node: Node, options: Sequence[bytes], *, restarts: bool = False) -> ElementPage | None:
+        try:
+            return await self._ask(node, self._dialect.element_page(options, restarts=restarts))
+        except (CallError, DatastoreUnreachable) as problem:
+            log.info("elements are read elsewhere: %s", problem)
+            return None
+
+    # ---- scripts
+
+    async def _end_script(self, options: Sequence[bytes]) -> bytes:
+        """Each datastore is asked by a connection of its own: those of the io workers may stand still behind what is to
+        be ended."""
+        asked = (self._end_script_at(address, options) for address in self._calls.addresses)
+        return max(await asyncio.gather(*asked))[1]
+
+    async def _end_script_at(self, address: str, options: Sequence[bytes]) -> tuple[int, bytes]:
+        try:
+            if address == self._calls.local_address:
+                return await self._end_own_script(*options)
+            rank, reply = await self._calls.call(address, "end_script", *options, timeout_ms=ANSWER_MS, is_hasty=True)
+        except DynomiteError as problem:
+            log.info("no script is ended at %s: %s", address, problem)
+            return LOST
+        return rank, reply
+
+    async def _end_own_script(self, kind: bytes = b"") -> tuple[int, bytes]:
+        store = self._connect()
+        try:
+            return await store.ask(store.dialect.end_script(kind == b"function"))
+        finally:
+            store.close()
+
+
+def place_of(node: Node) -> tuple[str, str, int]:
+    return node.dc, node.rack, node.tokens[0]

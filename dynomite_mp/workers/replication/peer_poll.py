@@ -1,0 +1,71 @@
+"""Asks the other nodes in turn for their state, so that `status` knows it without gossip and without requests.
+
+A node that is cut off closes no connection: only a question without an answer shows it.
+What it is not: requests do not go by it; their own connections tell them (links.target_conn).
+"""
+
+import asyncio
+import errno
+import os
+from collections import deque
+from dataclasses import dataclass
+from typing import Final
+
+from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.enums import NodeState
+from dynomite_mp.errors import ProtocolError
+from dynomite_mp.ipc.bulletin import PeerRow
+from dynomite_mp.proto.dnode import questions
+from dynomite_mp.workers.replication.calls import NEWS, CallError, CNodeError, PeerCalls
+
+ASKED_MOST: Final = 5  # nodes a second
+ANSWER_MS: Final = 1500
+MISSES: Final = 2  # one may be a pause of this process
+NOT_THERE: Final = os.strerror(errno.ECONNREFUSED)  # all connections show that, and show sooner that it is over
+
+
+@dataclass(slots=True)
+class Called:
+    node: Node
+    state: int = NodeState.UNKNOWN
+    misses: int = 0
+    asking: asyncio.Task[None] | None = None
+
+
+class PeerPoll:
+    def __init__(self, calls: PeerCalls) -> None:
+        self._calls = calls
+        self._called: deque[Called] = deque()
+
+    def swap(self, topology: Topology) -> None:
+        known = {one.node.address: one for one in self._called}
+        self._called = deque(known.get(node.address) or Called(node) for node in topology.nodes() if not node.is_local)
+
+    def close(self) -> None:
+        while self._called:
+            if asking := self._called.pop().asking:
+                asking.cancel()
+
+    def tick(self) -> None:
+        for _ in range(min(ASKED_MOST, len(self._called))):
+            self._called.rotate()
+            one = self._called[0]
+            if one.asking is None or one.asking.done():
+                one.asking = asyncio.create_task(self._ask(one))
+
+    def rows(self) -> tuple[PeerRow, ...]:
+        """Of those that are not as their connections look."""
+        states = ((one.node, NodeState.DOWN if one.misses >= MISSES else one.state) for one in self._called)
+        usual = NodeState.UNKNOWN, NodeState.NORMAL
+        return tuple(PeerRow(node.host, node.port, state=int(state)) for node, state in states if state not in usual)
+
+    async def _ask(self, one: Called) -> None:
+        address, asked = one.node.address, [questions.about_state()]
+        try:
+            ((reply, _),) = await self._calls.ask_many(address, asked, timeout_ms=ANSWER_MS, kind=NEWS, is_hasty=True)
+            one.state, one.misses = int(questions.call_answered(reply)), 0
+        except (CNodeError, ProtocolError):  # it is there, and does not know the question
+            one.misses = 0
+        except CallError as problem:
+            one.state, one.misses = NodeState.UNKNOWN, 0 if NOT_THERE in str(problem) else one.misses + 1
+            self._calls.hurry(address, NEWS)

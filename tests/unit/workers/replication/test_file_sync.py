@@ -1,0 +1,54 @@
+"""The datastore's append-only file reaches the disk, whatever the datastore calls it."""
+
+import os
+from pathlib import Path
+
+from dynomite_mp.enums import DataStore
+from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.workers.replication import file_sync
+from dynomite_mp.workers.replication.file_sync import FileSync
+
+FILES = DIALECTS[DataStore.REDIS].log_files
+
+
+def written(data_dir: Path, *names: str) -> None:
+    for name in names:
+        path = data_dir / "datastore" / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(b"*1\r\n$4\r\nPING\r\n")
+
+
+def test_what_is_still_written_to_is_synced(tmp_path, monkeypatch):
+    synced = []
+    monkeypatch.setattr(os, "fdatasync", lambda fd: synced.append(Path(f"/proc/self/fd/{fd}").resolve().name))
+    written(tmp_path, "appendonly.aof", "appendonlydir/a.7.incr.aof", "appendonlydir/a.7.base.rdb")
+    assert FileSync(tmp_path, FILES).sync() == ""
+    assert sorted(synced) == ["a.7.incr.aof", "appendonly.aof"]
+
+
+def test_a_disk_that_fails_is_named(tmp_path, monkeypatch):
+    def fail(_fd: int) -> None:
+        raise OSError(5, "Input/output error")
+
+    written(tmp_path, "appendonly.aof")
+    monkeypatch.setattr(os, "fdatasync", fail)
+    assert FileSync(tmp_path, FILES).sync() == f"{tmp_path}/datastore/appendonly.aof: Input/output error"
+
+
+def test_only_a_failed_machine_is_noticed_at_the_next_start(tmp_path, monkeypatch):
+    boot = tmp_path / "boot_id"
+    boot.write_text("first\n")
+    monkeypatch.setattr(file_sync, "BOOT_ID", boot)
+    assert not FileSync(tmp_path, FILES).begin()
+    assert not FileSync(tmp_path, FILES).begin(), "killed, on the same machine"
+    boot.write_text("second\n")
+    assert FileSync(tmp_path, FILES).begin()
+    FileSync(tmp_path, FILES).end()
+    boot.write_text("third\n")
+    assert not FileSync(tmp_path, FILES).begin(), "it had ended in order"
+
+
+def test_a_full_disk_stops_no_node(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(file_sync, "MARK", "no such folder/mark")
+    assert not FileSync(tmp_path, FILES).begin()
+    assert "cannot be written" in caplog.text
