@@ -55,6 +55,10 @@ class EntryLog:
         theirs, ours = _ends(terms, last), _ends(self.terms, self.last)
         return next((min(end, theirs[term]) for term, end in reversed(ours.items()) if term in theirs), 0)
 
+    def check_room(self) -> None:
+        """Raises OSError unless the entries of another transaction can be appended."""
+        self._records.append(())
+
     def append(self, entries: Sequence[Entry], packed: Sequence[bytes]) -> None:
         assert entries[0].seq == self.last + 1 and entries[-1].seq == self.last + len(entries)
         terms = list(self.terms)

@@ -33,7 +33,8 @@ class Records(Protocol):
     def last(self) -> int:
         """`first` - 1 when it is empty."""
 
-    def append(self, records: Sequence[bytes]) -> None: ...
+    def append(self, records: Sequence[bytes]) -> None:
+        """Without records, it only makes sure that the disk has room for the next ones."""
 
     def read(self, number: int, size_bytes: int) -> list[bytes]:
         """From that one on: at least one, unless they are damaged, and otherwise about that many bytes."""

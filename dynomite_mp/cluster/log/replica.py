@@ -139,6 +139,8 @@ class Replica:
     def _step(self, replies: Any) -> None:
         assert self._job is not None
         try:
+            if replies is None:  # a job begins only if its entries can be logged
+                self.copy.log.check_room()
             exchange = self._job.send(replies)
         except StopIteration:
             self._job = None

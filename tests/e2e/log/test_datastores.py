@@ -251,3 +251,22 @@ def test_datastores_that_all_restart_from_a_snapshot_replay_their_logs():
             wait_for(lambda: cluster.nodes[0].call("LLEN", "list") == 100, 30, "all elements")
             cluster.wait_equal()
             assert total(cluster, "log_unclean_elections") == 0
+
+
+@pytest.mark.slow
+def test_replicas_whose_disks_fill_up_stop_without_needing_a_full_sync():
+    with log_stage(hint_disks=True) as stage:
+        if not stage.allows("fill-disks"):
+            pytest.skip("mounting a small file system needs root")
+        cluster, keys = stage.cluster, [b"k%d" % number for number in range(2000)]
+        stage.disks.fill(cluster.nodes)
+        with cluster.nodes[0].connect(30) as client:
+            for acknowledged in range(20):  # noqa: B007, the count is used below
+                if is_error(many(client, [(b"MULTI",), *((b"INCR", key) for key in keys), (b"EXEC",)])[-1]):
+                    break
+            wait_for(lambda: "No space left" in str(cluster.nodes[0].status()["problems"]), 30, "a problem")
+            stage.disks.empty(cluster.nodes)
+            cluster.wait_leading()
+            assert int(client.call("GET", keys[0]) or 0) in (acknowledged, acknowledged + 1)
+        cluster.wait_equal()
+        assert total(cluster, "log_full_syncs") == total(cluster, "log_unclean_elections") == 0

@@ -3,20 +3,23 @@
     running                    the machine's boot id while the node runs; another one at the start means a power failure
     members                    the nodes of the datacenter, so that a restart under gossip does not shrink a majority
     SHARD/ballot, SHARD/terms  see cluster.log.local_copy and entry_log
+    SHARD/spare                disk space for the entries of the transaction during which the disk fills up
     SHARD/entries-N, outbox-N  segments; N is the number of the first record
 
 A record is its length and its CRC-32, four bytes each and little-endian, and then its bytes. Appending is one write to
 the page cache, which outlives the process. The replication process syncs the segments (workers.replication.file_sync).
 """
 
+import errno
 import logging
 import os
 import struct
 import zlib
 from array import array
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -24,6 +27,7 @@ from typing import Final
 log = logging.getLogger("dynomite_mp.io")
 
 SEGMENT_BYTES: Final = 4 << 20
+SPARE_BYTES: Final = 8 << 20
 HEAD: Final = struct.Struct("<II")
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
@@ -54,11 +58,38 @@ class Segment:
         return self.ends
 
 
+class SpareSpace:
+    """An entry is logged after the datastore has executed it. If a full disk refused it then, the datastore would be
+    ahead of its log, and could need a full sync. So that write gets this space, and the replica stops afterwards."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._is_reserved = False
+
+    def reserve(self) -> None:
+        if not self._is_reserved:
+            with self._path.open("ab") as file:
+                os.posix_fallocate(file.fileno(), 0, SPARE_BYTES)
+            self._is_reserved = True
+
+    def spend_on(self, write: Callable[[], None]) -> None:
+        """Calls `write`, and once more with the spare space if the disk is full."""
+        try:
+            write()
+        except OSError as failure:
+            if failure.errno not in (errno.ENOSPC, errno.EDQUOT) or not self._is_reserved:
+                raise
+            self._is_reserved = False
+            self._path.unlink(missing_ok=True)
+            write()
+
+
 class SegmentFiles:
     """See cluster.log.ports.Records. The newest segment may be empty; its name keeps the numbering."""
 
-    def __init__(self, directory: Path, name: str, *, verifies: bool = False) -> None:
+    def __init__(self, directory: Path, name: str, *, verifies: bool = False, spare: SpareSpace | None = None) -> None:
         self._directory = directory
+        self._spare = spare
         self._name = name
         self._fd = -1
         paths = sorted(directory.glob(f"{name}-*"))
@@ -98,6 +129,14 @@ class SegmentFiles:
         del self._segments[start:end]
 
     def append(self, records: Sequence[bytes]) -> None:
+        if self._spare is None:
+            self._append(records)
+        elif records:
+            self._spare.spend_on(partial(self._append, records))
+        else:
+            self._spare.reserve()
+
+    def _append(self, records: Sequence[bytes]) -> None:
         if self._segments[-1].size_bytes >= SEGMENT_BYTES:
             self._segments.append(self._new_segment(self.last + 1))
             self._reopen()
@@ -165,11 +204,13 @@ class ShardFiles:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._directory = directory
         self._has_crashed = has_crashed
+        self._spare = SpareSpace(directory / "spare")
         self._records: dict[str, SegmentFiles] = {}
 
     def records(self, name: str) -> SegmentFiles:
         if name not in self._records:
-            self._records[name] = SegmentFiles(self._directory, name, verifies=self._has_crashed)
+            spare = self._spare if name == "entries" else None
+            self._records[name] = SegmentFiles(self._directory, name, verifies=self._has_crashed, spare=spare)
         return self._records[name]
 
     def load(self, name: str) -> bytes | None:
@@ -179,6 +220,9 @@ class ShardFiles:
             return None
 
     def save(self, name: str, content: bytes, *, sync: bool) -> None:
+        self._spare.spend_on(partial(self._save, name, content, sync))
+
+    def _save(self, name: str, content: bytes, sync: bool) -> None:
         fresh = self._directory / f"{name}.new"
         with fresh.open("wb") as file:  # unbuffered, a full disk could cut the content short without an error
             file.write(content)

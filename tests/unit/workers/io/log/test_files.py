@@ -179,3 +179,25 @@ def test_only_a_reboot_without_a_stop_counts_as_a_power_failure(tmp_path, monkey
     mark.end()
     boot_id.write_text("third")
     assert not RunningMark(tmp_path / "log").has_crashed
+
+
+def test_the_entry_that_meets_a_full_disk_is_logged_and_the_next_one_finds_no_room(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    shard, spare, pwrite = ShardFiles(tmp_path), tmp_path / "spare", os.pwrite
+    entries, outbox = shard.records("entries"), shard.records("outbox")
+    entries.append(())
+    assert spare.stat().st_size == files.SPARE_BYTES
+    with monkeypatch.context() as full_disk:
+        full_disk.setattr(os, "pwrite", lambda *arguments: (refuse if spare.exists() else pwrite)(*arguments))
+        full_disk.setattr(os, "posix_fallocate", refuse)
+        with pytest.raises(OSError, match="No space"):
+            outbox.append([record(1)])
+        entries.append([record(1)])
+        with pytest.raises(OSError, match="No space"):
+            entries.append(())
+    entries.append(())
+    assert spare.stat().st_size == files.SPARE_BYTES
+    assert_holds(entries, 1, 1)
+    shard.close()
