@@ -30,7 +30,7 @@ class ProcessState(IntEnum):
 
 
 class NodeState(IntEnum):
-    """State of a node; the values are those of the C gossip text."""
+    """State of a node; the values are those of Netflix Dynomite's gossip text."""
 
     INIT = 0
     STANDBY = 1
@@ -44,30 +44,30 @@ class NodeState(IntEnum):
 
 
 class Missing(IntEnum):
-    """What a node that is catching up may lack."""
+    """What a node that is catching up may be missing."""
 
     KEYS = -1
-    """No writes, but for some keys, which it knows: of all others it is a source for those who have lost them."""
+    """No writes, except for some known keys. For all other keys it can be the source of a copy."""
     NOTHING = 0
     MOMENT = 1
-    """Writes of about a second, while it stood still."""
+    """About a second of writes, from a pause."""
     WRITES = 2
-    """Some of the last ones: better than no answer."""
+    """Some recent writes. A stale answer is better than none."""
     EVERYTHING = 3
-    """Its datastore may be empty: an error is better."""
+    """The datastore may be empty. An error is better than its answer."""
 
 
 class Lead(IntEnum):
-    """What a node says of the keys that it would be the best one to lead."""
+    """Whether a node is the leader of the keys for which it is the preferred leader."""
 
     NO = 0
     YES = 1
     ASKS = 2
-    """It will, if all agree."""
+    """It will become leader if all replicas agree."""
 
 
 class Consistency(IntEnum):
-    """How many replicas answer before the client does."""
+    """How many replicas must answer before the client gets its reply."""
 
     DC_ONE = 0
     DC_QUORUM = 1
@@ -83,7 +83,7 @@ class DataStore(IntEnum):
 
 
 class WarmUpMode(Enum):
-    """When a node is filled from the other racks (`warm_up:`)."""
+    """When a node gets a full sync from the other racks (`warm_up:`)."""
 
     AUTO = "auto"
     OFF = "off"

@@ -1,13 +1,13 @@
 """Everything that can go wrong, in two parts: exceptions of the program, and error replies that a client sees.
 
 Exceptions say what is wrong (`detail`) and what to do about it (`hint`). Error replies are rows of `WIRE_ERRORS`: the
-hot path knows them by `code`, people and tests by `name`. A reply that C Dynomite has too keeps C's text, a reply that
-Redis has keeps Redis's; the rest are `-ERR dynomite-mp: <what>; <what to do>`.
+hot path knows them by `code`, people and tests by `name`. A reply that Netflix Dynomite has too keeps its text, a reply
+that Redis has keeps Redis's; the rest are `-ERR dynomite-mp: <what>; <what to do>`.
 
 Invariants: codes are 1..N without a gap, in the order below, and 0 means "no error"; they live only inside a node and
 may change between versions. Texts are one line without CRLF. Texts with `{}` are completed by the code that sends them.
 
-This module is not a place for exit codes (enums.ExitCode) nor for log messages.
+Not here: exit codes (enums.ExitCode) and log messages.
 """
 
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ from types import MappingProxyType
 
 
 class DynomiteError(Exception):
-    """Base of all: what is wrong, and what to do about it."""
+    """Base class of this program's exceptions. `detail` says what is wrong, and `hint` what to do."""
 
     def __init__(self, detail: str, hint: str = "") -> None:
         super().__init__(detail, hint)
@@ -59,13 +59,13 @@ class InternalError(DynomiteError):
 class Fate(IntFlag):
     """What an error reply says of the request that it answers."""
 
-    ANSWERED = 0  # it was executed, or would be refused again
-    OPEN = 1  # this is no answer to it: it may be taken when it comes again
-    UNDONE = 2  # it was not executed, for certain
-    AWAY = 4  # whoever says so takes nothing at the moment
-    MISFIT = 8  # a write of another kind than the value that its key has
-    CLOSED = 16  # whoever says so takes no write at the moment, but gives what it has
-    LARGE = 32  # its value is too large for the datastore, which may take it in parts
+    ANSWERED = 0  # the request was executed, or would be refused again
+    OPEN = 1  # not final: a retry may succeed
+    UNDONE = 2  # the request was certainly not executed
+    AWAY = 4  # the sender of the error accepts no requests at the moment
+    MISFIT = 8  # the write does not match the type of the key's value
+    CLOSED = 16  # the sender of the error refuses writes at the moment, but serves reads
+    LARGE = 32  # the value is too large for the datastore, which may accept it in parts
 
 
 NOT_YET = Fate.OPEN | Fate.UNDONE
@@ -82,7 +82,7 @@ class WireError:
     text: str
     """The reply line without CRLF; starts with `-`."""
     c_text: str | None = None
-    """What C Dynomite says in this case, where it says anything."""
+    """Netflix Dynomite's text for this error, if it has one."""
     closes: bool = False
     """The connection is closed after it, because the bytes behind it cannot be understood."""
     fate: Fate = Fate.ANSWERED
@@ -104,7 +104,7 @@ _ADMIN_MODE = "-ERR Dynomite: Invalid request in Dynomite's admin mode"
 _SCRIPT_SPAN = "-ERR Dynomite: Keys in the script cannot span multiple nodes"
 _PAYLOAD = "-ERR Dynomite: MSET/MGET/SCAN payload too large"
 
-# Failures that C Dynomite reports too.
+# Failures that Netflix Dynomite reports too.
 _SHARED_WITH_C: tuple[Row, ...] = (
     ("datastore_refused", _STORE_REFUSED, Fate.OPEN | Fate.AWAY),
     ("datastore_timeout", _STORE_REFUSED, Fate.OPEN | Fate.AWAY),
@@ -221,7 +221,7 @@ _OWN: tuple[Row, ...] = (
     ("internal", "internal error, a defect; please report it with the log"),
 )
 
-# Programs know rows by their numbers, so what is new comes last. Whole lines.
+# Programs know rows by their numbers, so new rows go last. These texts are complete and get no prefix.
 _LATER: tuple[Row, ...] = (
     ("transaction_aborted", "-EXECABORT Transaction discarded because of previous errors."),
     (
@@ -363,7 +363,7 @@ RETIRED_ERRORS = frozenset(
 
 
 def wire_error_of_c_text(line: bytes) -> WireError | None:
-    """The row of a reply line that a C node sends for failures of its own, else None (a datastore's error)."""
+    """Return the row of an error that a Netflix Dynomite node made itself, or None for a datastore's error."""
     text = line.rstrip(b"\r\n").decode("utf-8", "replace")
     return _BY_C_TEXT.get(text)
 

@@ -1,7 +1,7 @@
 """Lets Python import a .pyx file by its own name, although all those of its folder are compiled as one module.
 
-setup.py makes that module, `_joined`. A part is known by its stub, which is installed with it. It shows the
-names of the joined module; who wants to replace one, as tests do, has to do so there.
+setup.py makes that module, `_joined`. A part is known by its stub, which is installed with it. It forwards attribute
+lookups to the joined module, so a test that replaces a name must replace it there.
 """
 
 from collections.abc import Sequence

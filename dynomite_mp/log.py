@@ -1,13 +1,13 @@
 """Logging: one line per event to standard error or a file, as key=value text or JSON, naming process and node.
 
-What it is: a formatter, a handler and setup() over the standard logging module. A forked child inherits the set-up
+This module adds a formatter, a handler and setup() over the standard logging module. A forked child inherits the set-up
 and calls rename(); SIGHUP leads to reopen(), after which a rotated file is released. An output file *becomes* standard
 error, so that a stack dump of the interpreter goes where the log goes.
-What it is not: a place for events per request; those are counters.
+Events per request do not belong in the log; use counters.
 
-Invariants: a line is one write(2) to a file opened for appending, so lines of several processes never mix. A
-reader that does not read (a pipe or terminal that is full) loses lines, counted and said later; it never stops a loop.
-Nothing that came from a client can start a new line: unprintable characters are escaped.
+Invariants: a line is one write(2) to a file opened for appending, so lines of several processes never mix. If a pipe or
+terminal is full, lines are dropped, counted and reported later; logging never blocks a loop. Nothing that came from a
+client can start a new line: unprintable characters are escaped.
 
     time=2026-11-22T09:22:01.123Z level=info process=io[0] node=dc1/rack1 msg="client closed" client=127.0.0.1:5
 """
@@ -25,7 +25,7 @@ from typing import Any, Final
 NOTICE: Final = 25
 LEVEL_MIN: Final = 0
 LEVEL_MAX: Final = 11
-# C Dynomite's 0..11 (EMERG ALERT CRIT ERR WARN NOTICE INFO DEBUG VERB VVERB VVVERB PVERB) as levels of logging.
+# Netflix Dynomite's 0..11 (EMERG ALERT CRIT ERR WARN NOTICE INFO DEBUG VERB VVERB VVVERB PVERB) as logging levels.
 C_LEVELS = (60, 55, logging.CRITICAL, logging.ERROR, logging.WARNING, NOTICE, logging.INFO, logging.DEBUG, 8, 6, 4, 2)
 LEVEL_NAMES = {60: "emergency", 55: "alert", 50: "critical", 40: "error", 30: "warning", NOTICE: "notice", 20: "info",
                10: "debug", 8: "verbose", 6: "verbose", 4: "verbose", 2: "verbose"}  # fmt: skip
@@ -47,7 +47,7 @@ def setup(
     node: str = "",
     path: str | os.PathLike[str] | None = None,
 ) -> None:
-    """Once, before anything is logged. With a path, standard error goes there; OSError when it cannot be opened."""
+    """Set up logging once, before first use. With a path, redirect standard error there, or raise OSError."""
     _handler.path = Path(path).absolute() if path is not None else None
     _handler.setFormatter(JsonFormatter(process, node) if as_json else TextFormatter(process, node))
     reopen()
@@ -67,19 +67,19 @@ def rename(process: str) -> None:
 
 
 def set_level(level: int) -> None:
-    """Shows events up to C Dynomite's verbosity 0..11; others are clamped."""
+    """Set the verbosity on Netflix Dynomite's scale of 0..11. Other values are clamped."""
     global _level
     _level = max(LEVEL_MIN, min(level, LEVEL_MAX))
     logging.getLogger().setLevel(C_LEVELS[_level])
 
 
 def level() -> int:
-    """The verbosity of now."""
+    """Return the current verbosity."""
     return _level
 
 
 def reopen() -> None:
-    """Opens the file anew, so that a rotated one is released. OSError when it cannot be: the old one stays."""
+    """Reopen the log file, to release a rotated one. After an OSError the old file stays in use."""
     _handler.reopen()
 
 
@@ -138,13 +138,13 @@ class StderrHandler(logging.Handler):
                 if self.waits and not any(event & select.POLLOUT for _, event in self.poll.poll(0)):
                     return False
                 os.write(STDERR, line[start : start + step])
-        except OSError:  # no disk left, or nobody reads: there is nobody to tell
+        except OSError:  # the disk is full or the reader is gone; this cannot be logged
             return False
         return True
 
 
 class EventFormatter(logging.Formatter):
-    """What both shapes have in common: the event as ordered keys and values."""
+    """Base of the text and JSON formatters. It turns a record into ordered keys and values."""
 
     def __init__(self, process: str, node: str) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-# Who owns a token in one rack. See continuum.pyx.
+# The token ring of one rack. See continuum.pyx.
 cimport cython
 from libc.stdint cimport uint32_t
 
@@ -6,9 +6,9 @@ from libc.stdint cimport uint32_t
 @cython.final
 cdef class Continuum:
     cdef uint32_t* tokens       # sorted, no value twice
-    cdef uint32_t* owners       # place of the owner among the rack's nodes, one for each token
+    cdef uint32_t* owners       # for each token, the index of its owner among the rack's nodes
     cdef readonly uint32_t count
     cdef readonly uint32_t nodes
 
-    # Place of the owning node among the rack's nodes; -1 when the rack has no token.
+    # Return the index of the owner among the rack's nodes, or -1 if the rack has no token.
     cdef int c_owner(self, uint32_t token) noexcept nogil

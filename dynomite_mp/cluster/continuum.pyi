@@ -5,7 +5,7 @@ from dynomite_mp.cluster.topology import Rack
 
 @final
 class Continuum:
-    """The circle of one rack; `token_lists[i]` are the tokens of the rack's node i."""
+    """The token ring of one rack; `token_lists[i]` are the tokens of the rack's node i."""
 
     def __init__(self, token_lists: Sequence[Iterable[int]]) -> None: ...
     @property

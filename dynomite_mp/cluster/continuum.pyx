@@ -1,4 +1,4 @@
-"""Who owns a token in one rack: the circle of tokens, sorted, and the search in it.
+"""The token ring of one rack, sorted, and the search for the owner of a token.
 
     tokens    100        2000       90000              owner(h) = the smallest token >= h,
     owners    node 1     node 0     node 1             and beyond the last one the first
@@ -6,7 +6,7 @@
 
 A token that equals the hash owns it. A node may have any number of tokens. Every rack is resolved with its own tokens.
 
-This is not the place that knows nodes or addresses: an owner is a place in the rack's list of nodes.
+This module knows no nodes or addresses: an owner is an index into the rack's list of nodes.
 
 Invariants: built once, never changed; tokens are strictly increasing.
 """
@@ -18,7 +18,7 @@ from dynomite_mp.errors import TopologyError
 
 
 cdef class Continuum:
-    """The circle of one rack; `token_lists[i]` are the tokens of the rack's node i."""
+    """The token ring of one rack; `token_lists[i]` are the tokens of the rack's node i."""
 
     def __cinit__(self, token_lists):
         cdef uint32_t i = 0
@@ -48,7 +48,7 @@ cdef class Continuum:
         cdef uint32_t half
         if size == 0:
             return -1
-        # First place whose token is not below; the loop has no branch that depends on the key.
+        # Find the first token that is not smaller. The loop has no branch that depends on the key.
         while size > 1:
             half = size >> 1
             low += half if self.tokens[low + half - 1] < token else 0
@@ -57,7 +57,7 @@ cdef class Continuum:
         return self.owners[low if low < self.count else 0]
 
     def owner(self, token):
-        """Place of the owning node among the rack's nodes; TopologyError in a rack without tokens."""
+        """Return the index of the owner among the rack's nodes. Raise TopologyError if the rack has no token."""
         if not 0 <= token <= 0xFFFFFFFF:
             raise ValueError(f"token {token} is not in 0 .. 4294967295")
         cdef int place = self.c_owner(token)
@@ -66,7 +66,7 @@ cdef class Continuum:
         return place
 
     def entries(self):
-        """(token, place of its node) in the order of the circle."""
+        """Return (token, index of its node) for each token, in ascending order."""
         cdef uint32_t i
         return [(self.tokens[i], self.owners[i]) for i in range(self.count)]
 
@@ -84,5 +84,5 @@ cdef class Continuum:
 
 
 def continuum_of(rack):
-    """The circle of a topology.Rack; owners are places in rack.nodes."""
+    """Return the token ring of a topology.Rack; owners are indexes into rack.nodes."""
     return Continuum([node.tokens for node in rack.nodes])

@@ -1,12 +1,12 @@
-"""How nodes name each other among themselves: by their place in the ring.
+"""Translates node addresses in remote calls to places on the token ring (datacenter, rack, token), and back.
 
-Each has a text of its own for another's address: a name of the DNS, an address of some network, 0.0.0.0 for itself.
+Nodes may know a peer by different addresses: a DNS name, an address of some network, or 0.0.0.0 for the node itself.
 
     "lead", "0.0.0.0:8101"  --named------>  "lead", "@dc1/r1/0 0.0.0.0:8101"
                                                             |
     "lead", "db1.example:8101"  <--addressed at another node+
 
-A place that is unknown there (its seeds say otherwise) leaves the address, if it is one that means the same to all.
+If the receiver does not know the place, because its seeds differ, it uses the address, unless that is a wildcard.
 """
 
 from collections.abc import Callable, Iterable
@@ -20,17 +20,17 @@ DISAGREES: Final = "is at "  # how a contradiction begins
 
 
 def place_of(node: Node) -> str:
-    """Where it is in the ring, whole."""
+    """Return the node's datacenter, rack and all its tokens as text."""
     return f"{node.dc}/{node.rack}/{','.join(map(str, sorted(node.tokens)))}"
 
 
 def contradiction(node: Node, said: str) -> str:
-    """What a node says of its place, if the seeds here say otherwise; keys would go astray."""
+    """Describe how the place that a node reports differs from the local seeds, or return "". It would misroute keys."""
     return "" if said == place_of(node) else f"{DISAGREES}{said}, not at {place_of(node)}"
 
 
 class Places:
-    """Of all nodes that this one knows."""
+    """Translates between the addresses and the places of all known nodes."""
 
     def __init__(self, nodes: Iterable[Node] = ()) -> None:
         places = {node.address: f"{MARK}{node.dc}/{node.rack}/{min(node.tokens)}" for node in nodes}
@@ -38,11 +38,11 @@ class Places:
         self._addresses = {place: address for address, place in places.items()}
 
     def named(self, question: Iterable[Any]) -> list[Any]:
-        """With names for the addresses of nodes, also where a part of it is a list of them."""
+        """Add the place to each node address in a call, including addresses in lists."""
         return [_replaced(part, self._name_of) for part in question]
 
     def addressed(self, question: Iterable[Any]) -> list[Any]:
-        """With the addresses that nodes have here."""
+        """Replace each place in a call with the address that this node uses for it."""
         return [_replaced(part, self._address_of) for part in question]
 
     def _name_of(self, text: str) -> str:

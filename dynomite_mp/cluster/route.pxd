@@ -1,4 +1,4 @@
-# Who gets a request. See route.pyx.
+# Request routing. See route.pyx.
 cimport cython
 from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
 
@@ -21,9 +21,9 @@ cpdef enum:
     PLAN_SAFE_QUORUM = 4            # every rack's owner; the majority's reply, else an error
     PLAN_EACH_SAFE_QUORUM = 5       # the same in every datacenter
 
-    PLAN_LEAD = 6                   # executed at one rack, the best of cluster.leader; its reply
-    PLAN_EFFECT = 7                 # what that rack sends to the others
-    PLAN_PROBE = 8                  # what it asks its own datastore to tell the effect
+    PLAN_LEAD = 6                   # executed by the key's leader (cluster.leader), which replies
+    PLAN_EFFECT = 7                 # the effect that the leader sends to the other racks
+    PLAN_PROBE = 8                  # a read of the leader's own datastore, to work out the effect
 
     NO_OWNER = -1
 
@@ -38,14 +38,14 @@ cdef class RouteTable:
     cdef readonly tuple node_list   # topology.Node
     cdef readonly tuple addresses   # their peer addresses as bytes, host:port
     cdef readonly bint is_alone     # one node in this datacenter and no other datacenter
-    cdef readonly bint has_remote   # other datacenters
-    cdef readonly bint is_first     # of all datacenters this one's name comes first: in conflicts it has the last word
+    cdef readonly bint has_remote   # there are other datacenters
+    cdef readonly bint is_first     # this datacenter's name sorts first, so it wins conflicts
     cdef readonly int remote_dcs
-    cdef readonly uint32_t dc_mark   # 16 bits of this datacenter's name, never 0: its writes are known by them
+    cdef readonly uint32_t dc_mark   # 16-bit hash of this datacenter's name, never 0; marks its writes
     cdef LeadOrder leads
     cdef uint64_t* node_seeds       # by node
     cdef readonly tuple sharing     # by rack: nodes that own keys which this one owns too
-    cdef bint is_node_rack          # each rack is one node, which has its number
+    cdef bint is_node_rack          # each rack has one node, whose index is the rack's
     cdef list continuums
     cdef void** circles             # borrowed Continuum, by rack
     cdef int32_t** node_at          # by rack and place in the rack

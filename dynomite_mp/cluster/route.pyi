@@ -26,7 +26,7 @@ class RouteTable:
     def version(self) -> int: ...
     @property
     def racks(self) -> int:
-        """Of this datacenter, as are my_rack, nodes and node_list."""
+        """The number of racks. Like my_rack, nodes and node_list, it covers only this datacenter."""
     @property
     def my_rack(self) -> int: ...
     @property
@@ -45,7 +45,7 @@ class RouteTable:
     def has_remote(self) -> bool: ...
     @property
     def is_first(self) -> bool:
-        """Of all datacenters this one's name comes first."""
+        """Whether this datacenter's name sorts first."""
     @property
     def remote_dcs(self) -> int: ...
     @property

@@ -1,8 +1,13 @@
-"""Who gets a request: a topology made ready for the data path, and the rule from level and access to a plan.
+"""Request routing: which node owns a key, and which plan serves a request.
 
-What it is: per rack of this datacenter the circle of tokens and the node behind each place; the table of plans.
+A key is hashed to a token (token.pyx). Each rack holds all keys and has its own token ring (continuum.pyx). In each
+rack, the key's owner is the node with the smallest token that is not below the key's; after the largest token the ring
+wraps around. The owners in all racks are the key's replicas.
 
-What it is not: it does not know which node is reachable; that is the data path's, which asks for the next rack's owner.
+Nothing moves keys when tokens change. A new topology only replaces this table. A key whose owner has changed stays in
+the old owner's datastore, where requests no longer find it.
+
+This module does not know which nodes are reachable. The data path knows that, and asks for the next rack's owner.
 
     access   level            one rack        several racks
     read     DC_ONE           PLAN_ONE_READ   PLAN_ONE_READ
@@ -25,7 +30,7 @@ from dynomite_mp.cluster.leader import LeadOrder
 
 
 cdef class RouteTable:
-    """The data path's view of a topology.Topology."""
+    """A topology.Topology prepared for the data path."""
 
     def __cinit__(self, topology):
         cdef int rack, place
@@ -85,14 +90,14 @@ cdef class RouteTable:
         return NO_OWNER if place < 0 else self.node_at[rack][place]
 
     cdef int rack_of(self, int node) noexcept nogil:
-        """Of a node of this datacenter."""
+        """Return the rack of a node of this datacenter."""
         cdef int rack = self.racks - 1
         while rack > 0 and node < self.node_at[rack][0]:
             rack -= 1
         return rack
 
     cdef int plan(self, bint is_write, int level, bint rack_only) noexcept nogil:
-        """The plan of a keyed request; rack_only: commands that C answers from this rack's owner alone."""
+        """Return the plan of a keyed request. `rack_only`: Netflix Dynomite answers this command from one rack."""
         if rack_only and not is_write:
             return PLAN_ONE_READ
         if level == LEVEL_EACH_SAFE_QUORUM and self.has_remote:
@@ -102,10 +107,10 @@ cdef class RouteTable:
         return PLAN_ONE_WRITE if is_write else PLAN_ONE_READ
 
     cdef uint64_t signature(self, uint32_t token, bint everywhere) noexcept nogil:
-        """Equal for tokens whose owners are the same in every rack; keys of one signature may travel together.
+        """Return a hash that is equal for tokens with the same owner in every rack. Such keys may be sent together.
 
-        `everywhere`: of every datacenter, for requests whose owners there are asked one by one. Who gets a whole
-        request for his datacenter cuts it again himself.
+        `everywhere` includes the racks of all datacenters, for requests that go to each remote owner separately. A node
+        that gets a whole request for its datacenter splits it again itself.
         """
         cdef uint64_t mixed = 0
         cdef int rack
@@ -118,8 +123,10 @@ cdef class RouteTable:
         return mixed
 
     cdef uint32_t domain(self, uint32_t token) noexcept nogil:
-        """Equal for tokens whose owners here are the same in every rack, and the same at every node of the datacenter:
-        what decides who leads them."""
+        """Return the hash that decides a token's leader.
+
+        It is equal for tokens with the same owner in every local rack, and the same at every node of the datacenter.
+        """
         cdef uint64_t mixed = 0
         cdef int rack, node
         for rack in range(self.racks):
@@ -135,7 +142,10 @@ cdef class RouteTable:
 
 
 def _sharing(RouteTable table):
-    """Every range of the circle ends at some rack's token, and has the owners of its end."""
+    """Return, by rack, the nodes that share keys with this node.
+
+    Every range of the token ring ends at some rack's token and has that token's owners, so checking the ends is enough.
+    """
     ends = {token for circle in table.continuums for token, _ in circle.entries()}
     own = [token for token in ends if table.owner(table.my_rack, token) == table.local_node]
     return tuple([tuple(sorted({table.owner(rack, token) for token in own} - {NO_OWNER}))

@@ -1,9 +1,9 @@
 """A datacenter as clients of Redis Cluster want to see it: ranges of slots, each with a primary and replicas.
 
 With `hash: redis_slot` a key's token is its slot. A range's primary is its owner in the caller's rack, the replicas are
-those of the other racks. Who is away is left out, so the next rack's owner becomes the primary: that is the fail-over.
+those of the other racks. An unreachable node is left out, and the next rack's owner becomes the primary.
 
-What it is not: no node refuses a key, so nothing depends on these answers but the number of hops.
+No node refuses a key, so these answers affect only the number of hops.
 """
 
 import hashlib
@@ -33,7 +33,7 @@ class Member:
 
 
 class SlotMap:
-    """For a caller in `rack`; in that of the local node, if there is no such."""
+    """The slot ranges for a client in `rack`. If there is no such rack, the local node's rack is used."""
 
     def __init__(self, members: Sequence[Member], rack: str) -> None:
         self.local = next(member for member in members if member.node.is_local)

@@ -8,7 +8,7 @@ They are kept as they are; tests/testdata/hash-vectors.json holds the results of
 
 `murmur3` can be named in a configuration of Dynomite but was never computed there, so it is refused here.
 
-This is not the place that says who owns a token: continuum.pyx.
+Not here: who owns a token (continuum.pyx).
 
 Invariants: a pure function of the bytes, the same on every machine byte order that this runs on (little-endian);
 nothing is read outside [key, key + n).
@@ -374,7 +374,7 @@ def tagged(bytes key, hash_tag):
 
 
 cdef class KeysIn:
-    """Whether the token of a key is in one of these ranges: pairs of the first and the last one, sorted, apart."""
+    """Tests whether a key's token is in one of `ranges`, which are sorted, disjoint (first, last) pairs."""
 
     cdef int kind
     cdef char tag_open, tag_close

@@ -6,10 +6,10 @@
       │    └─ Rack r2
       └─ Datacenter dc2 (the others in the order in which they were first named)
 
-Every rack holds the whole data set; its nodes' tokens cut the circle among them. A change of anything makes a new
-Topology with a higher version; receivers swap one reference, so no reader ever sees half a change.
+Every rack holds the whole data set; its nodes' tokens divide the token ring among them. A change of anything makes a
+new Topology with a higher version; receivers swap one reference, so no reader ever sees half a change.
 
-This is not the place that says who owns a token (continuum.pyx), who is alive (membership.py) or where a seed list
+Not here: who owns a token (continuum.pyx), who is alive (membership.py) or where a seed list
 comes from (seeds.py).
 
 Invariants: names of datacenters, of racks in one datacenter, and peer addresses are unique; every node has at least
@@ -27,7 +27,7 @@ LARGEST_TOKEN = 2**32 - 1
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """One dynomite-mp or C node."""
+    """One node of dynomite-mp or Netflix Dynomite."""
 
     dc: str
     rack: str
@@ -104,7 +104,7 @@ class Topology:
 
     @classmethod
     def build(cls, nodes: Iterable[Node], version: int = 1) -> Self:
-        """A topology of these nodes, in the order of the configuration; TopologyError if they make none."""
+        """Build a topology from nodes in the order of the configuration. Raise TopologyError if it is invalid."""
         members = tuple(replace(node, tokens=tuple(sorted(set(node.tokens)))) for node in nodes)
         _check(members)
         local = next(node for node in members if node.is_local)
@@ -128,14 +128,14 @@ class Topology:
         return next(rack for rack in self.local_dc.racks if rack.name == self.local.rack)
 
     def replica_addresses(self) -> tuple[str, ...]:
-        """Of the other nodes of this datacenter; none when it has one rack, where nobody has what this node has."""
+        """Return the addresses of the other nodes of this datacenter. With one rack there are no replicas, so none."""
         racks = self.local_dc.racks
         if len(racks) < 2:
             return ()
         return tuple(node.address for rack in racks for node in rack.nodes if not node.is_local)
 
     def far_addresses(self) -> tuple[str, ...]:
-        """Of all nodes in other datacenters."""
+        """Return the addresses of all nodes in remote datacenters."""
         return tuple(node.address for dc in self.datacenters[1:] for rack in dc.racks for node in rack.nodes)
 
     def nodes(self) -> Iterator[Node]:
@@ -148,8 +148,10 @@ class Topology:
         return next((dc for dc in self.datacenters if dc.name == name), None)
 
     def rack_order(self, dc: Datacenter) -> tuple[Rack, ...]:
-        """Racks of a remote datacenter in the order in which this node tries them: the one at its own rack's place
-        first, so that the racks of this datacenter spread over those, then the others by name."""
+        """Return the racks of a remote datacenter in the order in which this node tries them.
+
+        The rack with the same index as the local rack is first, which spreads the load. The others follow by name.
+        """
         place = self.local_dc.racks.index(self.local_rack) % len(dc.racks)
         return (dc.racks[place], *dc.racks[:place], *dc.racks[place + 1 :])
 

@@ -1,8 +1,8 @@
-"""The cluster as a process knows it: as gossip has published it, or as the configuration names it.
+"""The cluster as a process knows it: from gossip's last snapshot, or from the configuration.
 
     gossip --TOPOLOGY--> ClusterView: who is where, and in which state --> routes, `status`, `/cluster_describe`
 
-Invariant: `topology` and `rows` are of the same snapshot, in the same moment.
+Invariant: `topology` and `rows` come from the same snapshot.
 """
 
 from dataclasses import dataclass
@@ -13,19 +13,19 @@ from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config.reading import Config
 from dynomite_mp.ipc.bulletin import MemberRow
 
-LONE_TOKEN = 0  # a node without seeds owns everything, wherever it stands
+LONE_TOKEN = 0  # a node without seeds owns all keys, whatever its token
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """One published snapshot."""
+    """One snapshot of the cluster."""
 
     topology: Topology
     rows: tuple[NodeRow, ...]
 
     @classmethod
     def configured(cls, config: Config) -> Self:
-        """What the configuration says, until gossip has spoken. Raises TopologyError when that makes no cluster."""
+        """Build the view used until gossip sends one. Raise TopologyError if the configured nodes are invalid."""
         topology = configured_topology(config)
         rows = (
             NodeRow(node.dc, node.rack, node.host, node.port, node.tokens, node.is_local, node.secured)
@@ -35,7 +35,7 @@ class ClusterView:
 
     @classmethod
     def published(cls, blob: bytes) -> Self:
-        """Of a TOPOLOGY message."""
+        """Decode the snapshot in a TOPOLOGY message."""
         version, rows = decode_snapshot(blob)
         return cls(Topology.build([row.node() for row in rows], version), tuple(rows))
 
@@ -50,7 +50,7 @@ class ClusterView:
 
 
 def configured_topology(config: Config, version: int = 1) -> Topology:
-    """Raises TopologyError when the nodes make no cluster."""
+    """Build the topology from this node and its seeds. Raise TopologyError if it is invalid."""
     peer = config.advertise or config.dyn_listen
     tokens = config.tokens or (LONE_TOKEN,)
     own = Node(config.datacenter, config.rack, peer.host or "localhost", peer.port, tokens, is_local=True)

@@ -1,6 +1,6 @@
-"""Which of `dyn_seeds` are other nodes.
+"""Filters `dyn_seeds` down to the other nodes.
 
-Often all nodes have the same list, this one among them, or a node stands there twice. C Dynomite starts with that.
+Often all nodes share one list, which includes this node, or a node is listed twice. Netflix Dynomite accepts both.
 """
 
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from dynomite_mp.config.values import Address, Seed
 
 
 def other_nodes(config: Config) -> tuple[tuple[Seed, ...], list[str]]:
-    """The others, each once; and what is to be said of those that are passed over."""
+    """Return the other nodes, each once, and a note for each seed that was skipped."""
     kept: list[Seed] = []
     notes = []
     for seed in config.dyn_seeds:
@@ -25,7 +25,7 @@ def other_nodes(config: Config) -> tuple[tuple[Seed, ...], list[str]]:
 
 
 def is_this_node(seed: Seed, config: Config) -> bool:
-    """Two nodes never have one place, but a mistake gives it to two: with another address, seed is the other one."""
+    """Return whether a seed is this node. With the same place but another address, it is a misconfigured peer."""
     own = config.advertise or config.dyn_listen
     if (seed.datacenter, seed.rack) != (config.datacenter, config.rack) or not shared(seed.tokens, config.tokens):
         return False
@@ -43,7 +43,7 @@ def is_same(seed: Seed, other: Seed) -> bool:
 
 
 def is_exact(address: Address) -> bool:
-    """Whether its text says which machine it is: no name, and no address to listen on only."""
+    """Return whether an address identifies one machine by its text: it is neither a name nor a wildcard."""
     try:
         return not ip_address(address.host).is_unspecified
     except ValueError:

@@ -1,13 +1,13 @@
 """Configuration: reads the YAML file of a node, checks all of it and returns a frozen Config.
 
-What it is: load(path) for a file, defaults() for none, build() for values at hand.
+Use load(path) for a file, defaults() for none, build() for values at hand.
 A file that is wrong anywhere gives one ConfigErrors that lists every problem with file, line, column and the nearest
-valid key, in C Dynomite's words where it has some.
-What it is not: the table of keys (settings.py) or the rules of single values (values.py). It opens the one
+valid key, in Netflix Dynomite's words where it has some.
+Not here: the table of keys (settings.py) and the rules of single values (values.py). This module opens the one
 file, resolves no host name and creates no directory.
 
-Invariants: every file that C Dynomite loads is loaded with the same meaning, unless the meaning was a trap (then it is
-refused, or `notes` says what differs). All scalars are raw strings, so quotes are irrelevant and `no` is a name.
+Invariants: every file that Netflix Dynomite loads is loaded with the same meaning, unless the meaning was a trap (then
+it is refused, or `notes` says what differs). All scalars are raw strings, so quotes are irrelevant and `no` is a name.
 """
 
 import os
@@ -51,12 +51,12 @@ __all__ = [
 SUN_PATH_BYTES = 107
 SOCKET_NAME_BYTES = 24  # the longest name of a socket in runtime_dir
 FILE_LIMIT_BYTES = 16 * 1024**2
-DEPTH_LIMIT = 8  # three are of use
+DEPTH_LIMIT = 8  # a valid file needs three levels
 KEYS = frozenset({*SETTINGS, *overrides.SECRET_FILES})
 JOINED_SECRET = re.compile(rf"\s({'|'.join(overrides.SECRET_FILES.values())})[\s:=]")
 SHAPE = "the file must hold one pool name with its settings below it, indented"
 
-# Keys of Dynomite's relatives and of wishful thinking, with what to write instead.
+# Keys of related programs, and keys that users may guess, with what to write instead.
 OTHER_WORDS = {
     "redis": "use data_store: 0 (Redis) or 1 (memcached)",
     "redis_auth": "use datastore_password",
@@ -128,7 +128,7 @@ class Reading:
         self.problem(where, key, f'directive "{key}" {reason}', hint)
 
     def all_notes(self) -> list[str]:
-        """What the node says at start."""
+        """Return the notes and warnings that the node logs at its start."""
         pending = f"read and checked, but this version does not act on it: {', '.join(self.pending)}"
         return [*self.notes, *([pending] if self.pending else []), *self.warnings]
 
@@ -380,7 +380,7 @@ def literal(key: str, text: str, where: Given) -> Given:
 
 
 def read_setting(key: str, row: Setting, given: Given, reading: Reading) -> Any:
-    """The value of one key, with its note when it means something else than in C."""
+    """Read the value of one key. Add a note if Netflix Dynomite treats it differently."""
     if row.shape == "list":
         value: Any = tuple(read_items(key, row, given, reading))
     elif given.items and row.shape == "several":
@@ -426,7 +426,7 @@ def default_text(row: Setting) -> str:
 
 
 def note_setting(key: str, row: Setting, given: Given, value: Any, reading: Reading) -> None:
-    """What the node says at start about a key that was set."""
+    """Record what the node logs at its start about a key that was set."""
     if row.deprecated:
         reading.notes.append(f'Field "{key}" in the conf file is DEPRECATED. {row.doc}')
     elif value != row.default_value():
@@ -442,7 +442,7 @@ def note_setting(key: str, row: Setting, given: Given, value: Any, reading: Read
 
 
 def check_required(given: Mapping[str, Given], reading: Reading) -> None:
-    """C Dynomite refuses a file without listen, and dies later without dyn_listen or tokens."""
+    """Report missing keys. Netflix Dynomite also needs listen, and fails later without dyn_listen or tokens."""
     required = ["dyn_listen"] if "tls_listen" in given else ["listen", "dyn_listen"]
     if given.keys() & {"dyn_seeds", "dyn_seed_provider", "enable_gossip"}:
         required.append("tokens")
@@ -491,7 +491,7 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
 
 
 def check_memcache(config: Config, given: Mapping[str, Given], reading: Reading) -> None:
-    """What would look as if it protected, or would make replicas differ."""
+    """Refuse settings that, with memcached, would only seem to protect the node or would make replicas differ."""
     why = dict.fromkeys(("requirepass", "aclfile", "datastore_password"), "memcached's text protocol has no login")
     if config.secure_server_option in (SecureServerOption.RACK, SecureServerOption.ALL) and not config.has_log:
         why["secure_server_option"] = "keys have no lead behind encrypted links; use datacenter"
@@ -517,7 +517,7 @@ def check_listeners(config: Config, given: Mapping[str, Given], reading: Reading
 
 
 def note_prefixes(config: Config, given: Mapping[str, Given], reading: Reading) -> None:
-    """C compares prefixes; say so where the text is more than the word it starts with."""
+    """Add a note for each value that matches only by its prefix, which is how Netflix Dynomite compares them."""
     words: dict[str, tuple[str, ...]] = {
         "secure_server_option": tuple(SECURE_OPTIONS),
         "dyn_seed_provider": tuple(provider.value for provider in SeedProvider),
@@ -533,7 +533,7 @@ def note_prefixes(config: Config, given: Mapping[str, Given], reading: Reading) 
 
 
 def note_tokens(config: Config, given: Mapping[str, Given], reading: Reading) -> None:
-    """Tokens that fold, or collide."""
+    """Add a note for each token that is out of range and gets reduced, or that two nodes of a rack share."""
     if "tokens" in given and "tokens" not in reading.broken:
         texts = [item.text for item in given["tokens"].items or (given["tokens"],)]
         for text, token in zip(",".join(texts).split(","), config.tokens, strict=True):
@@ -574,7 +574,7 @@ def default_data_dir(config: Config) -> Path:
 
 
 def default_runtime_dir(config: Config, data_dir: Path) -> Path:
-    """Short, because of the limit on socket paths; different for different data."""
+    """Return a directory that is short enough for socket paths, and differs for each data directory."""
     runtime = os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]
     session = os.environ.get("XDG_RUNTIME_DIR", "")
     if not runtime:

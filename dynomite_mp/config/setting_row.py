@@ -20,13 +20,13 @@ class Setting:
     default_doc: str = ""  # what holds when there is no default text
     example: str = ""  # shown where there is no default text
     since_c: bool = False
-    zero_is_default: bool = False  # C cannot tell 0 from absent
-    differs: str = ""  # said at start when the key is given a value of its own: where C ignores or breaks it
+    zero_is_default: bool = False  # Netflix Dynomite cannot tell 0 from absent
+    differs: str = ""  # how Netflix Dynomite differs; logged at start if the value is not the default
     pending: bool = False  # read and checked, but nothing in this version acts on it yet
     ignored: bool = False  # kept so that old files load
-    deprecated: bool = False  # in C too
+    deprecated: bool = False  # in Netflix Dynomite too
     secret: bool = False
-    live: str = ""  # whom a new value reaches while the node runs: "workers" are told, the "supervisor" looks it up
+    live: str = ""  # who applies a new value at a reload: "workers" get a message, the "supervisor" reads it
 
     absent: Any = None  # the value when there is neither text nor default text
 
@@ -37,16 +37,16 @@ class Setting:
 
 
 def setting(section: str, reader: Callable[[str], Any], default: str | None, doc: str, **columns: Any) -> Any:
-    """A row of ours."""
+    """Return the field of Config for a setting that only dynomite-mp has."""
     row = Setting(reader, default, doc, section, **columns)
     return field(default=row.default_value(), repr=not row.secret, metadata={"setting": row})
 
 
 def c_setting(section: str, reader: Callable[[str], Any], default: str | None, doc: str, **columns: Any) -> Any:
-    """A row that C Dynomite has too, with its name, meaning and default."""
+    """Return the field for a setting that Netflix Dynomite has too, with the same name, meaning and default."""
     return setting(section, reader, default, doc, since_c=True, **columns)
 
 
 def c_number(section: str, default: str, doc: str, **columns: Any) -> Any:
-    """A number of C's: 0 means "not set" there, and here."""
+    """Return the field for a number of Netflix Dynomite, where 0 means the default."""
     return c_setting(section, read.number(), default, doc, zero_is_default=True, **columns)

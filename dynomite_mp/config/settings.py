@@ -1,9 +1,9 @@
 """The settings table: one row per configuration key, and the frozen Config that holds their values.
 
-What it is: the class Config, each of whose fields is one row: how the text is read, the default as text, the unit,
-what it means, and where C Dynomite differs. Parsing, the check command, conf/dynomite.yml and the settings page of
-the documentation are all derived from these rows; to add a key is to add a row.
-What it is not: it reads no file (reading.py) and starts nothing.
+Each field of Config is one row: how the text is read, the default as text, the unit,
+what it means, and where Netflix Dynomite differs. Parsing, the check command, conf/dynomite.yml and the settings page
+of the documentation are all derived from these rows; to add a key is to add a row.
+This module reads no file (reading.py) and starts nothing.
 
 Invariants: the name of a field is the key; the default is read by the same reader as a value from a file; a Config
 never changes, a reload makes another one.
@@ -31,7 +31,7 @@ from dynomite_mp.enums import (
 DEFAULT_POOL = "dyn_o_mite"
 KIB, MIB, GIB = 1024, 1024**2, 1024**3
 
-# Time that C Dynomite grants a request to another node over `timeout`; used when dyn_*_timeout is not set.
+# Time that Netflix Dynomite adds to `timeout` for a request to another node; used if dyn_*_timeout is not set.
 SAME_DATACENTER_EXTRA_MS = 200
 OTHER_DATACENTER_EXTRA_MS = 5_000
 OTHER_DATACENTER_WRITE_EXTRA_MS = 20_000
@@ -44,7 +44,7 @@ MESSAGES_REASON = "max allocated messages buffer must be between 100000 and 1000
 HASHES = ("one_at_a_time", "md5", "crc16", "crc32", "crc32a", "fnv1_64", "fnv1a_64", "fnv1_32", "fnv1a_32", "hsieh",
           "murmur", "jenkins", "redis_slot")  # fmt: skip
 
-CONSISTENCIES = {  # in the order in which C tries the prefixes
+CONSISTENCIES = {  # in the order in which Netflix Dynomite tries the prefixes
     "DC_ONE": Consistency.DC_ONE,
     "DC_SAFE_QUORUM": Consistency.DC_SAFE_QUORUM,
     "DC_QUORUM": Consistency.DC_QUORUM,
@@ -65,7 +65,7 @@ def read_data_store(text: str) -> DataStore:
 
 
 def read_hash(text: str) -> str:
-    """Name of a hash function; murmur3 has a name in C but no code behind it."""
+    """Read the name of a hash function. Netflix Dynomite accepts murmur3, but does not implement it."""
     if text not in HASHES:
         hint = "C Dynomite names murmur3 but never computes it; murmur is the default" if text == "murmur3" else ""
         raise read.InvalidValue("is not a valid hash", hint or "one of " + " ".join(HASHES))
@@ -578,7 +578,7 @@ class Config:
 
     @property
     def node_name(self) -> str:
-        """The name C Dynomite gives a node: the host part of dyn_listen."""
+        """The name Netflix Dynomite gives a node: the host part of dyn_listen."""
         return self.dyn_listen.host or str(self.dyn_listen)
 
     def peer_timeout_ms(self, *, same_datacenter: bool, write: bool) -> int:
@@ -595,7 +595,7 @@ SETTINGS: dict[str, Setting] = {f.name: f.metadata["setting"] for f in fields(Co
 
 
 def told(key: str, value: Any) -> Any:
-    """The value of a live setting as a worker has it, from what it was told: a word, or a number."""
+    """Convert the value of a live setting, which a worker gets as a word or a number, to the setting's type."""
     kind = type(SETTINGS[key].default_value())
     if issubclass(kind, Enum) and not isinstance(value, kind):
         return kind[str(value).upper()]

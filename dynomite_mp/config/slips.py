@@ -1,8 +1,8 @@
-"""The slips behind errors of the YAML parser, which names the place where it noticed, and in its own words.
+"""Finds the typing mistake behind a YAML error. The parser reports only where it gave up, in its own terms.
 
-    find_slip(text, noticed) --> Slip: where it is, and what to write instead; None: none of those that are known here
+    find_slip(text, noticed) --> Slip: the line and what to write instead, or None if the mistake is not a known one
 
-What it is not: a second parser. It only sees files that YAML refuses, or reads as one long string.
+This is not a second parser. It sees only files that YAML refuses, or reads as one long string.
 """
 
 import re
@@ -26,8 +26,10 @@ class Slip:
 
 
 def find_slip(text: bytes, noticed: int, keys: Container[str]) -> Slip | None:
-    """The last one before the line where the parser gave up, that line and the next among them; `keys` are those of a
-    configuration."""
+    """Return the last known mistake up to the line after `noticed`, where the parser gave up.
+
+    `keys` are the valid keys of a configuration.
+    """
     lines = text.decode(errors="replace").splitlines()
     for number in range(min(noticed + 1, len(lines)), 0, -1):
         remedy = _remedy(lines[number - 1], keys)
@@ -58,7 +60,7 @@ def _is_secret(line: str) -> bool:
 
 
 def foreign_byte(text: bytes) -> Slip | None:
-    """Where a file is not UTF-8."""
+    """Return the first byte that is not UTF-8 as a Slip, or None."""
     try:
         text.decode()
     except UnicodeDecodeError as error:

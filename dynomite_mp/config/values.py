@@ -1,10 +1,10 @@
 """The values a configuration file may hold, and the rules by which their text is read.
 
-What it is: small frozen values (Address, Server, Seed) and one reader per kind of value. A reader takes the raw text of
-a YAML scalar and returns a value or raises InvalidValue with the reason in the words of C Dynomite where it has some.
-What it is not: it knows no key, no file and no default (settings.py), resolves no host name and opens no file.
+The module has small frozen values (Address, Server, Seed) and one reader per kind of value. A reader takes the raw text
+of a YAML scalar and returns a value or raises InvalidValue with the reason in the words of Netflix Dynomite where it
+has some. It knows no key, no file and no default (settings.py), resolves no host name and opens no file.
 
-Invariants: text that C Dynomite accepts and understands means the same here. Text that C accepts and then
+Invariants: text that Netflix Dynomite accepts and understands means the same here. Text that it accepts and then
 misunderstands (an unknown seed provider, a misspelt secure_server_option) is refused.
 """
 
@@ -60,7 +60,7 @@ class Address:
 
     @property
     def from_here(self) -> "Address":
-        """To connect to it on this machine, where it is one to listen at."""
+        """The address at which this machine reaches this listener: a wildcard becomes loopback."""
         if self.path is not None:
             return self
         return replace(self, host={"0.0.0.0": "127.0.0.1", "::": "::1", "": "127.0.0.1"}.get(self.host, self.host))
@@ -68,7 +68,7 @@ class Address:
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A datastore of `servers:`; the weight is read and not used, as in C."""
+    """A datastore of `servers:`; the weight is read and not used, as in Netflix Dynomite."""
 
     address: Address
     weight: int
@@ -202,7 +202,7 @@ def read_bool(text: str) -> bool:
 
 
 def digits(text: str, limit: int) -> int | None:
-    """The number that decimal digits spell, or None; no sign, no suffix, no underscore, as in C."""
+    """Parse plain decimal digits, as Netflix Dynomite does. Return None for other text or above `limit`."""
     if not text.isascii() or not text.isdigit():
         return None
     value = int(text) if len(text) <= len(str(limit)) + 20 else limit + 1
@@ -264,7 +264,7 @@ def one_of(values: dict[str, V]) -> Callable[[str], V]:
 
 
 def starts_with(values: dict[str, V], *, ignore_case: bool = False) -> Callable[[str], V]:
-    """Reader of a word that *starts with* one of a few: C compares prefixes, so `allowed` means `all` there."""
+    """Return a reader that matches by prefix, as Netflix Dynomite does: there, `allowed` means `all`."""
 
     def read(text: str) -> V:
         probe = text.upper() if ignore_case else text
@@ -364,7 +364,7 @@ def read_tokens(text: str) -> tuple[int, ...]:
 
 
 def read_token(text: str) -> int:
-    """A place on the continuum, 0 .. 4294967295. Longer numbers fold the way C folds them, so that both agree."""
+    """Read a token, 0 .. 4294967295. Larger numbers are reduced as in Netflix Dynomite, so that both agree."""
     if not text.isascii() or not text.isdigit():
         raise InvalidValue(INVALID, "a token is a number from 0 to 4294967295")
     first = len(text) % 10 or 10

@@ -1,6 +1,6 @@
 """Shared memory between the processes of a node: rings, doorbells, messages, counters.
 
-Order of imports inside the package, left needs nothing to its right:
+Import order inside the package; a module imports only from its left:
 
     layout <- mapping, ring <- doorbell, counters
     counter_table <- counters, slab

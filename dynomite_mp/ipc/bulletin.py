@@ -1,4 +1,4 @@
-"""What a process posts about the rest of the cluster: figures whose number is not fixed, so that they are no counters.
+"""A process's report about the rest of the cluster: metrics with a variable number of rows, which counters cannot hold.
 
     io[*]        --post once a second-->  its board in the counter slab  --read at any time-->  admin, status
     replication  --post once a second-->  its board                      --^
@@ -7,7 +7,7 @@ A `Bulletin` is plain data; `encode` and `decode` are its form on the board, a m
 of a row are the fields of its class, in their order. Not here: the board itself (counters.pyx, slab.py), who is in the
 cluster and why (gossip), what is shown of it.
 
-Invariants: an encoded bulletin fits the board; rows that do not are left out, the last first, and counted. A reader
+Invariants: an encoded bulletin fits the board; rows that do not fit are left out, the last first, and counted. A reader
 ignores columns and keys that it does not know, and takes the default of a column that is missing.
 """
 
@@ -23,7 +23,7 @@ from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.layout import BULLETIN_BYTES
 
 ERROR_CHARACTERS: Final = 60
-REFUSED: Final = "refused: "  # how the last error of a peer begins if TLS or the cluster identity keeps the nodes apart
+REFUSED: Final = "refused: "  # prefix of a peer's last error if TLS or the cluster identity check has failed
 _ENVELOPE_BYTES: Final = 256  # keys, list heads and the number of rows left out
 
 
@@ -39,7 +39,7 @@ class MemberRow:
     token_count: int = 1
     is_local: bool = False
     state: int = NodeState.UNKNOWN
-    """As gossip says; UNKNOWN when nobody has told it."""
+    """The state from gossip, or UNKNOWN if there is none."""
     flavour: str = "unknown"
     """ours, c, or unknown."""
     client_port: int = 0
@@ -54,11 +54,11 @@ class PeerRow:
     links: int = 0
     links_up: int = 0
     flavour: str = "unknown"
-    """ours or c, as its first reply told; unknown before that."""
+    """`ours` or `c` (Netflix Dynomite), from its first reply; `unknown` before that."""
     is_silent: bool = False
-    """It owes replies and has said nothing for too long."""
+    """The peer is unresponsive: it owes replies and has sent nothing for too long."""
     is_resting: bool = False
-    """Taken out of service by an order."""
+    """An operator has taken the peer out of service."""
     in_flight: int = 0
     """Requests that it has not answered."""
     waiting_bytes: int = 0
@@ -66,17 +66,17 @@ class PeerRow:
     times_up: int = 0
     last_error: str = ""
     state: int = int(NodeState.UNKNOWN)
-    """As it says when it is asked, if that is not the usual; DOWN: it says nothing."""
+    """The state from the peer poll, unless it is NORMAL. DOWN means that the peer does not answer."""
 
     @property
     def is_mute(self) -> bool:
-        """Connected, for all that this node can see, and not heard."""
+        """Whether the peer is unresponsive although it seems to be connected."""
         return self.is_silent or (self.links_up > 0 and self.state == NodeState.DOWN)
 
 
 @dataclass(frozen=True, slots=True)
 class LagRow:
-    """What another datacenter has not confirmed yet, and what became of the rest since this process started."""
+    """The writes that a remote datacenter has not confirmed, and totals since this process started."""
 
     name: str
     waiting: int = 0
@@ -89,7 +89,7 @@ class LagRow:
 
 @dataclass(frozen=True, slots=True)
 class HintRow:
-    """Writes that one replica of this datacenter, or a whole other datacenter, has still to get."""
+    """The hints that wait for one replica of this datacenter, or for a whole remote datacenter."""
 
     name: str
     """Its peer address, or `datacenter NAME`."""
@@ -97,14 +97,14 @@ class HintRow:
     size_bytes: int = 0
     oldest_ms: int = 0
     dirty: str = ""
-    """Why some are not among them and a comparison has to mend it; empty: none is missing."""
+    """Why hints are missing and a repair is needed; empty if none is missing."""
     lost: int = 0
-    """Not kept since the process started."""
+    """Hints dropped since the process started."""
 
 
 @dataclass(frozen=True, slots=True)
 class RepairRow:
-    """The comparison of this node's keys with other replicas that is under way, or else the last one."""
+    """The running anti-entropy repair of this node, or else the last one."""
 
     run: str
     why: str = ""
@@ -166,7 +166,7 @@ class ConflictCount:
 
 @dataclass(frozen=True, slots=True)
 class ConflictRow:
-    """One of the latest of them."""
+    """One recent conflict between datacenters."""
 
     key: str
     database: int
@@ -202,7 +202,7 @@ LOG_ROWS: Final[dict[str, Any]] = {
 
 
 def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
-    """At most `limit_bytes`; rows are kept in the order of `keys`, so replicas are left out first."""
+    """Encode a bulletin in at most `limit_bytes`. Rows are dropped from the end of `keys`, so replicas first."""
     room = limit_bytes - _ENVELOPE_BYTES
     left_out = bulletin.left_out
     keys = ("alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", *LOG_ROWS)
@@ -224,7 +224,7 @@ def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
 
 
 def decode(value: bytes) -> Bulletin:
-    """The inverse; an empty board is an empty bulletin."""
+    """Decode a bulletin. An empty board gives an empty bulletin."""
     if not value:
         return Bulletin()
     document = msgpack.unpackb(value)
@@ -259,7 +259,7 @@ def _rows(kind: Any, plain: Iterable[Sequence[Any]]) -> tuple[Any, ...]:
 
 
 def seen_state(said: NodeState, peer: PeerRow | None) -> NodeState:
-    """State of another node: what gossip says; of one that does not gossip, what it says, or its connections."""
+    """Return another node's state, combining gossip (`said`), the peer poll and the state of the connections."""
     if said in (NodeState.UNKNOWN, NodeState.NORMAL) and peer and peer.links_up and peer.state != NodeState.UNKNOWN:
         return NodeState(peer.state)
     if said is not NodeState.UNKNOWN or peer is None:
@@ -275,7 +275,7 @@ def shortened(error: str) -> str:
 
 
 def merged(bulletins: Sequence[Bulletin]) -> Bulletin:
-    """The node's view, of those of its processes: connections are added up, a member is named once."""
+    """Merge the bulletins of a node's processes. Connections are added up, and each member appears once."""
     members: dict[tuple[str, int], MemberRow] = {}
     peers: dict[tuple[str, int], PeerRow] = {}
     datacenters: dict[str, LagRow] = {}
@@ -301,7 +301,7 @@ def merged(bulletins: Sequence[Bulletin]) -> Bulletin:
 
 
 def _together(one: PeerRow, other: PeerRow) -> PeerRow:
-    """Connections of two processes to one node."""
+    """Add up the connections of two processes to one node."""
     return replace(
         one,
         links=one.links + other.links,

@@ -1,5 +1,5 @@
 def hold(steady_ns: int, wall_ns: int) -> None:
-    """From now on the clocks stand at these times, until they are held at others."""
+    """Freeze both clocks at these times, until the next hold() or release()."""
 
 def release() -> None:
-    """They are the system's again."""
+    """Return to the system's clocks."""

@@ -1,9 +1,8 @@
-"""The clocks of this process for compiled modules: one that never goes back, and the time of day.
+"""The monotonic clock and the wall clock, for compiled modules. Python code uses the time module.
 
-They are the system's, unless somebody holds them: what runs in simulated time must find the same time in C as in
-Python. What it is not: a clock for Python code, which has the time module.
+They are the system's clocks unless hold() freezes them: in simulated time, C and Python must see the same time.
 
-Invariant: both are held, or neither is.
+Invariant: both clocks are held, or neither is.
 """
 
 from libc.stdint cimport uint64_t

@@ -1,8 +1,8 @@
 """The counter table: every number that the node counts, once.
 
 `/info`, `/metrics`, `status` and the docs derive from these rows. A name that Netflix Dynomite's `/info` has is used as
-it is there and means the same. Every process has all cells; `roles` says who moves a row. The value of the node is the
-sum (or the maximum) over its processes.
+it is there and means the same. Every process has all cells; `roles` says which processes update a row. The value of the
+node is the sum (or the maximum) over its processes.
 
 A row with `groups` is one cell per datastore connection group, `name:resp2` and `name:resp3`; its value is their sum.
 Counters survive the restart of a worker, gauges start again at 0.
@@ -191,7 +191,7 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _gauge("remote_peer_in_queue_bytes", "bytes waiting to be sent to other datacenters", _REPLICATION),
     _gauge("remote_peer_out_queue", "requests sent to other datacenters and not answered", _REPLICATION),
     _gauge("remote_peer_out_queue_bytes", "bytes that other datacenters have not answered", _REPLICATION),
-    # comparison of replicas
+    # repairs
     _count("repair_runs", "anti-entropy repairs of this node's keys", _REPLICATION),
     _count("repair_keys_compared", "keys compared, once for each other replica", _REPLICATION),
     _count("repair_keys_differing", "keys that were found to differ between replicas", _REPLICATION),

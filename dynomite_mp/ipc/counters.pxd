@@ -28,11 +28,11 @@ cdef enum:
 cdef class SlabWriter:
     """Indices come from cell_index() and histogram_index(), taken once at import; nothing here checks them."""
     cdef uint64_t* header
-    cdef uint64_t* newest         # stamp of the newest write that the datastore may have; it outlives the process
+    cdef uint64_t* newest         # timestamp of the newest write the datastore may have; outlives the process
     cdef uint64_t* cells
     cdef uint64_t* commands
     cdef uint64_t* histograms
-    cdef uint64_t* bulletin       # how often it was posted, then two sides
+    cdef uint64_t* bulletin       # number of posts, then two sides
     cdef Py_buffer view
     cdef bint mapped
 
@@ -40,7 +40,7 @@ cdef class SlabWriter:
         shared_add_single_writer(&self.cells[i], n)
 
     cdef inline void add_one(self, int count, int size, uint64_t n) noexcept nogil:
-        # One more, of n bytes. Behind a store every pointer is fetched anew, so both places are found first.
+        # Count one item of n bytes. The compiler reloads every pointer after a store, so read `cells` only once.
         cdef uint64_t* cells = self.cells
         shared_add_single_writer(&cells[count], 1)
         shared_add_single_writer(&cells[size], n)

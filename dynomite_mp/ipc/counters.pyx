@@ -6,13 +6,13 @@ A word has one writer. The supervisor writes the first 16 words of each record (
 the rest; no addition needs a locked instruction and no reader needs a lock. Values of one record may belong to
 different moments.
 
-The bulletin is for figures whose number is not fixed: one value, replaced whole. It has two sides; a post fills the
-one that is not shown and then turns the board:
+The bulletin holds the metrics that have a variable number of rows: one value, replaced whole. It has two sides; a post
+fills the one that is not shown and then switches sides:
 
     posts = 4   side 0: the value of post 4   side 1: of post 3, or half of post 5
 
 So a writer that dies or hangs half-way leaves the last value readable, and a reader has to try again only when the
-board was turned while it read.
+sides were switched while it read.
 """
 
 from libc.string cimport memcpy
@@ -84,7 +84,7 @@ cdef class SlabWriter:
         cdef size_t i, left
         if n > BULLETIN_BYTES:
             return False
-        shared_fence()              # whoever sees a word of this side sees that the last post is over
+        shared_fence()              # a reader that sees a word of this side also sees the last post as complete
         shared_store_relaxed(side, n)
         for i in range((n + 7) // 8):
             left = n - 8 * i
@@ -121,7 +121,7 @@ cdef class SlabWriter:
         self.count_command(command_id)
 
     def heartbeat(self, uint64_t monotonic_ns):
-        """The worker's event loop is alive now."""
+        """Record that the worker's event loop is alive."""
         self.beat(monotonic_ns)
 
     @property
@@ -144,7 +144,7 @@ cdef class SlabWriter:
         return shared_load_relaxed(&self.header[<int>SUPERVISOR_WORD[word]])
 
     def reset_gauges(self):
-        """What a (re)started worker does first with its record, and what an ended one leaves; counters go on."""
+        """Clear the gauges and the bulletin when a worker starts or has ended. Counters keep their values."""
         for i in GAUGE_CELLS:
             self.put(i, 0)
         self.c_post(b"", 0)
@@ -169,7 +169,7 @@ def read_bulletin(memory, Py_ssize_t offset) -> bytes:
 
 
 cdef bytes copy_bulletin(const uint64_t* board):
-    """Until no post came in between; posts are a second apart, so the first or second try is good."""
+    """Copy the bulletin, and retry if a post came in between. Posts are a second apart, so retries are rare."""
     cdef char[BULLETIN_BYTES] copy
     cdef const uint64_t* side
     cdef uint64_t posts, size, word
@@ -179,7 +179,7 @@ cdef bytes copy_bulletin(const uint64_t* board):
         side = board + 1 + (posts & 1) * BULLETIN_SIDE_WORDS
         size = shared_load_relaxed(side)
         if size > BULLETIN_BYTES:
-            size = BULLETIN_BYTES   # of a side that is being filled: the check below sees it
+            size = BULLETIN_BYTES   # this side is being written; the check below detects that
         for i in range((size + 7) // 8):
             word = shared_load_relaxed(side + 1 + i)
             memcpy(copy + 8 * i, &word, 8)

@@ -78,7 +78,7 @@ cdef class Doorbell:
             pass
 
     def watch(self, SpscRing ring):
-        """An inbound ring of this process: prepare_sleep() looks at it."""
+        """Add an inbound ring buffer to those that prepare_sleep() checks."""
         if self.watched_count == WATCH_LIMIT:
             raise ValueError(f"a doorbell watches at most {WATCH_LIMIT} rings")
         self.rings.append(ring)

@@ -76,7 +76,7 @@ SLAB_HEADER_BYTES = 256
 # One record a process: 16 words of the supervisor, 16 of the worker, cells, command cells, histograms, the bulletin.
 PROCESS_SUPERVISOR_WORDS = ("role", "index", "pid", "state", "boot_count", "started_at_ns", "last_exit")
 PROCESS_HEARTBEAT_WORD = 16
-PROCESS_NEWEST_WORD = 17  # stamp of the newest write that the datastore may have
+PROCESS_NEWEST_WORD = 17  # timestamp of the newest write that the datastore may have
 PROCESS_HEADER_WORDS = 32
 COMMAND_CELLS = 512
 HISTOGRAM_BUCKETS = 288
@@ -84,8 +84,8 @@ HISTOGRAM_WORDS = 292
 HISTOGRAM_SUM = 288
 HISTOGRAM_MAX = 290
 
-# The bulletin: figures whose number is not fixed, as one value of at most this size that its process replaces whole.
-# How often it was posted, then two sides, each its size and its bytes; the last posted is on side `posts & 1`.
+# The bulletin: metrics with a variable number of rows, as one value of at most this size that its process replaces
+# whole. The number of posts, then two sides, each its size and its bytes; the last posted is on side `posts & 1`.
 BULLETIN_BYTES = 16 * 1024
 BULLETIN_SIDE_WORDS = 1 + BULLETIN_BYTES // 8
 BULLETIN_WORDS = 1 + 2 * BULLETIN_SIDE_WORDS

@@ -1,4 +1,4 @@
-"""TCP between processes of one machine: there is no network to be careful of."""
+"""Tunes TCP between processes of one machine, where there is no network congestion."""
 
 import ipaddress
 import logging
@@ -8,8 +8,10 @@ log = logging.getLogger(__name__)
 
 
 def spare_pacing(sock: socket.socket, host: str) -> None:
-    """Before it listens at, or connects to, this numeric address. If that is of loopback it gets the simplest control
-    of congestion: where the machine's is BBR, measuring the way and pacing take 3 % of a request."""
+    """Select Reno congestion control if the numeric address is a loopback one. Call this before listen or connect.
+
+    If the machine's default is BBR, its path measurement and pacing cost 3 % of a request.
+    """
     if not ipaddress.ip_address(host).is_loopback:
         return
     try:

@@ -30,17 +30,17 @@ cdef enum:
     HINT_HEAD_BYTES_MAX = 320
 
 cpdef enum:                         # KEY_COPY.reason; 8: messages.REASON_DOUBT
-    COPY_DISORDERED = 0             # writes were applied in another order than that of their stamps
-    COPY_SKIPPED = 1                # an overwrite was skipped, a newer partial write was there
-    COPY_FORGOTTEN = 2              # a write came again, and nobody knows whether it was applied
-    COPY_REFUSED = 3                # the datastore answered an error, another replica's did not
-    COPY_WIDE = 5                   # one of several keys of a write that was applied, but this one had it too old
-    COPY_REFUSED_THERE = 6          # another replica's datastore did; the key's lead has it
+    COPY_DISORDERED = 0             # writes were applied out of timestamp order
+    COPY_SKIPPED = 1                # an overwrite was skipped because of a newer partial write
+    COPY_FORGOTTEN = 2              # a write came again, and it is unknown whether it was applied
+    COPY_REFUSED = 3                # the datastore returned an error, but another replica's did not
+    COPY_WIDE = 5                   # a multi-key write was applied, but was too old for this key
+    COPY_REFUSED_THERE = 6          # another replica's datastore refused the write; the leader has it
     COPY_READ = 4                   # the replicas of a read answered differently; any of them may be the stale one
-    COPY_LACKING = 9                # the key's lead is to publish it, and still waits for the copy that it needs
-    COPY_BEHIND = 10                # the key's new lead had a write of the one before it that is missing here
-    COPY_LARGE = 11                 # the datastore does not take its value in one piece, as leads send it
-    COPY_UNHEARD = 7                # the key's lead is to publish it, lacks it, and knows nothing of it
+    COPY_LACKING = 9                # the leader has to push the key, but still waits for its own copy
+    COPY_BEHIND = 10                # the new leader has a write of the old leader that is missing here
+    COPY_LARGE = 11                 # the leader sends the value in one piece, too large for the datastore
+    COPY_UNHEARD = 7                # the leader has to push the key, but has no value or record of it
 
 cdef enum:                          # Replicate.need_ack: what the other datacenters are asked
     ACK_NONE = 0                    # one copy each, no answer
@@ -72,7 +72,7 @@ cdef struct ReplicaReply:
     uint32_t reply_len
 
 cdef struct Replicate:
-    uint64_t req_id               # that of the reply; of a published value, to which none is wanted, what it contains
+    uint64_t req_id               # pairs the reply; a pushed value needs none, and says here what it contains
     uint64_t origin_node
     uint32_t origin_boot
     uint32_t origin_worker
@@ -86,11 +86,11 @@ cdef struct Replicate:
     const char* request
     uint32_t request_len
 
-cdef struct ShardWrite:           # a request that a peer's frame said more of
+cdef struct ShardWrite:           # a peer's request, with the fields of its frame's extension
     uint64_t req_id
     uint32_t flags
     uint64_t deadline_ms
-    uint64_t clock                # of the sender; of a published value what it contains
+    uint64_t clock                # the sender's clock; for a pushed value, what it contains
     uint64_t stamp
     uint64_t origin_node
     uint32_t origin_boot

@@ -1,6 +1,6 @@
-"""The hot messages as bytes: heads of constant width that are valid msgpack, nothing measured or moved.
+"""Encodes and decodes the hot messages, with fixed-width heads that are valid msgpack.
 
-A hint's head alone has a part of any length, the name of the node that missed the write, behind one byte of length.
+Only a hint's head has a variable part: the name of the node that missed the write, after one byte of length.
 
 Not the table (messages.py). A head is an array marker, then each integer in its widest form (0xcf u64, 0xce u32), then
 a bin32 marker; the value bytes follow. Width costs a few bytes and buys an encoder without branches and a decoder that
@@ -56,7 +56,7 @@ cdef int shape_is(const char* p, size_t n, const char* shape, int fields, size_t
 
 
 cdef int markers_are(const char* p, size_t n, size_t at, const char* shape, int fields, size_t head) noexcept nogil:
-    """The same from `at` on, for a payload of at least `head` bytes."""
+    """Check the markers from offset `at` on, like shape_is. The payload must have at least `head` bytes."""
     cdef int i
     cdef unsigned char marker
     for i in range(fields):

@@ -82,9 +82,9 @@ LOG_STATE: Final = 0x72
 
 NO_EPISODE: Final = 0
 REASON_DOUBT: Final = 8
-"""Of a KEY_COPY: a killed io worker may have written the key at some replicas only. Others: message_codec.pxd."""
+"""A KEY_COPY reason: a killed io worker may have written the key at some replicas only. Others: message_codec.pxd."""
 ANY_KEY: Final = b"\xffdyno:db*"
-"""In the place of such a key, where only the reply that the worker never saw would have named it."""
+"""Stands for such a key if only the reply, which the worker never saw, would have named it."""
 
 _ROWS = (
     Message(

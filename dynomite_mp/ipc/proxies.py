@@ -31,14 +31,14 @@ _WAITING_POLICIES = frozenset({FullPolicy.KEEP_NEWEST, FullPolicy.QUEUE, FullPol
 
 
 class Outbox:
-    """The sending end of one ring: publishes, spills, waits or gives up as the ring's row says."""
+    """The sending end of one ring buffer. It sends, spills, queues or drops a message as its wiring row says."""
 
     def __init__(
         self, spec: RingSpec, ring: SpscRing, doorbell: Doorbell, port: Port, spill: SpillDirectory | None
     ) -> None:
         self.spec = spec
         self.ring = ring
-        self.dirty = False  # OVERFLOW only: something was lost; whoever mends the lane sets it back
+        self.dirty = False  # OVERFLOW only: a message was dropped; cleared by whoever repairs that
         self.waiting_bytes = 0
         self._doorbell = doorbell
         self._slab = port.slab
@@ -53,7 +53,7 @@ class Outbox:
         return len(self._queue)
 
     def send(self, message_id: int, payload: bytes) -> bool:
-        """True: published, or waiting here in order. False: given up; what that means is the ring's full policy."""
+        """Return True if the message was sent or queued in order, and False if the ring's full policy rejects it."""
         if message_id not in self.spec.row.message_ids:
             raise ValueError(f"{messages.MESSAGES[message_id].name} does not travel on {self.spec.name}")
         if self._queue:
@@ -118,7 +118,7 @@ class Outbox:
         return True
 
     def _can_ever_go(self, payload: bytes) -> bool:
-        """A message that fits neither a record nor an empty spill directory would block all behind it for good."""
+        """Return whether a message fits a record or an empty spill directory. Otherwise it would block the queue."""
         if len(payload) <= self.ring.max_record_bytes:
             return True
         return self._spill is not None and len(payload) <= self._spill.limit_bytes
@@ -141,7 +141,7 @@ class Outbox:
 
 
 class Proxy:
-    """What every process understands."""
+    """Sends the messages that every process understands."""
 
     def __init__(self, outbox: Outbox) -> None:
         self.outbox = outbox
@@ -162,7 +162,7 @@ class SupervisorProxy(Proxy):
 
 
 class WorkerProxy(Proxy):
-    """What every worker understands."""
+    """Sends the messages that every worker understands."""
 
     def control(self, verb: str, arg: Any = None) -> bool:
         return self._send(messages.CONTROL, verb, arg)
@@ -374,7 +374,7 @@ class Proxies:
         return proxy
 
     def flush(self) -> bool:
-        """Retry what waits, True if some still does. On a short timer: nobody rings when a ring gets room."""
+        """Retry the queued messages; return True if any remain. Call it on a timer: nothing signals free room."""
         waiting = False
         for outbox in self.outboxes.values():
             if outbox.waiting:
@@ -434,7 +434,7 @@ class Receiver:
                 dispatch(self.handler, message_id, payload, self.sender)
         except Exception:
             self._slab.count("message_errors")
-            if message_id not in self._reported:  # once a type: a ring can bring thousands a second
+            if message_id not in self._reported:  # once per type: there may be thousands per second
                 self._reported.add(message_id)
                 log.exception("message %#x from %s skipped; later ones are only counted", message_id, self.sender)
 

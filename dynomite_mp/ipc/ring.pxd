@@ -54,7 +54,7 @@ cdef class SpscRing:
     cdef uint64_t high_water_step
     cdef uint64_t seen_consumer_pos   # the producer's cached copy; may lag, never leads
     cdef uint64_t seen_producer_pos   # the consumer's cached copy
-    cdef uint64_t held_end            # the producer's position behind what it has not published yet; 0: nothing
+    cdef uint64_t held_end            # the producer's position after the held records; 0 if none is held
     cdef bint holds                   # what is offered now is published by c_publish
     cdef Py_buffer view
     cdef bint mapped
@@ -70,8 +70,8 @@ cdef class SpscRing:
     cdef int c_peek(self, uint32_t* type, const char** data, size_t* n) noexcept nogil
     # once, and only after c_peek answered 1 and the record was handled
     cdef void c_advance(self) noexcept nogil
-    # several records before any is let go of: c_next moves *pos, c_consumer_pos at first, past the record that it gives
-    # (as c_peek does), and c_let_go(*pos) then lets go of all before it
+    # To read several records before releasing any: start with *pos = c_consumer_pos(). c_next returns a record, as
+    # c_peek does, and moves *pos past it. c_let_go(*pos) then releases all records before *pos.
     cdef uint64_t c_consumer_pos(self) noexcept nogil
     cdef int c_next(self, uint64_t* pos, uint32_t* type, const char** data, size_t* n) noexcept nogil
     cdef void c_let_go(self, uint64_t pos) noexcept nogil

@@ -145,7 +145,7 @@ cdef class SpscRing:
                 shared_store_relaxed(&self.control.high_water_bytes, end_pos - self.seen_consumer_pos)
 
     cdef int record_at(self, uint64_t pos, RecordHeader** record) noexcept nogil:
-        """1: there is one (perhaps padding), 0: nothing has been published there, -1: what no producer writes."""
+        """Return 1 for a record (perhaps padding), 0 if nothing is published there, and -1 if it is corrupt."""
         cdef uint64_t index, length
         if pos >= self.seen_producer_pos:
             self.seen_producer_pos = shared_load_acquire(&self.control.producer_pos)
@@ -277,13 +277,13 @@ cdef class SpscRing:
         return (type, PyBytes_FromStringAndSize(data, n)) if outcome else None
 
     def advance(self):
-        """Done with the record that peek() showed."""
+        """Release the record that peek() returned."""
         if self.peek() is None:
             raise RuntimeError("advance() on an empty ring")
         self.c_advance()
 
     def next_records(self, limit):
-        """Up to `limit` records as (type, payload), none of which is let go of, and the position behind them."""
+        """Return up to `limit` records as (type, payload) without releasing them, and the position after them."""
         cdef uint64_t pos = self.c_consumer_pos()
         cdef uint32_t type
         cdef const char* data
@@ -300,7 +300,7 @@ cdef class SpscRing:
         return found, pos
 
     def let_go(self, position):
-        """Done with every record before a position that next_records() gave."""
+        """Release every record before a position that next_records() returned."""
         self.c_let_go(position)
 
     def has_room(self, payload_bytes):
@@ -315,7 +315,7 @@ cdef class SpscRing:
         return pos + need - shared_load_acquire(&self.control.consumer_pos) <= self.capacity
 
     def hold(self):
-        """What is offered from now on is not seen before publish()."""
+        """Hide the records offered from now on until publish()."""
         self.c_hold()
 
     def publish(self):
@@ -338,7 +338,7 @@ cdef class SpscRing:
 
     @property
     def depth_bytes(self):
-        # The consumer's first: in the other order it could overtake the value read before.
+        # Read the consumer's position first. Read second, it could be past the producer's position.
         cdef uint64_t consumer = shared_load_acquire(&self.control.consumer_pos)
         return shared_load_acquire(&self.control.producer_pos) - consumer
 

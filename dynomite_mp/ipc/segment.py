@@ -37,11 +37,11 @@ from dynomite_mp.ipc.wiring import Endpoint, RingSpec
 
 MIB = 1024 * 1024
 JOURNALS = 2
-"""Of each io worker; behind theirs stands one of the replication process."""
+"""Journals per io worker. One journal of the replication process follows them in the segment."""
 
 
 class SegmentError(Exception):
-    """Shared memory could not be had. `hint` says what to change."""
+    """Shared memory could not be allocated. `hint` says what to change."""
 
     def __init__(self, detail: str, hint: str = "") -> None:
         super().__init__(f"{detail}; {hint}" if hint else detail)
@@ -75,8 +75,10 @@ def allocate(name: str, size_bytes: int, hint: str) -> Mapping:
 
 
 def unnamed(size_bytes: int) -> Mapping:
-    """Shared with the processes that are forked from now on, and gone with the last of them; only what is written takes
-    memory, and none of /dev/shm."""
+    """Return anonymous memory that is shared with later forks, and freed when the last of them ends.
+
+    Only written pages take memory, and they do not count against /dev/shm.
+    """
     fd = os.memfd_create("dynomite-mp")
     try:
         os.truncate(fd, size_bytes)
@@ -140,10 +142,10 @@ class Port:
     doorbells: dict[Endpoint, Doorbell]
     slab: SlabWriter
     journals: Sequence[KeyJournal] = ()
-    """Of an io worker: keys that it is writing, and those that it wants from their leads. Of the replication process:
-    those that it is to copy or to compare."""
+    """An io worker has two: the keys that it is writing, and those that it needs from their leaders. The replication
+    process has one: the keys that it has to copy or compare."""
     memory: Mapping | None = None
-    """Of an io worker: what it knows of recent writes, for the one after it."""
+    """An io worker's record of recent writes, which its successor inherits."""
 
     @property
     def fds(self) -> set[int]:
@@ -154,7 +156,7 @@ class Port:
         return self.doorbells[endpoint]
 
     def attach(self) -> None:
-        """First thing in a (re)started process. A predecessor may have died after publishing and before ringing."""
+        """Reset the gauges and ring all doorbells at a start: a predecessor may have died before it rang them."""
         self.slab.reset_gauges()
         for bell in self.doorbells.values():
             bell.ring()
@@ -217,7 +219,7 @@ class Fabric:
         processes = _processes(rings)
         hint = size_hint(rings)
         ring_bytes = sum(footprint_bytes(spec.capacity_bytes) for spec in rings)
-        forget(name)  # before, lest there have to be room for both
+        forget(name)  # first, so that old and new need not both fit
         journal_bytes = (len(io_workers(processes)) * JOURNALS + 1) * JOURNAL_BYTES
         memory = allocate(_rings_name(name), len(processes) * layout.DOORBELL_BYTES + ring_bytes + journal_bytes, hint)
         schema = {"cells": counter_table.cell_names(), "histograms": counter_table.histogram_names()}
@@ -276,7 +278,7 @@ class Fabric:
         return SlabWriter(self._counters, layout.SLAB_HEADER_BYTES + place * process_record_bytes())
 
     def publish_rings(self) -> None:
-        """Copy every ring's figures into the slab; the supervisor does it once a second."""
+        """Copy every ring buffer's metrics into the slab. The supervisor calls this once a second."""
         now_ns = time.monotonic_ns()
         for spec, ring in zip(self.specs, self.rings, strict=True):
             row = (
@@ -323,7 +325,7 @@ def _processes(rings: Sequence[RingSpec]) -> tuple[Endpoint, ...]:
 
 
 def io_workers(processes: Sequence[Endpoint]) -> list[Endpoint]:
-    """Whose journals stand behind the rings, in this order."""
+    """Return the io workers, in the order in which their journals follow the rings."""
     return [endpoint for endpoint in processes if endpoint.role is Role.IO]
 
 

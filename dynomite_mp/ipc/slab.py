@@ -57,7 +57,7 @@ class HistogramValues:
         return self.sum / self.count if self.count else 0.0
 
     def percentile(self, percent: float) -> int:
-        """The highest value that this share of the observations can have, at most 1/8 above the true one."""
+        """Return an upper bound of the percentile, at most 1/8 above the true value."""
         rank = self.count * percent / 100
         seen = 0
         for bucket, amount in enumerate(self.buckets):
@@ -108,7 +108,7 @@ class ProcessValues:
 
 
 class Slab:
-    """A node's slab, mapped read-only. The values move under it; every method reads them anew."""
+    """A node's slab, mapped read-only. The values keep changing, and every method reads them again."""
 
     def __init__(self, memory: Mapping, name: str) -> None:
         self.name = name
@@ -166,7 +166,7 @@ class Slab:
 
     @property
     def is_stale(self) -> bool:
-        """The supervisor that made the slab is gone: nothing in it moves any more."""
+        """Whether the supervisor that made the slab is gone, so that its values no longer change."""
         return process_start_ticks(self.supervisor_pid) != self._header["supervisor_start_ticks"]
 
     @property

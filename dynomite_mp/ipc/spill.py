@@ -1,4 +1,4 @@
-"""Spill files: the way of a value that is larger than a ring's largest record.
+"""Spill files: they carry a value that is larger than a ring's largest record.
 
 Not the rings; not the decision to spill (Outbox in proxies.py). A value above 1/8 of its ring would stall everything
 behind it, and chains of records would need a half-received state at every consumer. So the value goes to a file in the
@@ -14,8 +14,9 @@ A file is named <ring>-<producer_pos>: unique as long as its record is unhandled
 Killed after the file and before the record: the successor sweeps files from its producer_pos on. Killed between
 unlink and advance: the record comes again, its file is gone, it is skipped. So no file is lost or left.
 
-All files together stay within the limit: a producer adds up the directory when its own writes since it last did come
-to 1/16 of the limit, or when the limit seems reached. With several producers the excess is at most 1/16 for each.
+All files together stay within the limit: a producer measures the directory again when its own writes since the last
+measurement reach 1/16 of the limit, or when the limit seems reached. With several producers the excess is at most 1/16
+for each.
 """
 
 import os
@@ -49,7 +50,7 @@ class SpillDirectory:
         for entry in os.scandir(self.path):
             try:
                 used_bytes += entry.stat().st_size
-            except FileNotFoundError:  # its consumer was quicker
+            except FileNotFoundError:  # its consumer has just removed it
                 continue
         return used_bytes
 
@@ -92,7 +93,7 @@ class SpillDirectory:
         return payload
 
     def remove(self, record: bytes) -> None:
-        """The value was handled, or its record was not published."""
+        """Delete the file of a record that was handled, or that could not be published."""
         (self.path / _reference(record)[0]).unlink(missing_ok=True)
 
     def sweep(self, ring_index: int, producer_pos: int) -> int:
@@ -107,7 +108,7 @@ class SpillDirectory:
 
 
 class SpillError(Exception):
-    """A spill record or file that its producer did not write like this."""
+    """A spill record or spill file is damaged."""
 
 
 def _open_private(path: str, flags: int) -> int:

@@ -1,10 +1,10 @@
-"""The cluster in `status` and `/metrics`: every other node and every datacenter, of what the node's processes post.
+"""The cluster in `status` and `/metrics`: every other node and every datacenter, built from the processes' bulletins.
 
     members (as gossip says), connections (io, replication), lags (replication) --> PeerStatus, DatacenterStatus
 
 Not here: reading shared memory (status, node), how it is shown (status_text, metrics).
 
-A node whose gossip has not spoken yet, or whose io worker does not run, has connections but no members; then what is
+If gossip has sent no topology yet, or no io worker runs, the node has connections but no members; then what is
 known of the connections is shown.
 """
 
@@ -43,7 +43,7 @@ class PeerStatus:
 
 @dataclass(frozen=True, slots=True)
 class DatacenterStatus:
-    """A datacenter, and how far it lags behind this node. Of this node's own only the nodes are counted."""
+    """A datacenter, and how far it lags behind this node. The local datacenter has only node counts."""
 
     name: str
     is_local: bool
@@ -93,7 +93,7 @@ def _peer(member: MemberRow, row: PeerRow) -> PeerStatus:
 
 
 def datacenters_of(seen: Bulletin) -> tuple[DatacenterStatus, ...]:
-    """This node's own first."""
+    """Return all datacenters, the local one first."""
     lags = {row.name: row for row in seen.datacenters}
     connected = {(row.host, row.port) for row in seen.peers if row.links_up}
     members: dict[str, list[MemberRow]] = {}

@@ -1,6 +1,6 @@
-"""The commands that counters number, and which `redis_req_*` field of `/info` each counts for.
+"""Maps command ids to names, and to the `redis_req_*` fields of `/info`.
 
-The C server names sixteen kinds. Where its own sorting contradicts the name (set commands and SETBIT count as
+Netflix Dynomite has sixteen kinds. Where its own sorting contradicts the name (set commands and SETBIT count as
 `redis_req_set`, `redis_req_sets` never moves, half of the hash and list commands are `other`) the name is followed.
 Kept from it: LREM and SUNION, the expensive ones, count twice, under their own name and under their type.
 """
@@ -67,7 +67,7 @@ KINDS_OF_NAME: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 def memcache_requests(counts: Sequence[int]) -> dict[str, int]:
-    """By command, of those that were asked for; `counts` are by id."""
+    """Return the request count of each memcached command that was used. `counts` is indexed by command id."""
     found: dict[str, int] = {}
     for command_id, count in enumerate(counts):
         if count and (word := _MEMCACHE_WORDS.get(command_id)):

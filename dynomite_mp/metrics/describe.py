@@ -1,12 +1,11 @@
-"""Who is in the cluster, in the forms that others read.
+"""Describes the members of the cluster in the formats that other programs read.
 
-    /cluster_describe, DYNO TOPOLOGY         as the C server: datacenters, racks, servers; fields of ours after its own
+    /cluster_describe, DYNO TOPOLOGY         as Netflix Dynomite: datacenters, racks, servers; then our own fields
     /REST/v1/admin/cluster_describe          as dynomite-manager: a flat list, every value a string (Dyno reads it)
     /REST/v1/admin/get_seeds                 as dynomite-manager: a seed list (a node's florida_provider reads it)
 
-The members are those that gossip publishes. Of a node that does not gossip (a C node) its client port is not known;
-then this node's own is given, because a C cluster has one for all. The same holds for hash and hash tag, which have to
-be equal everywhere.
+The members come from gossip. The client port of a Netflix Dynomite node is not known, so this node's own is given: such
+a cluster uses one port on all nodes. The same holds for hash and hash tag, which have to be equal everywhere.
 """
 
 from typing import Any
@@ -22,7 +21,7 @@ NO_PORT = "0"
 
 
 class ClusterDocument:
-    """The forms of one view, as seen by one node: `who` and `state` are of the node itself, `seen` of the others."""
+    """Formats one view of the cluster. `who` and `state` describe this node, and `seen` the others."""
 
     def __init__(self, view: ClusterView, who: NodeIdentity, state: NodeState, seen: Bulletin) -> None:
         self._view = view
@@ -31,7 +30,7 @@ class ClusterDocument:
         self._seen = seen
         self._rows = {row.address: row for row in view.rows}
 
-    # ---- the C server's
+    # ---- Netflix Dynomite's format -----------------------------------------------------------------------------------
 
     def nested(self) -> dict[str, Any]:
         return {
@@ -64,7 +63,7 @@ class ClusterDocument:
         }
 
     def _host(self, node: Node) -> str:
-        """On a machine with private addresses the environment names public ones, for the node itself only."""
+        """Return a node's host. For the local node, a public name from the environment has priority."""
         return (node.is_local and self._who.public_name) or node.host
 
     def _client_port(self, row: NodeRow) -> int:

@@ -20,7 +20,7 @@ SAID_BY_GOSSIP: Final = frozenset(NodeState) - {NodeState.INIT, NodeState.NORMAL
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """Whether, and every reason why not."""
+    """The result of a health check, with every problem that was found."""
 
     good: bool
     reasons: tuple[str, ...] = ()
@@ -58,8 +58,10 @@ def _io_reason(worker: ProcessMetrics, now_ns: int) -> str | None:
 
 
 def ready(node: NodeMetrics, now_ns: int) -> Verdict:
-    """Ready while one io worker can serve, and the node reaches another or has all keys; reasons are given even
-    then."""
+    """Ready means that an io worker can serve, and the node reaches a peer or holds all keys itself.
+
+    The verdict lists problems even if the node is ready.
+    """
     workers = node.all(Role.IO)
     if not workers:
         return Verdict(False, ("no io worker runs",))
@@ -75,9 +77,9 @@ def ready(node: NodeMetrics, now_ns: int) -> Verdict:
 
 
 def node_state(node: NodeMetrics) -> NodeState:
-    """The state word of `/state/get_state`: what gossip has been told that it is, else what the io workers make of it.
+    """Return the state for `/state/get_state`: the one set through gossip, else one derived from the io workers.
 
-    The datastore has no say here, as in C: a node whose store is away still coordinates.
+    As in Netflix Dynomite, the datastore does not count: a node whose datastore is down still coordinates.
     """
     told = node.total("node_state")
     if told in SAID_BY_GOSSIP:

@@ -25,10 +25,10 @@ Readings = Mapping[str, HistogramValues]
 
 
 def since(now: HistogramValues, earlier: HistogramValues | None) -> HistogramValues:
-    """What was added between two readings. The greatest value stays that of all time: it bounds what is shown."""
+    """Return what was added between two readings. The maximum stays the all-time one, as an upper bound."""
     if earlier is None:
         return now
-    # A reading is not made at one moment; what looks as if it went back has not moved.
+    # A reading is not atomic, so a count may seem to have fallen. Treat it as unchanged.
     buckets = tuple(max(0, late - early) for late, early in zip(now.buckets, earlier.buckets, strict=True))
     return HistogramValues(buckets, max(0, now.sum - earlier.sum), now.max)
 

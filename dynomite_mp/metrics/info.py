@@ -1,9 +1,9 @@
-"""`/info`: one JSON document with every field name of the C server, in its order, and fields of ours after them.
+"""`/info`: one JSON document with every field name of Netflix Dynomite, in its order, and then our own fields.
 
-Three tables hold the names: figures of the node (`NODE_FIELDS`), of the pool (`POOL_FIELDS`, nested under the pool's
+Three tables hold the names: metrics of the node (`NODE_FIELDS`), of the pool (`POOL_FIELDS`, nested under the pool's
 name) and of the datastore (`SERVER_FIELDS`, nested under the datastore's name inside the pool). Most fields are rows of
 the counter table under the same name; the exceptions stand beside the tables. A name that this version has nothing
-to feed with stays 0, as it does in C for several of them.
+to feed with stays 0, as it does in Netflix Dynomite for several of them.
 
 Percentiles and means are those of the last minutes (`HistogramWindow`); latencies are in microseconds.
 """
@@ -45,7 +45,7 @@ class InfoInput:
         return self.histogram(*names).percentile(percent)
 
     def mean(self, names: Sequence[str]) -> int:
-        """Rounded up, as the C server has it."""
+        """Return the mean, rounded up as in Netflix Dynomite."""
         return math.ceil(self.histogram(*names).mean)
 
 
@@ -61,7 +61,7 @@ def _uptime_s(given: InfoInput) -> int:
 
 
 def _memory_kib(given: InfoInput) -> int:
-    """Of the node's own processes; the datastore has figures of its own."""
+    """Return the resident memory of the node's processes. The datastore has its own metrics, and is left out."""
     pids = [process.pid for process in given.node.processes if process.role is not Role.DATASTORE]
     return sum(given.system[pid].rss_bytes for pid in pids if pid in given.system) // 1024
 
@@ -75,7 +75,7 @@ SERVER_LATENCY: Final = _by_class("server_latency")
 
 
 def _spread(prefix: str, names: tuple[str, ...], unit: Callable[[int], int]) -> dict[str, Field]:
-    """The five fields that C makes of a histogram of client requests."""
+    """Return Netflix Dynomite's five fields for a histogram of client requests."""
     return {
         f"{prefix}_max": lambda given: unit(given.percentile(names, 100)),
         f"{prefix}_999th": lambda given: unit(given.percentile(names, 99.9)),
@@ -86,7 +86,7 @@ def _spread(prefix: str, names: tuple[str, ...], unit: Callable[[int], int]) -> 
 
 
 def _pair(noun: str, *names: str) -> dict[str, Field]:
-    """The two fields that C makes of a time on the way to a target."""
+    """Return Netflix Dynomite's two fields for a latency: the average and the 99th percentile."""
     return {
         f"average_{noun}": lambda given: _us(given.mean(names)),
         f"99_{noun}": lambda given: _us(given.percentile(names, 99)),
@@ -121,7 +121,7 @@ NODE_FIELDS: Final[Mapping[str, Field]] = {
     **_queue_99("peer_out_queue"),
     **_queue_99("remote_peer_out_queue"),
     **_queue_99("remote_peer_in_queue"),
-    # C has pools of messages and buffers; here what is in use is counted and nothing lies in a pool.
+    # Netflix Dynomite has pools of messages and buffers. There are none here, so only messages in use are counted.
     "alloc_msgs": lambda given: given.node.total("client_requests_in_flight"),
     "free_msgs": lambda given: 0,
     "alloc_mbufs": lambda given: 0,
@@ -202,7 +202,7 @@ SERVER_FIELDS: Final = (
 # Fields of the pool and the datastore whose counter has another name here.
 RENAMED: Final[Mapping[str, str]] = {"stats_count": "http_requests", "forward_error": "client_unreachable_requests"}
 
-# Counters of ours that say more about clients and the datastore than the C fields do; they follow those.
+# Our own counters for clients and the datastore. They follow Netflix Dynomite's fields.
 OUR_POOL_FIELDS: Final = (
     "client_connections_total",
     "client_local_requests",
@@ -262,7 +262,7 @@ def _ring(ring: RingMetrics) -> dict[str, Any]:
 
 
 def _unused(name: str, taken: Mapping[str, Any]) -> str:
-    """A pool or a datastore may bear the name of a field; then it is said which of the two it is."""
+    """Return the key for a pool or a datastore, with a suffix if a field has the same name."""
     return name if name not in taken else f"{name} (name)"
 
 

@@ -20,7 +20,7 @@ MERGES: Final[Mapping[str, Merge]] = {row.name: row.merge for row in COUNTERS}
 MANAGED_DATASTORE: Final = "managed"
 NO_NEWS: Final = Bulletin()
 NEGATIVE: Final = 1 << 63
-"""A gauge read between a subtraction and the addition that belongs to it looks as large as this, and means 0."""
+"""A gauge that is read between a subtraction and its matching addition wraps to at least this value. It means 0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class RingMetrics:
 
 @dataclass(frozen=True, slots=True)
 class NodeMetrics:
-    """`commands[i]` counts the requests for the command with id i; `cluster` is what the processes have posted."""
+    """One reading of a node. `commands[i]` counts requests by command id; `cluster` is the merged bulletins."""
 
     identity: NodeIdentity
     processes: tuple[ProcessMetrics, ...] = ()
@@ -105,7 +105,7 @@ def process_name(role: Role, index: int) -> str:
 
 
 def identity_of(config: Config, started_at_s: float, environ: Mapping[str, str]) -> NodeIdentity:
-    """`environ` may say by which address and name others know a machine whose own are private; as in C."""
+    """Return the node's identity. As in Netflix Dynomite, `environ` may give its public address and name."""
     return NodeIdentity(
         dc=config.datacenter,
         rack=config.rack,

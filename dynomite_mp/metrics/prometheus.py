@@ -6,8 +6,8 @@ version; `NOT_FED` has the rest, so that no series stands at zero for ever. A ne
 one of them.
 
 Names are `dynomite_mp_<noun>[_<unit>][_total]`; labels are only role, dc, rack, peer, command_class, command (and le).
-A row that several kinds of processes move has a sample for each of them, `role` being the name of the process
-(`io[0]`); all others are sums over the io workers. Of the cluster there is a sample for each other node (`peer` is its
+A row that several kinds of processes update has a sample for each of them, `role` being the name of the process
+(`io[0]`); all others are sums over the io workers. Cluster metrics have a sample for each other node (`peer` is its
 address) and for each other datacenter.
 
 Imports prometheus_client, so only the admin process may import it.
@@ -196,7 +196,7 @@ METRICS: Final[Mapping[str, str]] = {
     "log_lines_dropped": "log_lines_dropped",
 }
 
-# What is in shared memory in another unit than metrics have.
+# Factors that convert counters from their unit in shared memory to the unit of the metric.
 SCALES: Final[Mapping[str, float]] = {
     "server_ejected_at": 1e-3,
     "peer_ejected_at": 1e-3,
@@ -216,9 +216,9 @@ NOT_FED: Final = frozenset(
     }
 )
 DERIVED: Final = frozenset({"node_state", "catching_up", *(f"refused_{reason}" for reason in REFUSAL_REASONS)})
-"""Rows that are one of several things a metric is made of."""
+"""Rows that have no metric of their own, but are part of another metric."""
 
-# Rows of all workers that only some of them move.
+# Rows that all workers have, but only these roles update.
 MOVED_BY: Final[Mapping[str, tuple[Role, ...]]] = {"loop_turns": (Role.IO,), "loop_busy_ns": (Role.IO,)}
 
 # Bounds of the histograms of times: powers of two of nanoseconds, from 8 microseconds to 17 seconds. They are bounds
@@ -247,7 +247,7 @@ class SlabCollector(Collector):
         self._read = read
 
     def describe(self) -> Iterable[Metric]:
-        """Nothing: the registry would otherwise collect once just to learn the names."""
+        """Return no descriptions. Without this method, the registry would collect once just to learn the names."""
         return ()
 
     def collect(self) -> Iterator[Metric]:
@@ -482,7 +482,7 @@ def _add_system(
 
 @dataclass(frozen=True, slots=True)
 class _RingMetric:
-    """A figure of rings, merged over the rings of the process at one end."""
+    """A metric of ring buffers, merged over the rings of the process at one end."""
 
     name: str
     doc: str

@@ -1,7 +1,7 @@
 """What `status` knows about a node: read from its counter slab and from /proc, asking no process of the node anything.
 
-So it works when every worker hangs, and says so. A slab whose supervisor is gone is stale: the figures in it are the
-last ones, and they are shown as that.
+So it works when every worker hangs, and says so. A slab whose supervisor is gone is stale: its metrics are the last
+ones written, and are labelled as such.
 
     find()/find_all()  -> names of slabs          collect() -> NodeStatus -> as_document(), status_text
 """
@@ -102,11 +102,11 @@ class NodeStatus:
     node_state: str  # what /state/get_state says
     peers: tuple[PeerStatus, ...]
     datacenters: tuple[DatacenterStatus, ...]
-    hints: tuple[HintRow, ...]  # writes that replicas and datacenters have still to get
-    repairs: tuple[RepairRow, ...]  # the comparison of replicas under way, or the last one
+    hints: tuple[HintRow, ...]  # hints that wait for replicas and datacenters
+    repairs: tuple[RepairRow, ...]  # the running repair, or else the last one
     not_shown: int  # peers and members for which there was no room in shared memory
-    doubtful_keys: int = 0  # whose replicas may differ, until they are compared
-    doubtful_seconds: int = 0  # about how long that will take
+    doubtful_keys: int = 0  # keys with a pending repair
+    doubtful_seconds: int = 0  # estimated time until those are repaired
     memcached_requests: Mapping[str, int] = field(default_factory=dict)  # by command, since the start
     peer_tls: str = "off"
     plain_links: int = 0  # to and from other nodes
@@ -119,10 +119,10 @@ class NodeStatus:
 
 
 def find(config: Config) -> str | None:
-    """The slab of the node with this configuration, if there is one.
+    """Return the slab name of the node with this configuration, or None.
 
-    By its data directory; else by its place and address, because the default of the data directory depends on the
-    environment, and that of a service differs from that of whoever asks for its status.
+    The slab is found by data directory, or else by datacenter, rack and address. The default data directory depends on
+    the environment, which differs between a service and the user who asks for its status.
     """
     expected = NodePaths.of(config).slab_name
     place = (config.datacenter, config.rack, str(config.dyn_listen))
@@ -190,7 +190,7 @@ def collect(slab_name: str, interval_s: float = 0.25) -> NodeStatus:
 
 
 class Usage:
-    """CPU and memory of the processes, as psutil sees them between its making and the asking."""
+    """Measures the CPU and memory of a node's processes. CPU use is counted from the creation of this object."""
 
     def __init__(self, slab: Slab) -> None:
         self._processes: dict[int, psutil.Process] = {}
@@ -296,7 +296,7 @@ def find_problems(rows: tuple[ProcessRow, ...], stale: bool) -> list[str]:
 
 
 def find_more(rows: tuple[ProcessRow, ...], node: NodeMetrics, peers: tuple[PeerStatus, ...]) -> list[str]:
-    """What keeps running processes from serving: all that /health/ready has against the node, and the other nodes."""
+    """Return the problems of running processes: those of /health/ready, and those with peers, TLS and shards."""
     known = {row.name for row in rows if row.is_silent or row.state in ("failed", "backoff")}
     found = [
         reason + ("; see the log, and `servers:`" if reason.endswith(NO_DATASTORE) else "")
@@ -327,7 +327,7 @@ def security_problems(node: NodeMetrics, peers: Iterable[PeerStatus]) -> list[st
 
 
 def misplaced(peers: Iterable[PeerStatus]) -> list[str]:
-    """Nodes that are elsewhere in the ring than this one was told."""
+    """Describe the peers whose datacenter, rack or tokens differ from this node's seeds."""
     return [
         f"{peer.address} {peer.last_error}, as dyn_seeds here say: keys go astray"
         for peer in peers

@@ -1,10 +1,10 @@
-"""Who a node is, beyond the lives of its processes: an id and how many times it was started, kept in data_dir.
+"""The persistent identity of a node, kept in data_dir: its id and the number of its starts.
 
-While it is stopped in order, the stamp of the newest write that its datastore may have stands there as well. What
-others have kept for it since is newer, and is executed as it is. A start takes the stamp away: it says nothing of a
-node that was killed later.
+After a clean shutdown, the file also holds the timestamp of the newest write that the datastore may have. Hints that
+other nodes have stored since then are newer, and are applied as they are. A start removes the timestamp, because it
+would be wrong if the node were killed later.
 
-Not the numbers of single processes: those follow from the boot number here and the count of the supervisor
+Not here: the boot ids of single processes. They combine this boot number with the supervisor's count
 (WorkerContext.boot_id).
 """
 
@@ -25,11 +25,12 @@ class NodeIdentity:
     boot: int
     newest_stamp: int = 0  # 0: not known
     inherits_password: bool = False
-    """Unless that is set. Not where a release that asked for none has made the directory: its clients give none."""
+    """The default of `inherit_password`. It is False if the directory was made by a release that asked clients for no
+    password, because those clients send none."""
 
     @classmethod
     def next(cls, data_dir: Path) -> Self:
-        """For a start of the node: known again by its id, one boot later."""
+        """Load or create the identity for a start, raise its boot number, and save it."""
         path = data_dir / FILE
         try:
             known = json.loads(path.read_text())

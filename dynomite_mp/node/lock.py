@@ -57,7 +57,7 @@ class LockedFile:
         os.pwrite(self.fd, f"{pid}\n".encode(), 0)
 
     def remove(self) -> None:
-        """Take the file away while the lock is still held, so that nobody finds a name without a node."""
+        """Delete the file while the lock is still held, so that the file never exists without its node."""
         self.path.unlink(missing_ok=True)
 
 

@@ -23,7 +23,7 @@ class UnusableDirectory(DynomiteError):
 
 @dataclass(frozen=True, slots=True)
 class NodePaths:
-    """Where one node keeps its things. `of` computes, `make` makes."""
+    """The directories and the slab name of one node. `of` computes them, and `make` creates the directories."""
 
     data_dir: Path  # real path
     runtime_dir: Path
@@ -41,7 +41,7 @@ class NodePaths:
 
     @property
     def runtime_lock_file(self) -> Path:
-        """A second node that was given the same runtime directory would take away our sockets."""
+        """Keeps out a second node with the same runtime directory, which would replace this node's sockets."""
         return self.runtime_dir / LOCK_NAME
 
     def make(self) -> None:

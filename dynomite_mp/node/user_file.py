@@ -1,10 +1,10 @@
-"""Who may log in at this node.
+"""The users who may log in at this node.
 
     aclfile, requirepass, or else the datastore's password --a start, ACL LOAD--> in force <-- ACL SETUSER, DELUSER
 
-Those in force stand in the runtime directory, where all processes read them, also one that starts again.
-Invariant: beside an aclfile there is a user `default` only if that or `requirepass` says so. A file that is empty, or
-half written, must not open the node.
+The users in force are kept in the runtime directory, where all processes read them, including restarted ones.
+Invariant: with an aclfile, the user `default` exists only if that file or `requirepass` says so. A file that is empty,
+or half written, must not open the node.
 """
 
 import contextlib
@@ -30,7 +30,7 @@ Users = dict[bytes, User]
 
 
 def read_users(config: Config) -> Users:
-    """As configured, by name; ConfigError."""
+    """Return the configured users by name. Raise ConfigError."""
     if _inherits(config):
         names = filter(WORD.fullmatch, (DEFAULT, (config.datastore_user or "").encode()))
         return {name: default_user(config.datastore_password, name) for name in names}
@@ -44,7 +44,7 @@ def read_users(config: Config) -> Users:
 
 
 def begin(config: Config, *, inherits_password: bool) -> None:
-    """For a start of the node; whether it `inherits_password` unless that is set."""
+    """Write the users in force at a start. `inherits_password` is the default of the setting `inherit_password`."""
     users = read_users(config)
     if _inherits(config) and config.inherit_password is None and not inherits_password:
         log.warning("the datastore has a password and clients need none; set inherit_password to true or false")
@@ -52,7 +52,7 @@ def begin(config: Config, *, inherits_password: bool) -> None:
     try:
         for name in (IN_FORCE, CHANGES):
             (config.runtime_dir / name).unlink(missing_ok=True)
-        if users:  # else the aclfile is read until it has one, as nobody could say ACL LOAD
+        if users:  # otherwise keep reading the aclfile: no user could run ACL LOAD
             _write(config.runtime_dir / IN_FORCE, users)
     except OSError as failure:
         raise ConfigError(f"runtime_dir {config.runtime_dir}: {failure.strerror}", "name one with room") from None
@@ -65,7 +65,7 @@ def in_force(config: Config) -> Users:
 
 @contextlib.contextmanager
 def changing(config: Config) -> Iterator[Users]:
-    """Those in force, for one process at a time; after an exception they stay as they are."""
+    """Lock and yield the users in force, then save them. After an exception nothing is saved."""
     with (config.runtime_dir / "users.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         users = in_force(config)
@@ -99,7 +99,10 @@ def unguarded() -> Users:
 
 
 def may_administer(users: Users, name: bytes, password: bytes, *, changes: bool) -> bool:
-    """By the right to the command that does the like. A user without a password proves nothing, and changes nothing."""
+    """Return whether a login may use the admin port: changes need CONFIG SET, and reading needs INFO.
+
+    A user without a password proves no identity, and may change nothing.
+    """
     user = users.get(name or DEFAULT)
     known = [user] if user and user.needs_password and user.has_password(password) else []
     if changes:

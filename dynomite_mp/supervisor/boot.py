@@ -5,8 +5,8 @@ message and an exit code, and in an order in which a failure leaves nothing behi
 
 Not here: shared memory and forks (supervisor.py), because nothing of this may run a second time.
 
-The locks come before the sockets, so that a second start of the same node says "locked" and not "address in use". When
-the pid in a lock is dead, its supervisor was killed and its workers are draining: that ends by itself, so we wait.
+The locks come before the sockets, so that a second start of the same node says "locked" and not "address in use". If
+the pid in a lock is dead, that supervisor was killed and its workers are draining, so the start waits for them.
 """
 
 import logging
@@ -52,18 +52,18 @@ class BootError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class StartOptions:
-    """What the command line says; it goes above the configuration file."""
+    """The options of the command line. They override the configuration file."""
 
     conf: str | None = None
     pid_file: str | None = None
     output: str | None = None
     verbosity: int | None = None
-    interrupt_fails: bool = False  # SIGINT ends with exit code 1, as in C Dynomite
+    interrupt_fails: bool = False  # SIGINT ends with exit code 1, as in Netflix Dynomite
 
 
 @dataclass(slots=True)
 class Boot:
-    """All that a node needs before its first process; closed again when it never gets one."""
+    """The resources that a node needs before its first fork. They are closed again if the start fails."""
 
     options: StartOptions
     config: Config
@@ -82,7 +82,7 @@ class Boot:
         return frozenset(lock.fd for lock in self.locks)
 
     def close(self) -> None:
-        """The end of a node, or of a start that failed. The lock files stay, the pidfile goes."""
+        """Close the sockets and remove the pidfile after a stop or a failed start. The lock files stay."""
         self.listeners.close()
         if self.pid_file is not None:
             self.pid_file.remove()
@@ -111,7 +111,7 @@ def set_up_log(options: StartOptions, config: Config) -> None:
 
 
 def prepare(options: StartOptions) -> Boot:
-    """Raises BootError; whatever was taken by then is given back."""
+    """Take all resources for a start. On failure, release them and raise BootError."""
     config = read_config(options)
     set_up_log(options, config)
     try:
@@ -142,9 +142,9 @@ def prepare(options: StartOptions) -> Boot:
 
 
 def sweep_slabs() -> None:
-    """Forget nodes of this user that ended without tidying up and whose data directory is gone, too.
+    """Remove the shared memory of this user's dead nodes whose data directory is gone too.
 
-    The slab of a node that may come back stays: it holds its last figures, and its next start replaces it.
+    The slab of a node that may come back stays. It holds the node's last metrics, and the next start replaces it.
     """
     for name in Slab.list_mine():
         try:

@@ -1,8 +1,8 @@
-"""What a start refuses and no second start would mend: `conf check` asks the same, without starting anything.
+"""Checks for problems that a second start would not fix. `conf check` runs the same checks without starting anything.
 
     Config --check--> nothing, or ConfigError, TopologyError, StoreError
 
-What it is not: what the next attempt may find otherwise, such as an address in use or a full disk (boot).
+Not here: problems that may be gone at the next attempt, such as an address in use or a full disk (boot.py).
 """
 
 import os
@@ -20,12 +20,12 @@ from dynomite_mp.store import managed
 
 
 def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credentials:
-    """Returns the checked credentials when the node can start as far as its configuration and this machine go."""
+    """Check that the configuration and this machine allow a start, and return the checked credentials."""
     _check_homes(config, configured_topology(config))
     read_users(config)
     credentials = read_credentials(config)
     if config.secure_server_option is not SecureServerOption.NONE:
-        from dynomite_mp.workers.links.peer_cipher import node_key  # memory that the supervisor else has no use for
+        from dynomite_mp.workers.links.peer_cipher import node_key  # only if needed, to save memory
 
         node_key(config)
     if config.datastore is None:
@@ -39,7 +39,7 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credential
 
 
 def _check_homes(config: Config, topology: Topology) -> None:
-    """Under gossip the seeds need not name every datacenter."""
+    """Check that `homes` names known datacenters. Skip this with gossip, where the seeds need not name them all."""
     names = [dc.name for dc in topology.datacenters]
     for home in config.homes if not config.enable_gossip else ():
         if home.datacenter not in names:

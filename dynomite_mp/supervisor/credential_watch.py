@@ -25,7 +25,7 @@ logger = logging.getLogger(__name__)
 
 
 class CredentialWatch:
-    """`announce()` tells the workers that the file `fd` has new credentials."""
+    """Keeps the credentials current. `announce()` tells the workers that the file `fd` has new ones."""
 
     def __init__(self, credentials: Credentials, announce: Callable[[], None], now_ms: int) -> None:
         self.credentials = credentials

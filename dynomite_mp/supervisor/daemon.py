@@ -1,10 +1,10 @@
-"""Going to the background, for those who are not started by a service manager.
+"""Puts a node that is not started by a service manager into the background.
 
     dynomite-mp --daemonize      child        grandchild = the supervisor
     waits for one byte           exits        boots ... serves: writes the exit code of the start
     exits with it                             (ends before: nothing is written, the start has failed)
 
-So unlike C Dynomite the command returns when the node serves, and its exit code says whether it does.
+So, unlike Netflix Dynomite, the command returns when the node serves, and its exit code says whether it does.
 """
 
 import os
@@ -15,7 +15,7 @@ from dynomite_mp.enums import ExitCode
 
 
 def go_to_background() -> Callable[[int], None]:
-    """Returns only in the grandchild, with the function that ends the waiting of the original process."""
+    """Fork twice. Return, in the grandchild only, a function that gives the original process its exit code."""
     reading, writing = os.pipe()
     if os.fork() > 0:
         os.close(writing)
@@ -23,7 +23,7 @@ def go_to_background() -> Callable[[int], None]:
         os._exit(answer[0] if answer else ExitCode.FAILURE)
     os.close(reading)
     os.setsid()
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the end of the session leader, which follows
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the session leader exits next
     if os.fork() > 0:
         os._exit(ExitCode.OK)
 
@@ -40,7 +40,7 @@ def go_to_background() -> Callable[[int], None]:
 
 
 def detach_output(has_log_file: bool) -> None:
-    """The terminal is let go when everything that fails early has been tried; a log file keeps standard error."""
+    """Detach from the terminal, after the steps that can fail early. With a log file, standard error is kept."""
     null = os.open(os.devnull, os.O_RDWR)
     for fd in (0, 1) if has_log_file else (0, 1, 2):
         os.dup2(null, fd)

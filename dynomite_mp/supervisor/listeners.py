@@ -61,14 +61,14 @@ class Listeners:
         return list(self.stats) if role is Role.ADMIN else []
 
     def keep_only(self, role: Role, index: int) -> None:
-        """In a worker, which closes the descriptors of others by number: these objects must never do it again."""
+        """Detach the sockets of other workers after a fork. They get closed by number, and must not be closed twice."""
         own = self.of(role, index)
         for sock in (*self.clients, *self.peers, *self.tls_clients, *self.stats):
             if sock not in own:
                 sock.detach()
 
     def close_io(self, index: int) -> None:
-        """Nobody serves here any more: refuse instead of letting clients queue. A shared unix socket stays."""
+        """Close an io worker's sockets, so that clients are refused instead of queued. A shared unix socket stays."""
         for sockets in (self.clients, self.peers, self.tls_clients):
             if index < len(sockets) and (sockets[index].family != socket.AF_UNIX or len(sockets) == 1):
                 sockets[index].close()
@@ -146,7 +146,7 @@ def _bind_tcp(address: Address, count: int, join: bool) -> list[socket.socket]:
 
 
 def _bind_unix(path: str) -> socket.socket:
-    """A socket file that nobody answers is a leftover and goes; anything else in its place stays."""
+    """Bind a unix socket. Replace a stale socket file, but never a live socket or another kind of file."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         if _is_socket(path):

@@ -61,7 +61,7 @@ def fork_program(argv: Sequence[str], *, directory: str, output_fd: int, inherit
 
 
 def pass_on(fds: Collection[int]) -> None:
-    """Of all open descriptors only these survive an exec; we may have inherited others ourselves."""
+    """Let only these descriptors survive an exec. This process may itself have inherited others."""
     for name in os.listdir("/proc/self/fd"):  # noqa: PTH208 - a Path per descriptor is all it would add
         with contextlib.suppress(OSError):  # the directory's own descriptor is gone by now
             os.set_inheritable(int(name), int(name) in fds)
@@ -106,7 +106,7 @@ def kill(pid: int, number: signal.Signals) -> bool:
 
 
 def raise_file_limit() -> tuple[int, int]:
-    """As many files as we may have: a connection is a file. Returns (soft, hard)."""
+    """Raise the limit on open files, and so on connections, to the hard limit. Return (soft, hard)."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(ValueError, OSError):  # an unlimited hard limit, above the kernel's maximum
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -1,4 +1,4 @@
-"""What a changed configuration file means for a node that runs: which keys act at once, which wait for the next start.
+"""Decides which settings of a changed configuration file apply at once, and which wait for the next start.
 
 Nothing is applied here. The supervisor gets a verdict: the values to tell the workers, the configuration that is now
 in force, and one sentence for the log per key that differs. A file with any error changes nothing at all.
@@ -38,7 +38,7 @@ def read_again(options: StartOptions, current: Config) -> Verdict:
 
 
 def compare(current: Config, new: Config) -> Verdict:
-    """Pure: two configurations, one verdict."""
+    """Compare two configurations and return the verdict, without side effects."""
     differing = [key for key in SETTINGS if getattr(current, key) != getattr(new, key)]
     if not differing:
         return Verdict((f"{new.source}: nothing has changed",))
@@ -56,7 +56,7 @@ def _line(key: str, old: Any, new: Any) -> str:
 
 
 def _word(value: Any) -> Any:
-    """As workers are told: levels by name."""
+    """Return a value in the form that is sent to workers, where a consistency level is its name."""
     name = getattr(value, "name", None)
     return name if isinstance(name, str) and name.isupper() else value
 

@@ -1,9 +1,9 @@
-"""When a process of the node is started, restarted, aborted, killed or given up: decisions only.
+"""Decides when a process of the node is started, restarted, aborted, killed or given up.
 
-Think of a ward round. The supervisor walks past every bed once a round and writes down what it sees: who left
-(`exited`), who is awake (`ready`), whose pulse was last felt when (`beat`). Then it asks `decide` what to do about it
-and does just that. This module knows no pid that it could signal, no clock and no socket: time comes in as `now_ms`
-(monotonic), and what should happen goes out as a list of actions. So every rule below is a table test.
+Once per round the supervisor records what it has seen: exits (`exited`), readiness (`ready`) and heartbeats (`beat`).
+Then it calls `decide` and carries out the result. This module knows no pid that it could signal, no clock and no
+socket: time comes in as `now_ms` (monotonic), and what should happen goes out as a list of actions. So every rule below
+is a table test.
 
     supervisor                                this module
     ----------                                -----------
@@ -15,7 +15,7 @@ Invariants:
   same exit is a crash like any other, because a node that has served should go on trying.
 - The first restart is immediate; then the delay doubles. Exits older than the window are forgotten, and all of them
   when a process has run steadily: that is no crash loop.
-- A child is only called stale on evidence of `stale_ms` of silence *while the supervisor itself was awake*: when the
+- A child is only called stale after `stale_ms` without a heartbeat *while the supervisor itself was running*: when the
   supervisor was late, all clocks begin anew (`restart_clocks`).
 - During a shutdown nothing is started; the stages of `DRAIN_ORDER` leave one after the other, the datastore last.
 """
@@ -28,7 +28,7 @@ from dynomite_mp.enums import ExitCode, ProcessState, Role
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The patience with one role.
+    """The restart limits and timeouts of one role.
 
     A role that exits `crash_limit` times within `crash_window_ms`, each time before it has run for `steady_ms`, is
     given up. With the defaults that takes about half a minute: 0 + 0.25 + 0.5 + 1 + 2 + 4 + 8 + 10 + 10 s. Lower
@@ -41,18 +41,18 @@ class Limits:
     backoff_first_ms: int = 250
     backoff_cap_ms: int = 10_000
     fork_retry_ms: int = 1_000
-    stale_ms: int = 10_000  # silence after which the event loop counts as hung; 0: this role has no pulse
+    stale_ms: int = 10_000  # no heartbeat for this long means a hang; 0: this role has no heartbeat
     boot_ms: int = 60_000  # a process that is not ready by then is treated as stale
     abort_grace_ms: int = 1_000  # time for the stack dump between SIGABRT and SIGKILL
-    drain_extra_ms: int = 2_000  # beyond its own drain time-out, before SIGKILL
-    forced_ms: int = 5_000  # the same when the operator has lost patience
+    drain_extra_ms: int = 2_000  # allowed beyond its own drain timeout, before SIGKILL
+    forced_ms: int = 5_000  # longest wait before SIGKILL in a forced shutdown
 
 
 # The datastore may load a large append-only file before it answers and may need long to write its last bytes.
 _DATASTORE_LIMITS = Limits(stale_ms=0, boot_ms=0, drain_extra_ms=60_000)
 LIMITS: Mapping[Role, Limits] = {role: Limits() for role in Role} | {Role.DATASTORE: _DATASTORE_LIMITS}
 
-# io leaves first, while everything it hands work to is still there; the datastore when nobody can ask it any more.
+# The io workers leave first, while the processes that they use still run. The datastore leaves last.
 DRAIN_ORDER: Sequence[frozenset[Role]] = (
     frozenset({Role.IO}),
     frozenset({Role.GOSSIP, Role.REPLICATION, Role.ADMIN}),
@@ -122,7 +122,7 @@ class Exit:
 
 @dataclass(frozen=True, slots=True)
 class Shutdown:
-    """The node is on its way down: since when, how long a worker may take, and whether patience has ended."""
+    """A shutdown in progress: its start, the time that a worker may take, and whether it is forced."""
 
     since_ms: int
     drain_timeout_ms: int
@@ -134,14 +134,14 @@ class Shutdown:
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Fork it now."""
+    """Fork the child now."""
 
     child: Child
 
 
 @dataclass(frozen=True, slots=True)
 class Abort:
-    """SIGABRT: it hangs, let it dump its stacks."""
+    """Send SIGABRT to a hung child, so that it dumps its stacks."""
 
     child: Child
     silent_ms: int
@@ -157,14 +157,14 @@ class Kill:
 
 @dataclass(frozen=True, slots=True)
 class Drain:
-    """Ask it to finish what it has and leave."""
+    """Ask the child to finish its work and exit."""
 
     child: Child
 
 
 @dataclass(frozen=True, slots=True)
 class GiveUp:
-    """It crashes in a loop: it stays down, and nobody must queue at its door."""
+    """The child is in a crash loop. It stays down, and its listeners are closed so that no client queues there."""
 
     child: Child
 
@@ -198,25 +198,25 @@ def started(child: Child, pid: int, now_ms: int) -> None:
 
 
 def not_started(child: Child, now_ms: int) -> None:
-    """The system gave no process (no memory, too many processes): not its fault, so it is no crash; try again soon."""
+    """Record a failed fork (no memory, too many processes). It does not count as a crash, and is retried soon."""
     child.state = ProcessState.BACKOFF
     child.retry_at_ms = now_ms + child.limits.fork_retry_ms
 
 
 def ready(child: Child) -> None:
-    """It serves. A word that arrives after the drain began changes nothing."""
+    """Record that the child serves. A report that arrives after the drain began changes nothing."""
     if child.state is ProcessState.STARTING:
         child.state = ProcessState.RUNNING
         child.was_ready = True
 
 
 def beat(child: Child, heartbeat_ms: int) -> None:
-    """The event loop of the child wrote this time into its slab. An older boot's stamp cannot move the pulse back."""
+    """Record a heartbeat from the slab. An older one, left by an earlier process, is ignored."""
     child.pulse_ms = max(child.pulse_ms, heartbeat_ms)
 
 
 def restart_clocks(children: Iterable[Child], now_ms: int) -> None:
-    """The supervisor itself was not awake, so the silence proves nothing: everyone gets the full time again."""
+    """Restart all timeouts after a pause of the supervisor, during which missing heartbeats prove nothing."""
     for child in children:
         child.pulse_ms = now_ms
         if child.state is ProcessState.STARTING:
@@ -226,7 +226,7 @@ def restart_clocks(children: Iterable[Child], now_ms: int) -> None:
 
 
 def exited(child: Child, how: Exit, now_ms: int, shutdown: Shutdown | None = None) -> Action | None:
-    """The child is gone. Returns what is to be said or done at once; a restart comes from `decide`."""
+    """Record a child's exit. Return an action that is needed at once; restarts come from `decide`."""
     assert child.alive, child
     child.pid = 0
     child.last_exit = how.text if child.aborted_at_ms is None else f"{how.text} after it hung"
@@ -301,7 +301,7 @@ def _startable(child: Child, now_ms: int) -> bool:
 
 
 def _hung(child: Child, now_ms: int) -> Action | None:
-    """SIGABRT to a silent child, SIGKILL when even that did not end it."""
+    """Abort a child that is unresponsive, and kill it if SIGABRT has not ended it."""
     if not child.alive:
         return None
     if child.aborted_at_ms is not None:
@@ -318,7 +318,7 @@ def _hung(child: Child, now_ms: int) -> Action | None:
 
 
 def _drain(children: Sequence[Child], now_ms: int, shutdown: Shutdown) -> list[Action]:
-    """The first stage that still has somebody in it is asked to leave; a forced shutdown asks no worker."""
+    """Drain the first stage that still has a live process. A forced shutdown kills the workers instead."""
     for child in children:
         if child.state is ProcessState.BACKOFF:
             child.state = ProcessState.STOPPED

@@ -1,8 +1,8 @@
-"""The shared memory of a node: its rings and its counter slab with the identity that `status` and `/info` show.
+"""Creates the shared memory of a node: its ring buffers, and its counter slab with the identity that `status` shows.
 
-Made once, by the supervisor, when all that can fail earlier has been tried; the children inherit the mappings. What the
-rings of a killed predecessor still held goes into the new ones, and so does the stamp of the newest write that the
-datastore may have. What has to outlive a stop in order goes to data_dir, keep_for_next_start().
+The supervisor makes it once, after all earlier steps that can fail; the children inherit the mappings. If the previous
+run was killed, the records left in its ring buffers are carried over, and so is the timestamp of the newest write that
+the datastore may have. After a clean shutdown, keep_for_next_start() saves such state in data_dir.
 """
 
 import logging
@@ -39,12 +39,12 @@ def make_memory(parts: Boot) -> tuple[Fabric, SpillDirectory]:
 
 
 def keep_for_next_start(parts: Boot, fabric: Fabric) -> None:
-    """When all processes have ended: the stamp of the newest write, and keys that are in doubt."""
+    """Save the newest write's timestamp and the keys with a pending repair, after all processes have ended."""
     newest = max(record.newest_stamp for record in _io_records(fabric))
     try:
         replace(parts.identity, newest_stamp=newest).write(parts.paths.data_dir)
         leftovers.keep_keys(fabric, parts.paths.data_dir)
-    except OSError as problem:  # what others keep for this node takes longer then
+    except OSError as problem:  # the catch-up after the next start then takes longer
         logger.warning("%s cannot be written: %s", parts.paths.data_dir, problem)
 
 
@@ -53,7 +53,7 @@ def _io_records(fabric: Fabric) -> list[SlabWriter]:
 
 
 def _newest_of_killed(name: str) -> int:
-    """0: no node was killed here, or its machine has been started again since."""
+    """Return the newest write's timestamp from a killed run's slab, or 0 if there is none or the machine rebooted."""
     try:
         return max(process.newest_stamp for process in Slab.open(name).processes())
     except SlabError:

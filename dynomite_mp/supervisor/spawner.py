@@ -35,14 +35,14 @@ class Spawner:
         self._watch = watch
         self._parts = parts
         self._fabric = fabric
-        # Nobody ever writes: it is readable when the last writing end is closed, which is when the supervisor ends.
+        # Nothing is written to this pipe. It becomes readable when its writing end closes, as the supervisor ends.
         self._lifeline_fd, self._lifeline_end = os.pipe()
 
     def preload(self) -> None:
-        """Import what the workers share, once.
+        """Import the code of all workers once, before the first fork.
 
-        What only one of them needs too: imported after the fork it goes into the gaps of pages that are shared until
-        then, and each is copied. For the same reason no garbage is collected here: that makes gaps.
+        This includes code that only one worker needs. Imported after the fork, it would fill gaps in shared pages, and
+        each of those pages would be copied. For the same reason no garbage is collected here: that makes gaps.
         """
         for role in ROLES:
             load(role)

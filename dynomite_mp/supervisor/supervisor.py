@@ -1,14 +1,14 @@
 """The supervisor: the process the operator started. It forks the others, watches them, and leaves last.
 
 One thread, no event loop, no lock: wait, look, decide, act. What to do is decided by `restart_policy`, which is pure;
-here are the eyes and the hands.
+this module observes and acts.
 
     wait (poll: signals, doorbell; at most a round)
-      -> was I away? then all clocks start again
+      -> was the supervisor paused? then all clocks start again
       -> signals    TERM INT drain, again: force; HUP reload; TTIN TTOU log level; CHLD is only a wake-up
       -> rings      EVENT of the workers, COMMAND of admin
       -> reap       waitpid: a crash, a boot failure, the end of a drain
-      -> pulses     heartbeats out of the slab, the datastore's socket
+      -> liveness   heartbeats from the slab, the datastore's socket
       -> decide()   -> fork, SIGABRT, SIGKILL, drain, give up, leave
       -> publish    states and rings into the slab, watchdog
 
@@ -94,7 +94,7 @@ class Supervisor:
             self._poll.register(fd, select.POLLIN)
 
     def run(self) -> ExitCode:
-        """Until everything is down."""
+        """Start and supervise the processes until all have stopped. Return the exit code."""
         set_title(process_title("supervisor", self.config))
         logger.info("dynomite-mp %s, %s/%s, starts", __version__, self.config.datacenter, self.config.rack)
         for note in self.config.notes:
@@ -143,7 +143,7 @@ class Supervisor:
         self.port.doorbell.awake()
 
     def _check_clock(self) -> None:
-        """After SIGCONT, or a pause of the machine, the silence of the others is no evidence."""
+        """Restart the liveness clocks if the supervisor was paused, for example by SIGSTOP or with its machine."""
         now = now_ms()
         away_ms = now - self._last_round_ms
         if away_ms > ROUND_MS + LATE_MS:
@@ -182,7 +182,7 @@ class Supervisor:
         return False
 
     def _publish(self) -> None:
-        """The slab's view of the node: states at once, rings once a round; and the watchdog of the service manager."""
+        """Write process states to the slab, and ring metrics once per round. Notify the service manager's watchdog."""
         for endpoint, child in self.children.items():
             self._records[endpoint].set_header("state", child.state)
             self._records[endpoint].set_header("pid", child.pid)
@@ -230,7 +230,7 @@ class Supervisor:
         self._tell_if_serving()
 
     def _tell_if_serving(self) -> None:
-        """Once, when the start is complete."""
+        """Report once that the start is complete."""
         if self._has_served or self.shutdown is not None or not policy.is_serving(self.children.values()):
             return
         self._has_served = True
@@ -250,7 +250,7 @@ class Supervisor:
         record = self._records[key_of(child)]
         record.set_header("last_exit", how.shell_code)
         if child.role is not Role.DATASTORE:
-            record.reset_gauges()  # it had connections; now it has none, and nobody else writes here
+            record.reset_gauges()  # its connections are gone, and no other process updates its gauges
         if child.role is Role.DATASTORE and not expected:
             self._tell_role(Role.IO, "set", ["datastore_state", "down"])
             if how.code is not None and not child.was_ready:
@@ -318,7 +318,7 @@ class Supervisor:
     # -- orders ------------------------------------------------------------------------------------------------------
 
     def stop(self, why: str) -> None:
-        """Drain and leave; asked again, without patience."""
+        """Start a graceful shutdown. A second call forces it."""
         if self.shutdown is None:
             logger.info("%s: draining, at most %d ms", why, self.config.drain_timeout_ms)
             self.parts.notifier.stopping("draining")
@@ -419,7 +419,7 @@ class Supervisor:
         policy.revive(child)
 
     def _tell(self, child: Child, verb: str, arg: Any) -> bool:
-        """Whether the worker will hear it; one that is restarting finds it in its ring."""
+        """Send a control message, and return whether it will arrive. A restarting worker finds it in its ring."""
         if child.role is Role.DATASTORE or child.state is ProcessState.FAILED:
             return False
         return self.proxies.worker(child.role, child.index).control(verb, arg)
@@ -430,13 +430,13 @@ class Supervisor:
                 self._tell(child, verb, arg)
 
     def _store_answers(self) -> bool:
-        from dynomite_mp.store.dialect import DIALECTS  # the workers have it; before them the datastore is to start
+        from dynomite_mp.store.dialect import DIALECTS  # imported late, so that the datastore starts first
 
         store = self.parts.store
         return store is not None and self._probe.answers(store.socket_path, DIALECTS[self.config.data_store])
 
     def _last_words_of_store(self) -> str:
-        """The end of its log: why it could not start."""
+        """Return the end of the datastore's log, which says why it could not start."""
         if self.parts.store is None:
             return ""
         path = Path(self.parts.store.log_path)
@@ -468,7 +468,7 @@ def catch_signals() -> int:
 
 
 def start_order(parts: Boot) -> list[Endpoint]:
-    """The datastore first, because it takes longest; then io, because clients may knock already."""
+    """Return the start order: the datastore first, because it takes longest, then io, because clients may wait."""
     store = [Endpoint(Role.DATASTORE, 0)] if parts.store is not None else []
     io = [Endpoint(Role.IO, index) for index in range(parts.config.io_workers)]
     return [*store, *io, Endpoint(Role.GOSSIP, 0), Endpoint(Role.REPLICATION, 0), Endpoint(Role.ADMIN, 0)]

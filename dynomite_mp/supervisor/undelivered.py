@@ -1,4 +1,4 @@
-"""Acknowledged writes in the data directory that only the other value of `replication` can deliver."""
+"""Refuses a start if the data directory holds acknowledged writes that only the other `replication` mode delivers."""
 
 from pathlib import Path
 
@@ -7,9 +7,9 @@ from dynomite_mp.errors import ConfigError
 
 
 def check_undelivered(config: Config, data_dir: Path) -> None:
-    """Raises ConfigError if the node would start without them. To be called with the data directory locked."""
+    """Raise ConfigError if the node would ignore such writes. The caller must hold the data directory's lock."""
     if config.has_log:
-        from dynomite_mp.workers.replication.hint_log import HintLog  # the supervisor else has no use for it
+        from dynomite_mp.workers.replication.hint_log import HintLog  # only needed here
 
         hints = 0
         for path in filter(Path.is_dir, (data_dir / "hints").glob("*")):

@@ -1,4 +1,4 @@
-"""What every worker process is: a fork that throws away what is not its own, then one event loop with a pulse.
+"""The base of every worker process: a fork that drops what it does not need, then runs one event loop with a heartbeat.
 
 Not here: who is forked when and what happens when it ends (the supervisor), and what a worker does (its subclass).
 
@@ -13,9 +13,9 @@ Not here: who is forked when and what happens when it ends (the supervisor), and
 
 Invariants:
 - The loop and everything that waits on it is made after the fork.
-- The heartbeat is written by the loop itself. A loop that hangs has no pulse, whatever its threads do.
+- The heartbeat is written by the loop itself. A loop that hangs has no heartbeat, whatever its threads do.
 - The process waits for its doorbell only after Doorbell.prepare_sleep() has seen all inbound rings empty.
-- SIGINT does nothing here: Ctrl-C in a terminal reaches all processes, and it is the supervisor's to say drain.
+- SIGINT does nothing here: Ctrl-C in a terminal reaches all processes, and only the supervisor may order a drain.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ from dynomite_mp.workers.links.security import SECURITY
 
 TICK_S = 1.0
 DRAIN_LIMIT = 256  # records of one ring handled before the next ring has its turn
-RETRY_S = 0.01  # messages that wait for room in a ring: nobody tells when there is some
+RETRY_S = 0.01  # poll interval for room in a full ring buffer, which sends no notification
 
 logger = logging.getLogger(__name__)
 
@@ -87,12 +87,12 @@ class WorkerContext:
     data_dir: Path
     runtime_dir: Path
     slab_name: str
-    keep_fds: frozenset[int]  # besides its own: the locks
-    settings: Mapping[str, Any] = field(default_factory=dict)  # put in force since the node started
+    keep_fds: frozenset[int]  # descriptors to keep open besides its own: the locks
+    settings: Mapping[str, Any] = field(default_factory=dict)  # changed since the node started
     node_id: int = 1  # of this node, for as long as its data_dir lives
     node_boot: int = 1  # how many times the node was started
     credentials: Credentials = field(default_factory=Credentials)  # at the fork
-    credentials_fd: int = -1  # where later ones are: node.credential_memory
+    credentials_fd: int = -1  # holds later credentials: node.credential_memory
 
     @property
     def name(self) -> str:
@@ -109,7 +109,7 @@ class WorkerContext:
 
     @property
     def dialect(self) -> Dialect:
-        """Of the datastore, and of those of all other nodes."""
+        """The protocol dialect of the datastore, which is the same on all nodes."""
         return DIALECTS[self.config.data_store].serving(self.config.databases)
 
     @property
@@ -129,7 +129,7 @@ class Worker:
         self.proxies = Proxies(context.port, spill)
         self.receivers = {sender: receiver for sender, _, receiver in receivers(self, context.port, spill)}
         self.is_orphan = False  # the supervisor is gone: all workers drain at once, the datastore too
-        self.leave: Callable[[str, float | None], None]  # begin to drain: why, and the time for it; set by WorkerLoop
+        self.leave: Callable[[str, float | None], None]  # starts a drain: reason, time allowed; set by WorkerLoop
 
     async def start(self) -> None:
         """Get ready to serve. Whatever it raises at the first start of the node stops the node."""
@@ -138,10 +138,10 @@ class Worker:
         """Accept nothing new, finish what is there, return within `deadline_s` seconds."""
 
     def tick(self) -> None:
-        """Once a second."""
+        """Do periodic work. Called once a second."""
 
     def drain_ring(self, sender: Endpoint, ring: SpscRing) -> int:
-        """Handle up to DRAIN_LIMIT records of one inbound ring; how many there were."""
+        """Handle up to DRAIN_LIMIT records of one inbound ring buffer, and return their number."""
         return ring.drain(self.receivers[sender], DRAIN_LIMIT)
 
     def on_control_drain(self, budget_ms: int) -> None:
@@ -171,7 +171,7 @@ class Worker:
 
 
 class WorkerLoop:
-    """The event loop's side of a worker: doorbell, pulse, drain. One per process."""
+    """Runs a worker on the event loop: doorbell, heartbeat and drain. One per process."""
 
     def __init__(self, worker: Worker) -> None:
         self.worker = worker
@@ -186,13 +186,13 @@ class WorkerLoop:
         self._retry: asyncio.TimerHandle | None = None
 
     async def run(self) -> ExitCode:
-        """From the first turn of the loop to the exit code."""
+        """Start the worker, serve until it has drained, and return the exit code."""
         self._loop.set_exception_handler(self._on_stray_error)
         self._loop.add_signal_handler(signal.SIGTERM, self._on_sigterm)
         self.worker.port.attach()
         self._beat()
         try:
-            for setting in self.context.settings.items():  # before anybody is served by the old ones
+            for setting in self.context.settings.items():  # before any client is served with old values
                 self.worker.on_control_set(setting)
             await self.worker.start()
         except Exception as error:
@@ -207,7 +207,7 @@ class WorkerLoop:
         return ExitCode.OK
 
     def ask_drain(self, why: str, budget_s: float | None = None) -> None:
-        """Begin to leave; a second call changes nothing but the time."""
+        """Start draining. A second call changes only the time allowed."""
         if budget_s is not None:
             self._drain_budget_s = budget_s
         if not self._drain_asked.is_set():
@@ -221,7 +221,8 @@ class WorkerLoop:
         return ExitCode.BOOT_FAILED
 
     def _report(self, what: str, detail: Any = None) -> None:
-        """A supervisor that reads nothing any more is no supervisor: the ring's full policy is to end."""
+        """Send an event to the supervisor. Exit if the ring buffer is full, because the supervisor has stopped reading.
+        """
         if not self.worker.proxies.supervisor.event(what, detail):
             logger.critical("the supervisor does not read its ring; ending")
             _exit(ExitCode.FAILURE)
@@ -234,7 +235,7 @@ class WorkerLoop:
         self._turn()
 
     def _turn(self) -> None:
-        """Every ring once; then sleep if all are empty, else go on in the next turn of the loop."""
+        """Drain each ring buffer once. Sleep if all are empty; otherwise continue in the next turn of the loop."""
         try:
             for sender, ring in self.worker.port.inbound:
                 self.worker.drain_ring(sender, ring)
@@ -246,12 +247,12 @@ class WorkerLoop:
             self._loop.call_soon(self._turn)
 
     def _flush(self) -> None:
-        """Messages that wait in this process for room in a ring are tried again until they are gone."""
+        """Send the messages that wait for room in a ring buffer, and schedule a retry if any remain."""
         self._retry = None
         if self.worker.proxies.flush() and self._retry is None:
             self._retry = self._loop.call_later(RETRY_S, self._flush)
 
-    # -- pulse -------------------------------------------------------------------------------------------------------
+    # -- heartbeat ---------------------------------------------------------------------------------------------------
 
     def _beat(self) -> None:
         now_s = self._loop.time()
@@ -278,7 +279,7 @@ class WorkerLoop:
     # -- leaving -----------------------------------------------------------------------------------------------------
 
     def _on_sigterm(self) -> None:
-        """A signal to the whole process group comes beside the supervisor's order; only a second one means haste."""
+        """Drain on the first SIGTERM, which may have gone to the whole process group. Exit at once on the second."""
         self._sigterms += 1
         if self._sigterms > 1:
             _exit(ExitCode.FAILURE)  # whatever is in flight is lost
@@ -291,12 +292,12 @@ class WorkerLoop:
         self.ask_drain("the supervisor is gone")
 
     async def _drain(self) -> None:
-        """A worker that overruns its own time is cut off by the loop, not only by the supervisor's SIGKILL."""
+        """Drain the worker with a timeout, so that an overrun does not have to wait for the supervisor's SIGKILL."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self.worker.drain(self._drain_budget_s), self._drain_budget_s + TICK_S)
 
     def _on_stray_error(self, loop: asyncio.AbstractEventLoop, details: dict[str, Any]) -> None:
-        """An exception that nobody awaits is a defect to be seen, not a reason to drop all clients."""
+        """Log an exception that nothing awaits. It is a defect, but no reason to drop all clients."""
         logger.error("unexpected: %s", details.get("message"), exc_info=details.get("exception"))
 
 
@@ -310,7 +311,7 @@ def run(worker_class: type[Worker], context: WorkerContext) -> NoReturn:
         leave_parent(context)
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             code = runner.run(_main(worker_class, context))
-    except DynomiteError as error:  # says what is wrong and what to do; where it was found helps nobody
+    except DynomiteError as error:  # the message is complete; a traceback would not help
         logger.error("%s failed: %s", context.name, error)
     except BaseException:
         logger.exception("%s failed", context.name)
@@ -355,7 +356,7 @@ def _fds(sockets: Iterable[socket.socket]) -> set[int]:
 
 
 def _exit(code: ExitCode) -> NoReturn:
-    """Without the exit handlers and destructors inherited from the supervisor."""
+    """Exit without running the exit handlers and destructors inherited from the supervisor."""
     with contextlib.suppress(Exception):
         sys.stdout.flush()
     os._exit(code)

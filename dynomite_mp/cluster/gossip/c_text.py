@@ -1,11 +1,11 @@
-"""The gossip text of C Dynomite, both ways: the payload of a peer frame of type 7.
+"""Reads and writes the gossip text of Netflix Dynomite: the payload of a peer frame of type 7.
 
     dc1$rack1$101134286,1700000000,4,10.0.0.1|dc1$rack2$2147483648,1700000010,8,10.0.0.2
     dc  rack  token     timestamp  |  address       (records joined by |)
                         seconds    state, as enums.NodeState
 
-A record carries one token and no port. The reader is tolerant: what is no record is counted and left out, because the
-rest of the text is still worth having. The writer is strict: what C would misread is not written.
+A record carries one token and no port. The reader is tolerant: it counts and skips invalid records, because the rest of
+the text is still useful. The writer is strict: it omits records that Netflix Dynomite would misread.
 
 Not here: what a record changes (guests.py), the frame around the text (proto/dnode).
 
@@ -29,7 +29,7 @@ _DIGITS_LIMIT = 32
 
 @dataclass(frozen=True, slots=True)
 class TextRecord:
-    """One record; a node with several tokens has as many."""
+    """One record. A node with several tokens has one record per token."""
 
     dc: str
     rack: str
@@ -43,7 +43,7 @@ class TextRecord:
 
 
 def write(records: Iterable[TextRecord]) -> str:
-    """The text of all records that C can read."""
+    """Return the text of all records that Netflix Dynomite can read."""
     return "|".join(str(record) for record in records if is_writable(record))
 
 
@@ -53,7 +53,7 @@ def is_writable(record: TextRecord) -> bool:
 
 
 def parse(text: bytes | str) -> tuple[list[TextRecord], int]:
-    """The records of a text, and how many parts of it were none."""
+    """Return the valid records of a text, and the number of invalid ones."""
     if isinstance(text, bytes):
         text = text[:TEXT_LIMIT_BYTES].decode("utf-8", "replace")
     records: list[TextRecord] = []
@@ -68,7 +68,7 @@ def parse(text: bytes | str) -> tuple[list[TextRecord], int]:
 
 
 def parse_record(text: str) -> TextRecord | None:
-    """One record, or None."""
+    """Parse one record. Return None if it is invalid."""
     fields = text.split(",")
     if len(fields) != 4:
         return None

@@ -1,11 +1,11 @@
-"""Whole views: fetched when a node starts, compared when views differ, and the search for those who seem to be gone.
+"""Exchanges whole membership views at the start and when views differ, and looks for members that seem to be gone.
 
     joining     EXCHANGE, empty   --> a few seeds, again every join_retry_ms;   RECORDS of everything <--
-    later       EXCHANGE, digests --> who was seen to differ, or anybody now and then; RECORDS of what either lacks
+    later       EXCHANGE, digests --> a member that differs, or periodically any; RECORDS of what either is missing
     always      PING              --> one member that is down, or a seed that never answered
 
-Digests are cut by ranges of ids, and each packet says which range it covers. So every datagram is complete in itself:
-what is lost is noticed by the fingerprints and asked for again, and there is no stream to keep.
+Digests are split by ranges of ids, and each packet names its range. So every datagram is self-contained. The
+fingerprints reveal a loss, which causes a new exchange, and there is no stream state to keep.
 
 Not here: what the records change (membership.py).
 """
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 JOIN_CONTACTS = 3
 ANSWERS_PER_S = 200
-"""EXCHANGEs answered a second: an answer is larger than the question, and the asker's address may be forged."""
+"""Most EXCHANGEs answered per second. An answer is larger than its request, and the source address may be forged."""
 
 
 class Exchanger:
@@ -54,14 +54,14 @@ class Exchanger:
         self._tries: dict[Address, dict[int, set[int] | None]] = {}
 
     def set_contacts(self, contacts: Iterable[Address]) -> None:
-        """Where members may be found."""
+        """Set the addresses where members may be found."""
         own = self._own.member.address
         self.contacts = tuple(dict.fromkeys(address for address in contacts if address != own))
 
     # -- packets -------------------------------------------------------------------------------------------------------
 
     def ask(self, to: Address, member: Member | None = None) -> list[int]:
-        """Send this node's digests; the numbers of the questions."""
+        """Send this node's digests, and return the sequence numbers of the packets."""
         self._post.figures.exchanges += 1
         numbers = []
         for low, high, entries in ranges(self._view.entries(), ENTRIES_LIMIT):
@@ -146,7 +146,7 @@ class Exchanger:
                 self._tries[contact] = dict.fromkeys(self.ask(contact))
 
     def _reconnect(self, now_ms: int) -> None:
-        """One try to reach one of those that should be there and are not."""
+        """Ping one member that is down, or one contact that has never answered."""
         down = self._view.down()
         lost: list[tuple[Address, Member | None]] = [(member.address, member) for member in down]
         met = {member.address for member in self._view.members.values()}
@@ -156,12 +156,12 @@ class Exchanger:
             self._prober.call(address, called, now_ms)
 
     def _is_met(self, contact: Address) -> bool:
-        """Whether a living member has answered there, under another address of its own."""
+        """Return whether a live member has answered at this address, although it advertises another one."""
         member = self._view.members.get(self._prober.answered.get(contact, 0))
         return member is not None and member.is_present
 
     def _spread(self, interval_ms: int) -> int:
-        """About the interval: nodes that started together drift apart."""
+        """Add jitter to an interval, so that nodes that started together drift apart."""
         return self._rng.randrange(interval_ms * 3 // 4, interval_ms * 5 // 4)
 
     def next_due_ms(self) -> int:

@@ -1,14 +1,14 @@
-"""Nodes that do not gossip as we do: C nodes, and seeds of which nothing but a line in a file is known yet.
+"""Guests are nodes outside our gossip: Netflix Dynomite ("C") nodes, and seeds that are known only from a list.
 
     dyn_seeds, seed provider --+                                  +--> rows of the topology
     C gossip text -------------+--> Guest by (dc, rack, token) ---+--> records of the C gossip text
     links of the io workers ---+
 
-A guest is never probed: what counts is whether the io worker's link to it is up. As soon as a member of ours holds one
+A guest is never probed. It counts as up while an io worker's link to it is up. As soon as a member of ours holds one
 of its tokens or its address, the guest is no longer shown; it was that member's seed.
 
 Invariants: a token of a rack has at most one guest; a guest's address changes only by a newer record or a changed seed;
-guests are never removed, because a provider that answers nonsense for once must not take nodes out of the cluster.
+guests are never removed, because a provider that gives one bad answer must not take nodes out of the cluster.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -20,13 +20,13 @@ from dynomite_mp.enums import NodeState
 
 GUESTS_LIMIT = 4096
 SILENT_ROUNDS = 40
-"""Rounds of C's gossip without a newer timestamp after which C calls a node down."""
+"""Netflix Dynomite declares a node down after this many gossip rounds without a newer timestamp."""
 
 Token = tuple[str, str, int]
 
 
 class Guest:
-    """One such node."""
+    """A Netflix Dynomite node, or a seed that has not been heard from."""
 
     __slots__ = ("dc", "heard_ms", "host", "is_c", "is_silent", "port", "rack", "state", "timestamp_s", "tokens")
 
@@ -36,8 +36,8 @@ class Guest:
         self.tokens = tokens
         self.host = host
         self.port = port
-        self.timestamp_s = 0  # as C wrote it; 0: it never did
-        self.heard_ms = 0  # when that came
+        self.timestamp_s = 0  # from the gossip text; 0 if there was none
+        self.heard_ms = 0  # when that timestamp arrived
         self.state = NodeState.UNKNOWN
         self.is_c = False
         self.is_silent = False
@@ -51,7 +51,7 @@ class Guest:
 
 
 class Guests:
-    """All guests, and what is known of links to anybody."""
+    """All guests, and the state of the links to them."""
 
     def __init__(self, own_port: int, gossip_interval_ms: int) -> None:
         self._own_port = own_port
@@ -64,7 +64,7 @@ class Guests:
         return iter(dict.fromkeys(self._by_token.values()))
 
     def take_seeds(self, seeds: Iterable[Seed]) -> bool:
-        """Nodes that a seed provider names; True if any of it is new."""
+        """Add the nodes that a seed provider names. Return True if anything changed."""
         before = self.version
         for seed in seeds:
             tokens = tuple(sorted(set(seed.tokens)))
@@ -75,7 +75,7 @@ class Guests:
             if known is None or known.tokens != tokens:
                 self._add(Guest(seed.datacenter, seed.rack, tokens, host, port))
             elif known.address != (host, port) and not known.timestamp_s:
-                # What a C node says of itself is fresher than a list; without that the list is all there is.
+                # A node's own gossip record is newer than a seed list, so the list counts only without one.
                 known.host, known.port = host, port
                 self.version += 1
         return self.version != before
@@ -95,7 +95,7 @@ class Guests:
             self._by_token.pop(token, None)
 
     def take_record(self, record: TextRecord, now_ms: int, *, by_c: bool) -> bool:
-        """One record of the C gossip text; True if it brings a node or an address that was not known."""
+        """Apply one record of Netflix Dynomite's gossip text. Return True if the node or its address is new."""
         guest = self._by_token.get((record.dc, record.rack, record.token))
         if guest is None:
             guest = Guest(record.dc, record.rack, (record.token,), record.address, self._own_port)
@@ -131,7 +131,7 @@ class Guests:
         return changed
 
     def state_of(self, guest: Guest) -> NodeState:
-        """What to act on: the link decides, then what C says, then how old that is."""
+        """Return a guest's state. The link has priority, then the gossiped state, then the age of that record."""
         link = self._links.get(guest.address)
         if link is False or (link is None and guest.is_silent):
             return NodeState.DOWN
@@ -140,7 +140,7 @@ class Guests:
         return NodeState.NORMAL
 
     def run(self, now_ms: int) -> None:
-        """Who has not been heard of for long; now and then is enough."""
+        """Mark guests that have not been heard from for a long time as unresponsive. Occasional calls are enough."""
         for guest in self:
             is_silent = guest.timestamp_s > 0 and now_ms - guest.heard_ms > self._silence_ms
             if is_silent != guest.is_silent:
@@ -148,12 +148,12 @@ class Guests:
                 self.version += 1
 
     def speakers(self, is_hidden: Callable[[Guest], bool]) -> list[Guest]:
-        """C nodes to which gossip text can be sent."""
+        """Return the Netflix Dynomite nodes to which gossip text can be sent."""
         return [g for g in self if g.is_c and self._links.get(g.address) is not False and not is_hidden(g)]
 
 
 def records_of(guest: Guest) -> list[TextRecord]:
-    """What C nodes are told of a guest; nothing of one that only a seed list names, they have lists of their own."""
+    """Return a guest's records for Netflix Dynomite nodes. A mere seed has none: those nodes have their own lists."""
     if not guest.timestamp_s:
         return []
     return [

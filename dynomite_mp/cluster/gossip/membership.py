@@ -4,17 +4,16 @@
     time     --tick()--+--> own record, view, prober, exchanger, ... -+--> events
     orders   --set_*---+                                              +--> when to call tick() again
 
-    membership_own       this node's record: announcing, refuting, replacing      membership_packets   bytes
-    membership_view      the others' records, places, fingerprint                 membership_record    one member
-    membership_probe     are you there                                            membership_rumours   news to pass on
-    membership_exchange  joining, comparing whole views, finding the lost         membership_topology  snapshots
-    membership_guests    C nodes and silent seeds                                 failure              numbers
+    own_record   this node's record: announcing, refuting, replacing      packets    the packet format
+    view         the other members' records, places, fingerprint          record     one member
+    probe        liveness probes                                          rumours    updates to pass on
+    exchange     joining, comparing whole views, finding lost members     snapshot   the topology for other processes
+    guests       Netflix Dynomite nodes and unresponsive seeds            failure    timings
 
-It has no socket, no clock and no randomness of its own: `now_ms` (any clock that never goes back) and a Random are
-passed in, and what it wants done is returned. So a whole cluster of them runs in the simulator (tests/sim).
-
+The state machine has no socket, no clock and no randomness of its own: `now_ms` (any clock that never goes back) and a
+Random are passed in, and its actions are returned. So a whole cluster of them runs in the simulator (tests/sim).
 Invariants: no datagram, whatever its bytes, raises; every method that takes `now_ms` returns Outputs that contain all
-packets and events since the last one; tick() called late blames nobody but this node.
+packets and events since the last one; a late call of tick() never makes this node suspect another.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -60,8 +59,8 @@ class Membership:
         first_version: int = 1,
         gossips: bool = True,
     ) -> None:
-        """`first_version` is above every version that this node published before. A node that does not gossip asks
-        nobody and is asked by nobody: it knows its seeds, C gossip text and links."""
+        """`first_version` must be above every snapshot version that this node has used before.
+        Without `gossips`, the node neither probes nor is probed. It knows only its seeds, gossip text and links."""
         self._timings = timings
         self._rng = rng
         self._keys: Sequence[bytes | None] = (key,)
@@ -107,7 +106,7 @@ class Membership:
             self._exchanger.set_contacts([*((s.address.host, s.address.port) for s in listed), *contacts])
 
     def step(self, now_ms: int, source: Address, data: bytes) -> Outputs:
-        """A datagram came."""
+        """Handle a received datagram."""
         self._enter(now_ms)
         figures = self._post.figures
         figures.packets_in += 1
@@ -131,7 +130,7 @@ class Membership:
         return self._finish()
 
     def tick(self, now_ms: int) -> Outputs:
-        """Time has passed: at the latest at `next_wakeup_ms` of the last Outputs."""
+        """Run the timers. Call this no later than `next_wakeup_ms` of the last Outputs."""
         self._enter(now_ms)
         for node_id in self.prober.run(now_ms):
             self._accuse(node_id)
@@ -147,7 +146,7 @@ class Membership:
         return self._finish()
 
     def take_link(self, now_ms: int, address: Address, up: bool, is_c: bool | None = None) -> Outputs:
-        """An io worker's link to a peer came up or went down. For a C node that decides; a member is asked at once."""
+        """Handle an io worker's link going up or down. This sets a guest's state; a member is probed at once."""
         self._enter(now_ms)
         member = next((m for m in self.view.members.values() if m.address == address), None)
         if member is None:
@@ -159,7 +158,7 @@ class Membership:
         return self._finish()
 
     def take_c_text(self, now_ms: int, text: bytes | str) -> Outputs:
-        """Gossip text came from a C node."""
+        """Handle gossip text from a Netflix Dynomite node."""
         self._enter(now_ms)
         records, bad = gossip_text.parse(text)
         self._post.figures.bad_packets += bad > 0
@@ -170,7 +169,7 @@ class Membership:
     # -- orders --------------------------------------------------------------------------------------------------------
 
     def set_state(self, now_ms: int, state: NodeState) -> Outputs:
-        """This node's own state."""
+        """Set this node's own state."""
         self._enter(now_ms)
         self.own.set_state(state)
         return self._finish()
@@ -182,14 +181,14 @@ class Membership:
         return self._finish()
 
     def set_hints(self, now_ms: int, hints: Mapping[int, int]) -> Outputs:
-        """How many writes this node keeps for others, by node id."""
+        """Set the number of hints that this node holds for each other node, by node id."""
         self._enter(now_ms)
         self.own.set_hints(hints, now_ms)
         return self._finish()
 
     def leave(self, now_ms: int, *, for_good: bool) -> Outputs:
-        """Tell everybody at once that this node goes: for good, or down until it comes back. The caller sends the
-        packets twice, a moment apart: there is nobody left to repeat what is lost."""
+        """Tell all members at once that this node leaves, permanently or until it restarts. The caller sends the
+        packets twice, a moment apart, because this node will not be there to repeat lost ones."""
         self._enter(now_ms)
         was_announced = self.own.announced
         self.own.leave(for_good=for_good)
@@ -200,7 +199,7 @@ class Membership:
         return self._finish()
 
     def forget(self, now_ms: int, node_id: int) -> Outputs:
-        """An operator says that a member that is down will not come back: it holds no tokens any more."""
+        """Remove a member that is down and, according to an operator, will not return. It loses its tokens."""
         self._enter(now_ms)
         member = self.view.members.get(node_id)
         if member is not None and member.liveness is Liveness.DOWN:
@@ -215,7 +214,7 @@ class Membership:
 
     @property
     def announced(self) -> bool:
-        """Whether the others are told of this node: it has joined, and its tokens are nobody else's."""
+        """Whether this node is announced to the others: it has joined, and no other node holds its tokens."""
         return self.own.announced
 
     @property
@@ -229,7 +228,7 @@ class Membership:
         yield from self.view.members.values()
 
     def hints_for_me(self) -> dict[int, int]:
-        """Living members of this datacenter that keep writes for this node, and how many."""
+        """Return the number of hints that each live member of this datacenter holds for this node."""
         own = self.own.member
         return {
             m.node_id: m.hints[own.node_id]
@@ -238,17 +237,17 @@ class Membership:
         }
 
     def snapshot(self) -> tuple[int, list[NodeRow], list[str]]:
-        """Version, rows in their common order, and contradictions that had to be settled."""
+        """Return the version, the rows in the order that all nodes use, and the conflicts that were resolved."""
         rows, clashes = membership_topology.settle(self._rows(), self._secure)
         return self.version, rows, clashes
 
     def to_topology(self) -> bytes:
-        """The snapshot that is published."""
+        """Return the encoded snapshot for the other processes."""
         version, rows, _ = self.snapshot()
         return membership_topology.encode_snapshot(version, rows)
 
     def _rows(self) -> Iterator[NodeRow]:
-        """This node, then whoever has better evidence first."""
+        """Yield the rows in order of precedence: this node first, then by how reliable the information is."""
         yield membership_topology.member_row(self.own.member, is_local=True)
         others = sorted(self.view.members.values(), key=lambda m: (m.profile.claim, m.node_id), reverse=True)
         yield from (membership_topology.member_row(m) for m in others if m.is_present)
@@ -259,7 +258,8 @@ class Membership:
         yield from (membership_topology.guest_row(g, s) for g, s in states if not g.is_c or s is NodeState.DOWN)
 
     def _hidden_guests(self) -> set[Guest]:
-        """Guests that are members under another name. A C node may take over from a member that is gone."""
+        """Return the guests that are really members. A Netflix Dynomite node may take over from a member that is gone.
+        """
         own = self.own.member
         tokens = {(own.profile.dc, own.profile.rack, token) for token in own.profile.tokens}
         addresses = {own.address}
@@ -281,7 +281,7 @@ class Membership:
     # -- C gossip text -------------------------------------------------------------------------------------------------
 
     def c_text(self, wall_s: int) -> str:
-        """What this node tells C nodes; `wall_s` is unix time."""
+        """Return the gossip text for Netflix Dynomite nodes. `wall_s` is Unix time."""
         records: list[TextRecord] = []
         for member in self.members():
             if member.liveness is Liveness.LEFT:
@@ -299,7 +299,7 @@ class Membership:
         return gossip_text.write(records)
 
     def c_peers(self) -> list[Address]:
-        """C nodes that can be told."""
+        """Return the addresses of the Netflix Dynomite nodes that get gossip text."""
         hidden = self._hidden_guests()
         return [guest.address for guest in self.guests.speakers(hidden.__contains__)]
 
@@ -316,14 +316,14 @@ class Membership:
     # -- packets -------------------------------------------------------------------------------------------------------
 
     def _act(self, source: Address, packet: Packet) -> None:
-        """The part of a packet that is not rumours."""
+        """Handle the body of a packet."""
         kind, body, now_ms = packet.kind, packet.body, self._now_ms
         if kind is Kind.EXCHANGE:
             return self._exchanger.on_exchange(source, packet, now_ms)
         if kind is Kind.RECORDS:
             return self._exchanger.on_records(source, packet)
         if kind is Kind.PING:
-            # Whoever was meant: the asker learns who is here.
+            # Answer whatever the target is, so that the sender learns which node is at this address.
             sender = self.view.members.get(packet.sender)
             self._post.send(source, Kind.ACK, (body[0], self.own.node_id), sender)
         elif kind is Kind.ACK:
@@ -342,10 +342,10 @@ class Membership:
             if len(self._post.rumours):
                 self._post.send(member.address, Kind.RUMOURS, (), member)
 
-    # -- news ----------------------------------------------------------------------------------------------------------
+    # -- updates -------------------------------------------------------------------------------------------------------
 
     def _hear(self, raw: Any, *, from_exchange: bool) -> None:
-        """One rumour, not checked yet."""
+        """Validate and apply one rumour."""
         if type(raw) is str:
             record = gossip_text.parse_record(raw)
             if record is not None:
@@ -384,7 +384,7 @@ class Membership:
             return False
 
     def _take(self, news: News, *, from_exchange: bool = False) -> None:
-        """News of a member's life, death or change."""
+        """Apply an update about another member, and pass it on."""
         known = self.view.members.get(news.node_id)
         profile = news.profile or (known.profile if known else None)
         own = self.own.member.profile
@@ -420,7 +420,7 @@ class Membership:
             post.event(Happened.UP if before[0] >= Liveness.DOWN else Happened.CHANGED, member)
 
     def _settle_places(self) -> None:
-        """After a change of the view: who was replaced, and whether this node's place is free."""
+        """Report replaced members after a change of the view, and check whether this node's place has become free."""
         for member, holder in self.view.replaced:
             self._suspects.discard(member.node_id)
             self._post.rumours.forget(member.node_id)
@@ -432,7 +432,7 @@ class Membership:
     # -- suspicion -----------------------------------------------------------------------------------------------------
 
     def _accuse(self, node_id: int) -> None:
-        """A probe of this node failed."""
+        """Suspect a member that has failed a probe from this node."""
         member = self.view.members.get(node_id)
         if member is not None and member.is_present:
             self._hear_suspicion(replace(member.news(by=self.own.node_id), liveness=Liveness.SUSPECT))
@@ -459,7 +459,7 @@ class Membership:
                 self._suspects.discard(node_id)
             elif self._now_ms >= member.suspicion.deadline_ms:
                 if member.heard_ms > member.suspicion.started_ms:
-                    # It answers this very node; let those who get no answer decide.
+                    # The suspect answers this node, so leave the decision to those that get no answer.
                     living = len(self.view.present()) + 1
                     member.suspicion = Suspicion(self._timings, self._now_ms, living, self.own.node_id)
                 else:
@@ -467,13 +467,13 @@ class Membership:
 
     def _declare(self, member: Member, liveness: Liveness) -> None:
         self._take(replace(member.news(), liveness=liveness))
-        # Should it live after all, it hears it first.
+        # If the member is alive after all, it is the first to learn of this.
         self._post.send(member.address, Kind.RUMOURS, (), member)
 
     # -- time ----------------------------------------------------------------------------------------------------------
 
     def _enter(self, now_ms: int) -> None:
-        """Every input begins here. Being called late means that this process slept, not that others are silent."""
+        """Start handling an input. A late call means that this process was paused, not that others are unresponsive."""
         now_ms = max(now_ms, self._now_ms)
         late_ms = now_ms - self._wakeup_ms
         self._now_ms = now_ms
@@ -487,7 +487,7 @@ class Membership:
                     member.suspicion.shift(late_ms)
 
     def _finish(self) -> Outputs:
-        """Every input ends here."""
+        """Finish handling an input: collect the outputs, and compute the next wake-up."""
         outputs = self._post.collect()
         due_ms = min(self.prober.next_due_ms(), self._exchanger.next_due_ms(), self.own.next_due_ms(NEVER_MS))
         if len(self._post.rumours) and self.view.present():

@@ -1,15 +1,15 @@
-"""This node's own record: announcing it, changing it, defending it, and giving way to another that has its place.
+"""This node's own record: announces and updates it, refutes suspicions, and yields to another holder of its place.
 
-    starting --joined--> announced <--> withdrawn (its tokens or its id are somebody else's who lives)
+    starting --joined--> announced <--> withdrawn (another live node has its tokens or its id)
                             |
                             +--leave()--> gone
 
-A new node asks the cluster first and announces itself then, so that it knows whose place it takes. Its tokens may be
-held by
+A place is (datacenter, rack, tokens). A new node asks the cluster before it announces itself, so that it knows whose
+place it takes. Its tokens may be held by
   - nobody:                       it announces itself;
   - a node that is down or left, or one at this node's own address (which cannot be there any more):
                                   it takes the place with a higher claim;
-  - a node that lives:            it waits until that one is gone, and says so. Starting a second node with a copied
+  - a live node:                  it waits until that one is gone, and says so. Starting a second node with a copied
                                   configuration must not take the tokens of the first.
 A node that announced itself because nobody answered has claim 0 until it agrees with others, so it gives way to one
 that was there before.
@@ -56,7 +56,7 @@ class OwnRecord:
         self.joined = False
         self.leaving = False
         self.rival = 0
-        """The living holder of this node's place, if it is another."""
+        """The id of another live node that holds this node's place, or 0."""
         self.twin = False
         """A living node elsewhere has this node's id."""
         self._view = view
@@ -76,7 +76,7 @@ class OwnRecord:
     # -- announcing and changing ---------------------------------------------------------------------------------------
 
     def join(self, *, asked: bool) -> None:
-        """The cluster was asked, or nobody is there to ask."""
+        """Finish joining, and announce this node if possible. `asked` is False if no member could be asked."""
         if not self.joined:
             self.joined = True
             if asked:
@@ -84,7 +84,7 @@ class OwnRecord:
             self._announce()
 
     def agree(self) -> None:
-        """Another member's view is equal to this node's: so nobody else has its place."""
+        """Record that another member's view equals this one, which proves that no other node holds this place."""
         if self.announced and not self.leaving:
             self._keep_claim(ASKED_CLAIM)
 
@@ -100,7 +100,7 @@ class OwnRecord:
         self._post.rumours.forget(self.node_id)
 
     def _change(self, *, full: bool = False) -> None:
-        """A new incarnation; with its profile when that is news too, or when others may not know it."""
+        """Start a new incarnation. `full` includes the profile, if it has changed or others may not know it."""
         member = self.member
         member.incarnation += 1
         if full:
@@ -116,12 +116,12 @@ class OwnRecord:
             self._change()
 
     def set_profile(self, profile: Profile) -> None:
-        """Other tokens or another address; the claim stays this class's own."""
+        """Change the tokens or the address. The claim is kept."""
         self.member.profile = replace(profile, claim=self.member.profile.claim)
         self._change(full=True)
 
     def set_hints(self, hints: Mapping[int, int], now_ms: int) -> None:
-        """How many writes this node keeps for others. Told at once when it begins or ends, else now and then."""
+        """Set the hint counts by node. A change to or from zero is announced at once, other changes periodically."""
         self._hints = {node_id: count for node_id, count in hints.items() if count > 0}
         if self._hints.keys() != self.member.hints.keys():
             self._tell_hints(now_ms)
@@ -141,7 +141,7 @@ class OwnRecord:
         return self._hints_told_ms + self._hints_interval_ms
 
     def leave(self, *, for_good: bool) -> None:
-        """Tell the others: gone for good (it holds no tokens any more), or down until it comes back."""
+        """Announce that this node has left permanently and holds no tokens, or that it is down until it restarts."""
         self.leaving = True
         self.member.incarnation += 1
         self.member.liveness = Liveness.LEFT if for_good else Liveness.DOWN
@@ -152,7 +152,8 @@ class OwnRecord:
     # -- what others say of this node ----------------------------------------------------------------------------------
 
     def hear(self, news: News, health: LocalHealth) -> None:
-        """News about this node: outdated, an accusation to refute, or a twin."""
+        """Handle an update about this node: an outdated record, an accusation to refute, or another node with its id.
+        """
         member = self.member
         if news.profile is not None and news.profile.place == member.profile.place:
             self._keep_claim(news.profile.claim)
@@ -161,7 +162,7 @@ class OwnRecord:
         alive = news.liveness <= Liveness.SUSPECT
         elsewhere = news.profile is not None and news.profile.address != member.address
         if alive and elsewhere and (news.rank > member.rank or not self.announced):
-            # Perhaps this node itself before it moved: then that one will be called down soon.
+            # This may be this node's own record from before it moved. If so, it will soon be declared down.
             self._meet_twin(news)
             return
         if not alive:
@@ -170,7 +171,7 @@ class OwnRecord:
             self._announce()
             return
         if news.boot > member.boot:
-            # Nobody but this node raises its boot: it did so in a life that this one has forgotten.
+            # Only this node raises its boot number, so it has lost the record of an earlier start.
             self._post.event(Happened.BOOT_BEHIND, member, f"the others know boot {news.boot}")
             member.boot = news.boot
         member.incarnation = news.incarnation
@@ -185,7 +186,7 @@ class OwnRecord:
             self._post.event(Happened.REFUTED, member, f"{news.liveness.name.lower()} by {news.by:x}")
 
     def _keep_claim(self, claim: int) -> None:
-        """At least this claim: an earlier life of this node had it, or nobody objects."""
+        """Raise the claim to at least this value, because an earlier run had it or because no node objects."""
         if claim > self.member.profile.claim:
             self.member.profile = replace(self.member.profile, claim=claim)
             if self.announced:
@@ -202,7 +203,7 @@ class OwnRecord:
     # -- who has this node's place -------------------------------------------------------------------------------------
 
     def hear_rival(self, news: News, profile: Profile) -> bool:
-        """News about another node with this node's place; True if the view should have it."""
+        """Handle an update about another node with this node's place. Return True if the view should store it."""
         own = self.member.profile
         wins = (profile.claim, news.node_id) > (own.claim, self.node_id)
         if news.liveness >= Liveness.DOWN or profile.address == own.address:
@@ -222,7 +223,7 @@ class OwnRecord:
         return True
 
     def rival_changed(self) -> None:
-        """The holder of this node's place is something else now, or another."""
+        """Check again whether the other holder of this node's place has moved or gone down."""
         rival = self._view.members.get(self.rival)
         if rival is None or rival.profile.place != self.member.profile.place:
             self.rival = 0

@@ -1,10 +1,10 @@
-"""Gossip packets as bytes: one datagram each, complete in itself, understood in any order and any number of times.
+"""The format of gossip packets. Each is one self-contained datagram, and may arrive in any order and more than once.
 
     "DG" version flags [HMAC-SHA256, 32 bytes] msgpack [kind, sender, fingerprint, stamp, body, rumours]
 
-`sender` says who speaks, `fingerprint` sums up its view of the cluster (view.py), `stamp` is its hybrid
+`sender` is a node id, `fingerprint` sums up its view of the cluster (view.py), `stamp` is its hybrid
 clock. The body depends on the kind; rumours ride on every kind: each is either News as a list
-(record.py) or a record of the C gossip text as a string. Later versions may append to every list.
+(record.py) or a record of Netflix Dynomite's gossip text as a string. Later versions may append to every list.
 
     PING      [seq, target]                answered by ACK; target 0: whoever listens there
     ACK       [seq, responder]             responder is the target also when a relay passes it on
@@ -12,7 +12,7 @@ clock. The body depends on the kind; rumours ride on every kind: each is either 
     NACK      [seq]                        the relay lives but got no answer
     RUMOURS   []
     EXCHANGE  [nonce, low, high, entries]  all that I know of ids low..high, as [id, boot, incarnation, liveness]
-    RECORDS   [nonce, index, count, want]  the rumours are full news that you lack; please send RECORDS of `want`
+    RECORDS   [nonce, index, count, want]  the rumours are records that the receiver is missing; asks for `want`
 
 Not here: what any of it means (membership.py).
 
@@ -38,7 +38,7 @@ SIGNED = 1
 MAC_BYTES = 32
 HEAD_BYTES = 4
 PACKET_BYTES = 1300
-"""What a packet is filled up to, so that it crosses usual networks whole. News that alone is larger travels alone."""
+"""Target size of a packet, to avoid fragmentation. A larger rumour is sent in a packet of its own."""
 LARGEST_PACKET_BYTES = 65_507
 ENTRIES_LIMIT = 64
 """Entries of one EXCHANGE: each is up to 28 bytes long."""
@@ -62,7 +62,7 @@ class Kind(IntEnum):
 
 @dataclass(slots=True)
 class Packet:
-    """One packet that was understood."""
+    """One decoded packet."""
 
     kind: Kind
     sender: int
@@ -81,7 +81,7 @@ class Writer:
     stamp: int = 0
 
     def encode(self, kind: Kind, fingerprint: int, body: Sequence[Any], rumours: Sequence[bytes] = ()) -> bytes:
-        """A packet; rumours are encoded already."""
+        """Return a packet. The rumours must be encoded already."""
         front = msgpack.packb((kind, self.sender, fingerprint, self.stamp, body))
         # The rumours become the sixth element of the array just packed, without being packed again.
         content = b"".join((_ARRAY_OF_6, memoryview(front)[1:], _array_head(len(rumours)), *rumours))

@@ -1,8 +1,9 @@
-"""The outgoing side of membership: packets with rumours on them, events and figures, until the caller takes them.
+"""Collects the outputs of membership until the caller takes them: packets with their rumours, events and metrics.
 
 Nothing is sent here: a packet is a pair (address, bytes) in `Outputs`, and the owner of a socket sends it.
 
-Invariants: a packet to somebody who is suspected or called down carries that very news, so that he can protest at once.
+Invariants: a packet to a member that is suspected or declared down carries that accusation, so that the member can
+refute it at once.
 """
 
 from collections.abc import Sequence
@@ -24,7 +25,7 @@ _SEQUENCES = 2**32
 
 
 class Happened(Enum):
-    """What there is to know about a change."""
+    """The kinds of membership event."""
 
     JOINED = auto()
     UP = auto()
@@ -33,23 +34,23 @@ class Happened(Enum):
     DOWN = auto()
     LEFT = auto()
     CHANGED = auto()
-    """Its state, address, tokens or hint figures are others."""
+    """Its state, address, tokens or hint counts have changed."""
     REPLACED = auto()
     """Another node has its place now."""
     GUEST = auto()
-    """A C node appeared or has another address."""
+    """A Netflix Dynomite node has appeared or changed its address."""
     ANNOUNCED = auto()
-    """This node: the others are told of it from now on."""
+    """This node is now announced to the others."""
     PLACE_TAKEN = auto()
-    """This node: another one that lives has its tokens; it waits until that one is gone."""
+    """Another live node has this node's tokens. This node waits until that one is gone."""
     PLACE_LOST = auto()
-    """This node: another one has taken its tokens."""
+    """Another node has taken this node's tokens."""
     TWIN = auto()
-    """This node: another one that lives has its node id, as after a copy of the data directory."""
+    """Another live node has this node's id, for example after the data directory was copied."""
     BOOT_BEHIND = auto()
-    """This node: the others remember a higher boot number of it, as after an old copy of the data directory."""
+    """The others know a higher boot number of this node, for example after an old data directory was restored."""
     REFUTED = auto()
-    """This node: it was suspected or called down, and protests."""
+    """This node has refuted a rumour that it is suspected or down."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +65,7 @@ class Event:
 
 @dataclass(slots=True)
 class Outputs:
-    """What the caller has to do: send, tell, and call tick() again by next_wakeup_ms."""
+    """The caller's tasks: send the packets, report the events, and call tick() again by next_wakeup_ms."""
 
     packets: list[tuple[Address, bytes]] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
@@ -73,7 +74,7 @@ class Outputs:
 
 @dataclass(slots=True)
 class Figures:
-    """Counts since the start."""
+    """Gossip metrics, counted since the start."""
 
     packets_in: int = 0
     packets_out: int = 0
@@ -90,7 +91,7 @@ class Figures:
 
 
 class Post:
-    """What all parts of one node's membership send through."""
+    """The outbox that all parts of one node's membership share."""
 
     def __init__(self, writer: Writer, view: View, timings: Timings, rng: "Random") -> None:
         self.rumours = Rumours()
@@ -104,7 +105,7 @@ class Post:
         self._times = 0
 
     def sequence(self) -> int:
-        """A number for a question, by which its answer is known."""
+        """Return the next sequence number, which pairs a request with its answer."""
         self._sequence = (self._sequence + 1) % _SEQUENCES
         return self._sequence
 
@@ -143,7 +144,7 @@ class Post:
         self._outputs.events.append(Event(happened, node_id, address, detail))
 
     def collect(self) -> Outputs:
-        """All that was sent since the last call."""
+        """Return and clear the packets and events since the last call."""
         outputs, self._outputs = self._outputs, Outputs()
         return outputs
 

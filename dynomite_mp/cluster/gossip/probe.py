@@ -1,10 +1,10 @@
-"""Asking members whether they live: round robin, directly, once more, then through relays.
+"""Probes members for liveness: round robin, directly, once more, then through relays.
 
     PING ---- answer_ms/2 ----> PING again ---- answer_ms/2 ----> RELAY to 3 others ---- relay_ms ----> failed
       \\----------------------------- ACK from anywhere: it lives -----------------------------/
 
-A relay sends a PING of its own and answers ACK, or NACK when it got nothing: a missing NACK says that this node's own
-links are bad, and lowers its trust in itself (failure.LocalHealth).
+A relay sends a PING of its own and answers ACK, or NACK when it got nothing: a missing NACK suggests that this node's
+own links are bad, and worsens its local health (failure.LocalHealth).
 
 Not here: what follows from a failure (membership.py).
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from random import Random
 
 RELAYED_LIMIT = 256
-"""Questions of others under way at once; more are not taken."""
+"""Most probes run for other members at once; further requests are ignored."""
 NEVER_MS = 2**62
 
 
 class Probe:
-    """A question of this node to a member."""
+    """A probe from this node to a member."""
 
     __slots__ = ("asked", "due_ms", "nacks", "sent_ms", "seq", "stage", "target", "wait_ms")
 
@@ -44,7 +44,7 @@ class Probe:
 
 
 class Relayed:
-    """A question that this node asks for another."""
+    """A probe that this node runs for another member."""
 
     __slots__ = ("due_ms", "origin", "origin_seq", "target")
 
@@ -56,7 +56,7 @@ class Relayed:
 
 
 class Call:
-    """A question to an address, whoever is there: a seed, or a member that was called down."""
+    """A PING to whichever node is at an address: a seed, or a member that was declared down."""
 
     __slots__ = ("address", "due_ms")
 
@@ -66,7 +66,7 @@ class Call:
 
 
 class Prober:
-    """All questions under way."""
+    """Sends probes, and tracks those in flight."""
 
     def __init__(self, dc: str, view: View, post: Post, timings: Timings, rng: "Random") -> None:
         self.health = LocalHealth(timings.health_max)
@@ -90,7 +90,7 @@ class Prober:
     # -- asking --------------------------------------------------------------------------------------------------------
 
     def probe_next(self, now_ms: int) -> None:
-        """The next member in turn."""
+        """Probe the next member of this round."""
         self.next_probe_ms = now_ms + self.health.scale(self._timings.probe_interval_ms)
         members = self._view.members
         for _ in range(2):
@@ -103,11 +103,11 @@ class Prober:
         return None
 
     def welcome(self, node_id: int) -> None:
-        """A member is new or back: it gets a turn in this round already."""
+        """Add a new or returning member to the current round."""
         self._order.insert(self._rng.randrange(len(self._order) + 1), node_id)
 
     def probe(self, member: Member, now_ms: int) -> None:
-        """One member, now, unless it is being asked already."""
+        """Probe a member now, unless a probe of it is in flight."""
         if member.node_id in self._targets:
             return
         answer_ms = member.round_trip.answer_ms(self._timings, same_dc=member.profile.dc == self._dc)
@@ -126,7 +126,7 @@ class Prober:
     # -- answers -------------------------------------------------------------------------------------------------------
 
     def on_ack(self, seq: int, responder: int, sender: int, now_ms: int) -> int:
-        """An answer. Returns a member that is not where it should be, because somebody else answers there; else 0."""
+        """Handle an ACK. If another node answered at the target's address, return the target's id; otherwise 0."""
         question = self._pending.pop(seq, None)
         if isinstance(question, Probe):
             self._targets.discard(question.target)
@@ -155,7 +155,7 @@ class Prober:
             question.nacks += 1
 
     def on_relay(self, origin: Address, seq: int, target: int, address: Address, now_ms: int) -> None:
-        """Another member asks to ask."""
+        """Probe a target for another member."""
         if self._relayed >= RELAYED_LIMIT:
             return
         self._relayed += 1
@@ -167,7 +167,7 @@ class Prober:
     # -- time ----------------------------------------------------------------------------------------------------------
 
     def run(self, now_ms: int) -> list[int]:
-        """Act on everything that is due; the members that failed."""
+        """Handle the probes that are due. Return the ids of the members that failed."""
         failed: list[int] = []
         for seq, question in [(s, q) for s, q in self._pending.items() if q.due_ms <= now_ms]:
             if isinstance(question, Probe):
@@ -200,11 +200,11 @@ class Prober:
 
     def _give_up(self, probe: Probe) -> None:
         self._post.figures.probes_failed += 1
-        # Relays that say nothing at all, or nobody to ask: the fault may well be on this side.
+        # If relays do not answer at all, or there are none, the fault may be on this side.
         self.health.adjust(probe.asked - probe.nacks if probe.asked else 1)
 
     def shift(self, late_ms: int) -> None:
-        """This node slept: nobody else is to blame for answers it did not read."""
+        """Move all deadlines after a pause of this node, which could not read answers meanwhile."""
         for question in self._pending.values():
             question.due_ms += late_ms
 

@@ -1,11 +1,11 @@
-"""What is known about one member, which of two pieces of news about it is newer, and their form in a packet.
+"""The record of one member, the updates about it (News), their order, and their encoding.
 
     Member = who (node_id) + what it says of itself (Profile, state, hints) + what is thought of it (Liveness)
     News   = one such statement on its way; without a profile when the profile is not what changed
 
-News about one member are totally ordered by (boot, incarnation, liveness): only the member itself raises its boot and
-incarnation, others may only make it SUSPECT, DOWN or LEFT within one. So it does not matter in which order news come,
-nor how often.
+Updates about one member are totally ordered by (boot, incarnation, liveness): only the member itself raises its boot
+and incarnation, others may only make it SUSPECT, DOWN or LEFT within one. So it does not matter in which order updates
+arrive, nor how often.
 
 Not here: the table of members and who wins a place (view.py), when to suspect (failure.py).
 
@@ -38,7 +38,7 @@ TOKEN_BYTES = 4
 
 
 class Liveness(IntEnum):
-    """What is thought of a member; of two opinions about the same incarnation the larger one wins."""
+    """The liveness of a member. If two updates name the same incarnation, the larger value wins."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -47,7 +47,7 @@ class Liveness(IntEnum):
 
 
 class BadNews(ValueError):
-    """Bytes or values that no member sends."""
+    """A gossip packet or update is malformed."""
 
 
 def is_wildcard(host: str) -> bool:
@@ -76,7 +76,7 @@ class Profile:
     hash_tag: bytes = b""
     version: str = ""
     claim: int = 0
-    """Of two nodes with one place (datacenter, rack, tokens) the one with the higher claim has it."""
+    """If two nodes have the same place (datacenter, rack, tokens), the one with the higher claim holds it."""
     tls_port: int = 0
 
     def __post_init__(self) -> None:
@@ -113,7 +113,7 @@ class Profile:
 
     @classmethod
     def from_plain(cls, plain: Any) -> "Profile":
-        """The inverse; fields that a later version appends are ignored."""
+        """Decode the result of to_plain. Fields that a later version appends are ignored."""
         if not isinstance(plain, list) or len(plain) < len(_PROFILE_TYPES):
             raise BadNews("a profile is a longer list")
         for place, kind in enumerate(_PROFILE_TYPES):
@@ -138,7 +138,7 @@ _PROFILE_TYPES = (str, str, bytes, str, int, int, int, str, bytes, str, int)
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """One statement about one member. `by` is who suspects it, 0 when nobody does."""
+    """One update about one member. `by` is the id of the member that suspects it, or 0."""
 
     node_id: int
     boot: int
@@ -213,9 +213,9 @@ class Member:
         self.suspicion: Suspicion | None = None
         self.round_trip = RoundTrip()
         self.heard_ms = 0
-        """Last direct answer of it to this node."""
+        """When the member last answered this node directly."""
         self.changed_ms = now_ms
-        """Since when its liveness is what it is."""
+        """When its liveness last changed."""
         self.stamp = 0
         """Its hybrid clock, as last heard."""
 

@@ -1,9 +1,11 @@
-"""What this node still has to tell others: each piece of news a bounded number of times, the least told first.
+"""The queue of updates that this node still has to gossip.
 
-Not here: to whom and when (membership.py), what the news means (view.py).
+Each is sent a bounded number of times, the least sent first.
 
-Invariants: at most one piece of news per member, but one per accuser while it is suspected, because accusations of
-different members add up; newer news of a member displaces older.
+Not here: to whom and when (membership.py), what an update means (view.py).
+
+Invariants: the queue holds at most one update per member, and a newer one replaces an older one. The exception is a
+suspected member, which has one update per accuser, because accusations add up.
 """
 
 from collections.abc import Hashable
@@ -12,7 +14,7 @@ from dynomite_mp.cluster.gossip.record import Liveness, News
 
 
 class Rumours:
-    """A queue of encoded news, keyed by what they are about."""
+    """A queue of encoded updates, keyed by their subject."""
 
     __slots__ = ("_waiting",)
 
@@ -23,7 +25,7 @@ class Rumours:
         return len(self._waiting)
 
     def put(self, news: News) -> None:
-        """News about a member."""
+        """Queue an update about a member."""
         if news.liveness is Liveness.SUSPECT:
             self._waiting.pop(news.node_id, None)
             self._waiting[news.node_id, news.by] = (0, news.encode())
@@ -32,7 +34,7 @@ class Rumours:
             self._waiting[news.node_id] = (0, news.encode())
 
     def put_text(self, place: Hashable, encoded: bytes) -> None:
-        """A record of the C gossip text."""
+        """Queue a record of Netflix Dynomite's gossip text."""
         self._waiting["text", place] = (0, encoded)
 
     def forget(self, node_id: int) -> None:
@@ -42,7 +44,7 @@ class Rumours:
             del waiting[key]
 
     def take(self, room_bytes: int, times: int) -> list[bytes]:
-        """What goes into the next packet; news told `times` times is done."""
+        """Return the rumours for the next packet. Drop each rumour after it has been sent `times` times."""
         waiting = self._waiting
         if not waiting:
             return []
@@ -66,5 +68,5 @@ class Rumours:
 
 
 FULL_ROOM_BYTES = 1000
-"""With at least this much room a packet is as good as empty; news that is larger than any packet goes then."""
+"""A packet with this much room counts as empty, and takes a rumour that is too large for any packet."""
 SMALLEST_BYTES = 20

@@ -1,15 +1,15 @@
-"""What seed providers answer, as text or bytes, turned into nodes of the cluster.
+"""Parses the answers of seed providers into nodes of the cluster.
 
     dyn_seeds, file      host:port:rack:dc:tokens, one a line      \\
     Florida HTTP         the same, joined by |                      +--> SeedList(seeds, contacts, problems)
     DNS TXT              the same, joined by |                     /
     DNS A, AAAA, SRV     addresses alone: where members may be found
 
-A line that is no seed is reported and left out: the others are still worth having.
+An invalid line is reported and skipped, because the other lines are still useful.
 
-Not here: asking anybody anything (workers/gossip/seed_sources.py), the DNS wire format (seeds_dns.py).
+Not here: querying the providers (workers/gossip/seed_sources.py), the DNS wire format (seeds_dns.py).
 
-Invariants: nothing here raises for what a provider answered, but SeedError when the whole answer is none.
+Invariants: a provider's answer raises only SeedError, and only if the whole answer is unusable.
 """
 
 from collections.abc import Iterable, Mapping
@@ -37,16 +37,16 @@ class SeedError(DynomiteError):
 
 @dataclass(frozen=True, slots=True)
 class SeedList:
-    """What a provider says."""
+    """The parsed answer of a provider."""
 
     seeds: tuple[Seed, ...] = ()
     contacts: tuple[Address, ...] = ()
-    """Addresses of members whose place is not told."""
+    """Addresses of members whose datacenter, rack and tokens are not given."""
     problems: tuple[str, ...] = ()
     """Parts of the answer that make no sense."""
 
     def __add__(self, other: "SeedList") -> "SeedList":
-        """Both; where they name one address, the other's seed."""
+        """Merge two lists. If both name an address, the seed of `other` wins."""
         seeds = {seed.address: seed for seed in (*self.seeds, *other.seeds)}
         contacts = dict.fromkeys((*self.contacts, *other.contacts))
         return SeedList(tuple(seeds.values()), tuple(contacts), self.problems + other.problems)
@@ -77,14 +77,14 @@ def parse_seeds(text: str) -> SeedList:
 
 @dataclass(frozen=True, slots=True)
 class FloridaTarget:
-    """Whom to ask, and the bytes to ask with."""
+    """The address of the Florida seed server, and the HTTP request to send."""
 
     address: Address
     request: bytes
 
 
 def florida_target(environ: Mapping[str, str]) -> FloridaTarget:
-    """As C reads it from the environment."""
+    """Read the target from the environment, as Netflix Dynomite does."""
     host = environ.get("DYNOMITE_FLORIDA_IP") or FLORIDA_HOST
     port_text = environ.get("DYNOMITE_FLORIDA_PORT") or str(FLORIDA_PORT)
     if not port_text.isascii() or not port_text.isdigit() or not 0 < int(port_text) <= 65535:
@@ -96,7 +96,7 @@ def florida_target(environ: Mapping[str, str]) -> FloridaTarget:
 
 
 def http_body(response: bytes, *, at_end: bool) -> bytes | None:
-    """The body of a response as far as it has come; None while more is to come. SeedError if it is none."""
+    """Return the body of a response, or None if it is incomplete. Raise SeedError for a failed or invalid response."""
     head, separator, body = response.partition(b"\r\n\r\n")
     if not separator:
         if at_end:
@@ -150,14 +150,17 @@ def parse_florida(body: bytes) -> SeedList:
 
 @dataclass(frozen=True, slots=True)
 class DnsTarget:
-    """What to look up."""
+    """The DNS name and the record types to look up."""
 
     name: str
     kinds: tuple[str, ...]
 
 
 def dns_target(environ: Mapping[str, str]) -> DnsTarget:
-    """As C reads it from the environment; A means addresses here, and several kinds may stand with commas between."""
+    """Read the target from the environment, as Netflix Dynomite does.
+
+    Here, type A means plain addresses, and several types may be separated by commas.
+    """
     text = environ.get("DYNOMITE_DNS_TYPE") or "TXT"
     kinds = tuple(dict.fromkeys(kind.strip().upper() for kind in text.split(",")))
     for kind in kinds:
@@ -167,7 +170,7 @@ def dns_target(environ: Mapping[str, str]) -> DnsTarget:
 
 
 def seeds_of_texts(texts: Iterable[str]) -> SeedList:
-    """TXT records, all of them; C looks at the last one only, so what C understands means the same here."""
+    """Parse all TXT records. Netflix Dynomite reads only the last one, so what works there means the same here."""
     return parse_seeds("\n".join(texts))
 
 

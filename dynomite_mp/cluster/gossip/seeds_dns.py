@@ -24,7 +24,7 @@ _IS_ANSWER = 0x8000
 _TRUNCATED = 0x0200
 _NO_SUCH_NAME = 3
 ANSWER_BYTES = 4096
-"""What we say a datagram may hold."""
+"""The largest DNS datagram that this node says it accepts."""
 POINTERS_LIMIT = 32
 LABEL_LIMIT = 63
 NAME_LIMIT_BYTES = 255

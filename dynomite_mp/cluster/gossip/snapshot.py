@@ -1,12 +1,12 @@
-"""The snapshot of the cluster that gossip publishes: rows of plain values that topology.py and others read.
+"""The snapshot of the cluster that gossip sends to the other processes, as rows of plain values.
 
     [version, [row, row, ...]]      row = the columns of topology.Node, then those of NodeRow
 
 Topology.from_plain() reads the first columns of each row and ignores the rest; readers that want states, ports or hint
-figures use decode_snapshot().
+counts use decode_snapshot().
 
 Invariants: a snapshot always makes a Topology: one local node, no address twice, no token twice in a rack. Where
-members contradict each other, the local node comes first, then the higher claim; the loser lacks the contested tokens,
+members contradict each other, the local node comes first, then the higher claim; the loser drops the contested tokens,
 or is left out when it has no other.
 """
 
@@ -22,7 +22,7 @@ from dynomite_mp.cluster.topology import Node
 from dynomite_mp.enums import NodeState, SecureServerOption
 
 OURS, C, UNKNOWN = "ours", "c", "unknown"
-"""Flavours: a member of our gossip, a C node, a seed that was not heard of yet."""
+"""Flavours: a member of our gossip, a Netflix Dynomite node, a seed that was not heard of yet."""
 
 
 @dataclass(slots=True)
@@ -66,7 +66,7 @@ class NodeRow:
 
     @classmethod
     def from_plain(cls, plain: list[Any]) -> "NodeRow":
-        """The inverse; columns that a later version appends are ignored."""
+        """Decode the result of to_plain. Columns that a later version appends are ignored."""
         row = cls(*plain[:COLUMNS])
         row.tokens = tuple(row.tokens)
         row.state = NodeState(row.state)
@@ -93,7 +93,10 @@ def guest_row(guest: Guest, state: NodeState) -> NodeRow:
 
 
 def settle(rows: Iterable[NodeRow], option: SecureServerOption) -> tuple[list[NodeRow], list[str]]:
-    """Rows that make a topology, of rows in the order of precedence with the local one first; and what had to go."""
+    """Resolve conflicts between rows. Return the rows of a valid topology, and a description of each conflict.
+
+    `rows` must be in order of precedence, with the local node first.
+    """
     kept: list[NodeRow] = []
     clashes: list[str] = []
     addresses: dict[Address, NodeRow] = {}
@@ -136,6 +139,6 @@ def encode_snapshot(version: int, rows: Iterable[NodeRow]) -> bytes:
 
 
 def decode_snapshot(blob: bytes) -> tuple[int, list[NodeRow]]:
-    """Version and rows of a published snapshot."""
+    """Return the version and the rows of an encoded snapshot."""
     version, rows, *_ = msgpack.unpackb(blob, strict_map_key=False)
     return version, [NodeRow.from_plain(row) for row in rows]

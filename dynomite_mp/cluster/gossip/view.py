@@ -1,12 +1,12 @@
-"""The table of members: which news changes it, who holds a place when two want it, and its fingerprint.
+"""The table of members: how updates change it, which of two nodes holds a place, and its fingerprint.
 
     news --apply()--> nothing | added | changed | unknown
 
 A place is (datacenter, rack, tokens). When a node is replaced, old and new have one place; the one with the higher
-(claim, node id) holds it and the other is dropped, at every node alike, in whatever order the news come.
+(claim, node id) holds it and the other is dropped, at every node alike, in whatever order the updates arrive.
 
 The fingerprint is the exclusive or of one hash per member that is not gone for good. Equal views have equal
-fingerprints; it rides on every packet, so that a difference is noticed within a probe. A suspicion does not count:
+fingerprints; every packet carries one, so that a difference is noticed within a probe. A suspicion does not count:
 it is a rumour that ends by itself.
 
 Not here: this node's own record is changed by membership.py only.
@@ -28,7 +28,7 @@ Place = tuple[str, str, tuple[int, ...]]
 
 
 class Outcome(Enum):
-    """What a piece of news did."""
+    """The effect of an update on the view."""
 
     NOTHING = auto()
     """Known already, older, or about a node that lost its place."""
@@ -39,7 +39,7 @@ class Outcome(Enum):
 
 
 class View:
-    """All members, and their sum. This node itself is `own` while it is announced."""
+    """All members and their fingerprint. This node itself is `own` while it is announced."""
 
     def __init__(self, now_ms: int, first_version: int = 1) -> None:
         self.members: dict[int, Member] = {}
@@ -70,7 +70,7 @@ class View:
         return [member for member in self.members.values() if member.liveness is Liveness.DOWN]
 
     def apply(self, news: News, now_ms: int) -> Outcome:
-        """Take news about another member."""
+        """Apply an update about another member."""
         known = self.members.get(news.node_id)
         if known is None:
             return self._add(news, now_ms)
@@ -117,7 +117,7 @@ class View:
         return Outcome.ADDED
 
     def _win_place(self, place: Place, claim: int, node_id: int) -> bool:
-        """Clear the place for a node, or say that the present holder keeps it."""
+        """Evict the holder of a place for a node with a higher claim. Return False if the holder keeps it."""
         holder = self.members.get(self.places.get(place, 0))
         if holder is None or holder.node_id == node_id:
             return True
@@ -128,7 +128,7 @@ class View:
         return True
 
     def remove(self, member: Member) -> None:
-        """As if it had never been there."""
+        """Remove a member, and keep no record of it."""
         del self.members[member.node_id]
         del self.places[member.profile.place]
         self.fingerprint ^= _hash_of(member)
@@ -153,7 +153,7 @@ class View:
         return sorted([m.node_id, m.boot, m.incarnation, _settled(m.liveness)] for m in self._all())
 
     def compare(self, low: int, high: int, entries: Iterable[Entry]) -> tuple[list[News], list[int]]:
-        """What the other side lacks of ids low..high, as full news, and the ids of which it knows more."""
+        """Compare ids low..high. Return the full records that the peer is missing, and the ids where it is ahead."""
         theirs = {entry[0]: (entry[1], entry[2], entry[3]) for entry in entries}
         lacking, wanted = [], []
         for member in self._all():
@@ -168,7 +168,7 @@ class View:
         return lacking, wanted + [node_id for node_id in theirs if low <= node_id <= high]
 
     def full_news(self, ids: Iterable[int]) -> list[News]:
-        """What is known of these, as far as it is."""
+        """Return the full records of those of these members that are known."""
         known = {**self.members, **({self.own.node_id: self.own} if self.own else {})}
         return [settled_news(known[node_id]) for node_id in ids if node_id in known]
 
@@ -191,7 +191,7 @@ def _settled(liveness: Liveness) -> Liveness:
 
 
 def settled_news(member: Member) -> News:
-    """Full news without suspicion: accusations travel as rumours only, each with its accuser."""
+    """Return a member's full record without suspicion. Accusations travel only as rumours, each with its accuser."""
     news = member.news(full=True)
     return news if news.liveness is not Liveness.SUSPECT else replace(news, liveness=Liveness.ALIVE)
 

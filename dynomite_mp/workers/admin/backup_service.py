@@ -92,7 +92,7 @@ def has_open_client_port(config: Config) -> bool:
 
 
 def _id_of(node: Node) -> str:
-    """Nodes may know each other by different addresses, but they agree on this."""
+    """Return an id that all nodes agree on, although they may know each other by different addresses."""
     return f"{node.dc}/{node.rack}/{min(node.tokens)}"
 
 
@@ -142,7 +142,7 @@ class BackupService:
         }  # fmt: skip
 
     def record_backup(self, unix_s: int) -> None:
-        """A caller's clock that is ahead must not hide that backups have stopped."""
+        """Record the time of a backup, capped at now: a caller's fast clock must not hide that backups have stopped."""
         data_dir = self._context.data_dir
         last_backup.write(data_dir, max(min(unix_s, int(time.time())), last_backup.read(data_dir)))
 

@@ -1,21 +1,20 @@
-"""The HTTP face of the admin process: from the one route table to the connections of an inherited socket.
+"""The HTTP server of the admin process: serves the route table on an inherited socket.
 
-What it is not: it knows no route by name and no figure; `routes` holds the table and what each row does. Nor is it
-a parser: h11 reads and writes HTTP.
+Not here: the routes and what they do (`routes`), and parsing and writing HTTP (h11).
 
-    accept -> HttpServer (at most so many, none old) -> HttpConnection (h11, one request) -> HttpServer.answer:
+    accept -> HttpServer (limits count and age) -> HttpConnection (h11, one request) -> HttpServer.answer:
                  match the table, 404 / 405            [find]
-                 who may                               [refusal_of]
+                 check access                          [refusal_of]
                  run the row under a deadline          [504 past it, 500 when it raises]
                  one answer, then close
 
 Invariants:
 - One connection carries one request and lives at most `CONNECTION_LIFE_S`, whatever it sends or does not read, so that
-  a slow or idle client costs one descriptor for that long and nobody else anything. The C server closes after each
+  a slow or idle client costs one descriptor for that long and delays nobody else. Netflix Dynomite closes after each
   answer too, so no tool can count on more.
 - A verb that changes anything runs only for a caller on the same machine, with the admin token or with a user's
   password. A web page open in a browser on that machine is not such a caller: a request that carries the marks of
-  another site needs the token, and one by a proxy counts as from elsewhere.
+  another site needs the token, and one through a proxy counts as remote.
 - No answer says OK for something that was not done.
 """
 
@@ -65,7 +64,7 @@ def is_local(transport: asyncio.BaseTransport | None) -> bool:
 
 
 def is_loopback(peername: object) -> bool:
-    """Whether an address of a TCP connection is of this machine; one that is not known is not."""
+    """Return whether a TCP peer address is a loopback address. An unknown address is not."""
     if not isinstance(peername, tuple) or not peername:
         return False
     try:
@@ -107,7 +106,7 @@ def bearer_token(headers: Mapping[str, str]) -> str | None:
 
 
 def refusal_of_mutation(local: bool, headers: Mapping[str, str], admin_token: str | None) -> str | None:
-    """Why a caller, on this machine or not, may not change anything; None when it may."""
+    """Return why a caller may not change anything, or None if it may."""
     offered = bearer_token(headers)
     if offered is not None:
         if admin_token and hmac.compare_digest(offered.encode(), admin_token.encode()):
@@ -128,7 +127,7 @@ def refusal_of_mutation(local: bool, headers: Mapping[str, str], admin_token: st
 
 
 def login_of(headers: Mapping[str, str]) -> tuple[bytes, bytes]:
-    """Name and password; empty where the request has none."""
+    """Return the name and password of HTTP basic authentication, or two empty values."""
     scheme, _, coded = headers.get("authorization", "").partition(" ")
     try:
         name, _, password = base64.b64decode(coded if scheme.lower() == "basic" else "").partition(b":")
@@ -145,7 +144,10 @@ def refusal_of(
     users: Callable[[], Users],
     has_open_client_port: bool = False,
 ) -> Answer | None:
-    """Who may change anything may read, too; others go by the users of the clients' port."""
+    """Return the answer that refuses a request, or None if the caller has access.
+
+    A caller that may make changes may also read. Other callers are checked against the users of the client port.
+    """
     why = refusal_of_mutation(local, headers, admin_token)
     if route.is_for_backups:  # being on this machine gives no access to the keys
         has_token = refusal_of_mutation(False, headers, admin_token) is None
@@ -156,7 +158,7 @@ def refusal_of(
         return Answer.text(sentence, HTTPStatus.FORBIDDEN)
     if why is None or route.path in OPEN_PATHS:
         return None
-    is_lured = route.mutating and is_foreign_page(headers)  # a browser sends a password that it knows by itself
+    is_lured = route.mutating and is_foreign_page(headers)  # a browser sends a saved password automatically
     if not is_lured and may_administer(users(), *login_of(headers), changes=route.mutating):
         return None
     if route.mutating:
@@ -169,7 +171,7 @@ def refusal_of(
 
 
 def find(method: str, target: str) -> tuple[Route, dict[str, str]] | Answer:
-    """The row for a request and the words of its path; or the answer that there is none."""
+    """Return the route of a request and its path parameters, or a 404 or 405 answer."""
     segments = urlsplit(target).path.split("/")
     allowed: set[str] = set()
     for route in ROUTES:
@@ -190,7 +192,7 @@ def find(method: str, target: str) -> tuple[Route, dict[str, str]] | Answer:
 
 
 def matched(pattern: list[str], segments: list[str]) -> dict[str, str] | None:
-    """The words in the places of `{name}`; None when a segment differs."""
+    """Return the values of the `{name}` segments, or None if the path does not match."""
     if len(pattern) != len(segments):
         return None
     words = {}
@@ -211,8 +213,8 @@ def matched(pattern: list[str], segments: list[str]) -> dict[str, str] | None:
 class HttpServer:
     """Makes the protocol of each accepted connection and answers its request from the table.
 
-    Too many connections: the oldest is ended. A request is answered within milliseconds, so that one does not send or
-    does not read. `answered` is told the status of every answer. The caller owns the listening sockets.
+    At the connection limit, the oldest connection is closed: requests take milliseconds, so that client has stalled.
+    `answered` is told the status of every answer. The caller owns the listening sockets.
     """
 
     def __init__(
@@ -250,7 +252,7 @@ class HttpServer:
         return len(old)
 
     async def shutdown(self, deadline_s: float) -> None:
-        """Requests that are being answered have this long; the other connections end at once."""
+        """Close idle connections at once, and give requests in progress `deadline_s` to finish."""
         answers = [it.answering for it in self.connections if it.answering is not None]
         for connection in list(self.connections):
             if connection.answering is None:
@@ -262,7 +264,7 @@ class HttpServer:
                 connection.abort()
 
     async def answer(self, request: h11.Request, transport: asyncio.BaseTransport) -> Answer:
-        """What the table says to a request, whatever happens meanwhile."""
+        """Run the route of a request. Turn every refusal, timeout and exception into an answer."""
         method, target = request.method.decode("ascii"), request.target.decode("latin-1")
         found = find(method, target)
         if isinstance(found, Answer):
@@ -317,11 +319,11 @@ class HttpConnection(asyncio.Protocol):
     def eof_received(self) -> bool:
         """A client that has sent all may still read: the connection is kept while its answer is on the way."""
         self._read(b"")
-        return self.answering is not None and self._transport.get_extra_info("ssl_object") is None  # TLS cannot
+        return self.answering is not None and self._transport.get_extra_info("ssl_object") is None  # not with TLS
 
     def _read(self, data: bytes) -> None:
         if self.answering is not None or self._transport.is_closing():
-            return  # of a second request: nobody reads it
+            return  # ignore a second request
         try:
             self._http.receive_data(data)
             while self.answering is None and not self._transport.is_closing():
@@ -353,7 +355,7 @@ class HttpConnection(asyncio.Protocol):
         self._send(await self._server.answer(request, self._transport))
 
     def _send(self, answer: Answer) -> None:
-        """The one answer; what the client does not take at once is kept until it does, or is too old."""
+        """Send the answer and close. Unsent bytes are kept until the client reads them or the connection expires."""
         self._server.counted(answer)
         if answer.take_over is not None:
             self._server.connections.pop(self, None)  # it is HTTP no longer, and may live as long as it is used
@@ -381,7 +383,7 @@ class HttpConnection(asyncio.Protocol):
 
 
 def headers_of(request: h11.Request) -> dict[str, str]:
-    """By lower-case name; one that is there several times has all its values, as HTTP joins them."""
+    """Return the headers by lower-case name. The values of a repeated header are joined with commas."""
     found: dict[str, str] = {}
     for name, value in request.headers:
         key, text = name.decode("ascii"), value.decode("latin-1")

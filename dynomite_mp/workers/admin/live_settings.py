@@ -30,13 +30,13 @@ class LiveSettings:
         )
 
     def holds(self, key: str, value: str | int) -> bool:
-        """Whether a setting already has this value. What is no field of this class never has."""
+        """Return whether a setting already has this value. Return False for a key that is not a field of this class."""
         if key not in self.__slots__:
             return False
         return bool(getattr(self, key) == self._parsed(key, value))
 
     def put(self, key: str, value: str | int) -> None:
-        """Takes over what the supervisor has put in force. Settings that have no verb here are none of ours."""
+        """Store a setting that the supervisor has applied. Ignore keys that are not fields of this class."""
         if key in self.__slots__:
             setattr(self, key, self._parsed(key, value))
 

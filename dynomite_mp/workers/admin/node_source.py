@@ -1,7 +1,7 @@
-"""Where the admin process gets its figures: the slab in shared memory, the process table, the clocks.
+"""Reads the metrics for the admin process from the slab in shared memory, the process table and the clocks.
 
-The one place among the admin modules that looks at the world; what it finds it hands as plain data to the modules that
-make documents of it. Nothing is read unless somebody asks, but for one reading of the histograms every half a minute.
+The modules that format metrics read nothing themselves; they get plain data from here. Metrics are read only on
+request, except for one sample of the histograms every 30 seconds.
 """
 
 import socket
@@ -21,7 +21,7 @@ from dynomite_mp.node import last_backup
 
 
 class SlabSource:
-    """Figures and documents of the node that a slab belongs to."""
+    """The metrics and documents of the node that a slab belongs to."""
 
     def __init__(self, slab: Slab, identity: NodeIdentity, view: ClusterView) -> None:
         self.view = view
@@ -39,7 +39,7 @@ class SlabSource:
         return read_node(self._slab, self._identity)
 
     def tick(self) -> None:
-        """Once a second: keeps a reading of the histograms now and then."""
+        """Sample the histograms if a sample is due. Call this once a second."""
         now_s = time.monotonic()
         if self._window.wants(now_s):
             self._window.take(now_s, read_histograms(self._slab))

@@ -2,7 +2,7 @@
 and returns an `Answer`.
 
 The table is the only place that names a path: dispatch (`http_server`), `/help` and the documentation derive from it.
-Paths and bodies are those of the C server where it has them; the status codes are real (docs/cluster.md).
+Paths and bodies are those of Netflix Dynomite where it has them; the status codes are real (docs/cluster.md).
 
 A verb that changes something takes effect in one way only:
 
@@ -35,7 +35,7 @@ TIMEOUT_FACTOR_MIN: Final = 1
 TIMEOUT_FACTOR_MAX: Final = 10
 STATE_POLLS: Final = 100
 STATE_POLL_S: Final = 0.01
-REPAIR_POLLS: Final = 300  # its process says once a second what it does
+REPAIR_POLLS: Final = 300  # the replication process reports its progress once a second
 ALL_PEERS: Final = "all"
 
 
@@ -70,7 +70,7 @@ class CommandRefused(Exception):
 
 
 class NodeSource(Protocol):
-    """Where the figures come from: the slab, the process table, and the clock they are compared with."""
+    """The source of the metrics: the slab, the process table, and the clock they are compared with."""
 
     view: ClusterView
 
@@ -86,7 +86,7 @@ class NodeSource(Protocol):
 
 
 class CommandLink(Protocol):
-    """The way to the supervisor. Returns when the setting is in force; raises `CommandRefused` when it will not be."""
+    """The link to the supervisor. `set` returns once the setting is applied, or raises `CommandRefused`."""
 
     async def set(self, key: str, value: str | int) -> None: ...
 
@@ -202,7 +202,7 @@ class RestService:
         return await self._set("read_repairs_enabled", int(verb == "enable"), done)
 
     async def repair(self, words: Words) -> Answer:
-        """The comparison under way, or the last one; an empty object before there was any."""
+        """Show the running repair, or else the last one. Before the first repair, show an empty object."""
         row = self._repair()
         return Answer.json(asdict(row) if row is not None else {})
 
@@ -210,7 +210,7 @@ class RestService:
         return next(iter(self._source.figures().cluster.repairs), None)
 
     async def set_repair(self, words: Words) -> Answer:
-        """`start` is answered when the comparison shows in `/repair`, with the name of the run."""
+        """Start or stop a repair. `start` returns the name of the run once it shows in `/repair`."""
         verb = words["verb"]
         if verb not in ("start", "stop"):
             return Answer.text("a comparison is told to 'start' or 'stop'\n", 400)
@@ -256,12 +256,12 @@ class RestService:
         answer = await self._set("node_state", wanted.lower())
         for _ in range(STATE_POLLS if answer is OK else 0):
             if health.node_state(self._source.figures()) is NodeState[wanted]:
-                break  # what get_state says comes from gossip, which hears of it at its own time
+                break  # get_state reads from gossip, which learns of the change later
             await asyncio.sleep(STATE_POLL_S)
         return answer
 
     async def set_peer(self, words: Words) -> Answer:
-        """A peer is named as in C by the host of its address, or by host:port where a host has several; or `all`."""
+        """Set a peer up or down, or reset it. `name` is a host, as in Netflix Dynomite, or host:port, or `all`."""
         verb, name = words["verb"], words["name"]
         if verb not in ("up", "down", "reset"):
             return Answer.text("a peer is set 'up', 'down' or 'reset'\n", 400)
@@ -446,7 +446,7 @@ ROUTES: Final[tuple[Route, ...]] = (
 
 
 def help_text() -> str:
-    """One path a line, as the C server has it, with what it does beside it."""
+    """Return one path per line, as Netflix Dynomite does, each with its description."""
     width = max(len(route.shown) for route in ROUTES if len(route.shown) < 50)
     return "".join(f"{route.shown:<{width}}  {route.help}\n" for route in ROUTES)
 

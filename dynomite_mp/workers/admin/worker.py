@@ -1,9 +1,9 @@
 """The admin process: serves HTTP on the inherited socket and hands the operator's orders to the supervisor.
 
-Not here: paths and what they do (`routes`), HTTP (`http_server`), figures (`node_source`). It serves no client of
+Not here: paths and what they do (`routes`), HTTP (`http_server`), metrics (`node_source`). It serves no client of
 the datastore and nothing in the data path waits for it; it may die at any time.
 
-    HTTP ---> admin_http ---> rest_routes ---> node_source ---> counter slab, /proc
+    HTTP ---> http_server ---> routes -------> node_source ---> counter slab, /proc
                                    |
                                    +---> SupervisorLink --COMMAND--> supervisor --CONTROL set--> all workers
                                               ^                                                     |
@@ -58,7 +58,7 @@ class SupervisorLink:
             raise CommandRefused(501, str(detail) if detail else f"{key} cannot be changed while the node runs")
 
     def result(self, request_id: int, done: bool, detail: Any) -> None:
-        """An answer that nobody waits for is of a request given up, or of a predecessor of this process."""
+        """Deliver a result. Ignore one for a request that has timed out, or that an earlier admin process sent."""
         waiting = self._waiting.get(request_id)
         if waiting is not None and not waiting.done():
             waiting.set_result((done, detail))
@@ -132,7 +132,7 @@ class AdminWorker(Worker):
         self.link.result(request_id, ok, detail)
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:
-        """Gossip knows of another cluster than the configuration does."""
+        """Replace the view of the cluster with a snapshot from gossip."""
         if self._source is not None:
             self._source.view = ClusterView.published(blob)
         self.slab.set_gauge("topology_version", topology_version)

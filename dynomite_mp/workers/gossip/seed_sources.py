@@ -1,4 +1,4 @@
-"""Asking seed providers and name servers, again and again, without ever stopping the node for their sake.
+"""Polls seed providers and name servers. Their failures never stop the node.
 
     SeedPoller --every interval--> source.fetch() --> SeedList --changed?--> on_change()
                                    |  SimpleSource   dyn_seeds
@@ -47,7 +47,7 @@ class SeedSource(Protocol):
     """One provider."""
 
     async def fetch(self) -> SeedList:
-        """What it says now; SeedError when it says nothing usable."""
+        """Return the current seeds. Raise SeedError if there is no usable answer."""
 
 
 class SimpleSource:
@@ -61,7 +61,7 @@ class SimpleSource:
 
 
 class FileSource:
-    """A file that others write."""
+    """Seeds from a file that another program maintains."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -80,7 +80,7 @@ class FileSource:
 
 
 class FloridaSource:
-    """A small HTTP server beside the node, as dynomite-manager runs one."""
+    """Seeds from a small HTTP server beside the node, such as dynomite-manager."""
 
     def __init__(self, environ: Mapping[str, str], tls: Callable[[], TlsFiles] | None = None) -> None:
         """`tls` reads the CA for HTTPS; it is called for each request, so a new file takes effect."""
@@ -121,7 +121,7 @@ class FloridaSource:
 
 
 class DnsSource:
-    """Records of one name. Addresses are asked of the C library, which knows /etc/hosts and its own servers."""
+    """Seeds from the DNS records of one name. Addresses are resolved by the C library, which also reads /etc/hosts."""
 
     def __init__(
         self, environ: Mapping[str, str], peer_port: int, *, resolv_conf: Path = RESOLV_CONF, port: int = DNS_PORT
@@ -216,7 +216,7 @@ async def _ask_by_stream(server: str, port: int, query: bytes) -> bytes:
 
 
 async def addresses_of(host: str, family: int = socket.AF_UNSPEC) -> list[str]:
-    """What the C library makes of a name; SeedError when nothing."""
+    """Resolve a name with the C library. Raise SeedError if that fails."""
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(FETCH_TIMEOUT_S):
@@ -247,7 +247,7 @@ def source_of(
 
 
 class SeedPoller:
-    """Asks a source at intervals and tells what changed. `base` is always part of what is known."""
+    """Polls a seed source and reports changes. Each report includes the seeds in `base`."""
 
     def __init__(
         self, source: SeedSource, interval_s: float, on_change: Callable[[SeedList], None], base: SeedList | None = None
@@ -275,7 +275,7 @@ class SeedPoller:
             await asyncio.sleep(await self.poll())
 
     async def poll(self) -> float:
-        """Ask once; how long to wait until the next time."""
+        """Poll once, and return the seconds until the next poll."""
         try:
             found = await self._source.fetch()
         except SeedError as problem:
@@ -300,12 +300,12 @@ class NameCache:
     """Addresses of host names, looked up in the background and kept for a while."""
 
     def __init__(self) -> None:
-        self._known: dict[str, tuple[str, float]] = {}  # address, when it gets old
-        self._retry_s: dict[str, tuple[float, float]] = {}  # when again, pause after that
+        self._known: dict[str, tuple[str, float]] = {}  # address, expiry time
+        self._retry_s: dict[str, tuple[float, float]] = {}  # time of the next attempt, pause after it
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def lookup(self, host: str) -> str | None:
-        """The address, be it old; None while there is none yet. Never waits."""
+        """Return the cached address, even if it has expired, or None if there is none yet. Never block."""
         known = self._known.get(host)
         if known is not None and known[1] == float("inf"):
             return known[0]
@@ -353,5 +353,5 @@ def is_address(host: str) -> bool:
 
 
 def environment() -> Mapping[str, str]:
-    """What seed providers are configured by, beside the file."""
+    """Return the environment variables that configure seed providers."""
     return {name: value for name, value in os.environ.items() if name.startswith("DYNOMITE_")}

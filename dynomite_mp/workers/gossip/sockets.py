@@ -1,4 +1,5 @@
-"""Membership on real sockets: the UDP socket on the peer port, its timer, the seeds, and C nodes over TCP.
+"""Membership on real sockets: the UDP socket on the peer port, its timer, the seeds, and Netflix Dynomite ("C") nodes
+over TCP.
 
     UDP socket --datagrams--+                          +--packets--> UDP socket (names through NameCache)
     loop timer --tick-------+--> cluster.Membership ---+--events---> on_event()
@@ -35,9 +36,9 @@ from dynomite_mp.workers.gossip.seed_sources import NameCache, SeedPoller, SeedS
 RECEIVE_LIMIT = 128
 RECEIVE_BUFFER_BYTES = 1024 * 1024
 PUBLISH_AFTER_S = 0.02
-"""Changes that come together, as when a rack dies, make one topology."""
+"""Changes that arrive within this time, for example when a rack fails, make one topology."""
 FAREWELL_S = 0.05
-"""Between the two goodbyes of a node that leaves."""
+"""Pause between the two transmissions of a node's leave message."""
 C_CONNECT_S = 2.0
 FIRST_SEEDS_S = 3.0
 """A node waits this long for its provider's first answer before it joins with what it has."""
@@ -59,14 +60,14 @@ class GossipSettings:
     gossips: bool = True
     """enable_gossip; without it there is no socket, and the seeds are the cluster."""
     interval_ms: int = 30_000
-    """gos_interval: how often the seed provider is asked and C nodes are told."""
+    """gos_interval: how often the seed provider is polled and gossip text goes to Netflix Dynomite nodes."""
     first_version: int = 1
     base_seeds: SeedList = field(default_factory=SeedList)
     """dyn_seeds; a provider adds to them."""
 
 
 class GossipSockets:
-    """One node's gossip."""
+    """Runs one node's Membership on a UDP socket, a timer and a seed provider."""
 
     def __init__(
         self,
@@ -107,7 +108,7 @@ class GossipSockets:
             self._socket = await bind(self.settings.listen)
             self._maps_ipv4 = self._socket.family == socket.AF_INET6 and is_wildcard(self.settings.listen[0])
             loop.add_reader(self._socket.fileno(), self._on_readable)
-        # The data path gets what the configuration says without waiting for anybody.
+        # Give the data path the configured topology at once, without waiting for any other node.
         self.membership.set_seeds(now_ms(), self.settings.base_seeds.seeds)
         self._publish()
         self._poller.start()
@@ -120,7 +121,7 @@ class GossipSockets:
         self._spawn(self._tell_c_nodes())
 
     async def close(self, *, for_good: bool = False) -> None:
-        """Say goodbye and let go of everything."""
+        """Tell the other members that this node leaves, then stop all tasks and close the socket."""
         await self._poller.stop()
         if self._started:
             farewell = self.membership.leave(now_ms(), for_good=for_good)
@@ -190,7 +191,7 @@ class GossipSockets:
         self._do(self.membership.tick(now_ms()))
 
     def _do(self, outputs: Outputs) -> None:
-        """All that the state machine wants."""
+        """Carry out the outputs of the state machine."""
         for to, data in outputs.packets:
             self._send(to, data)
         for event in outputs.events:
@@ -203,7 +204,7 @@ class GossipSockets:
     def _plan_wakeup(self, at_ms: int) -> None:
         if self._wakeup is not None:
             if at_ms >= self._wakeup_ms:
-                return  # the timer finds out then that there is nothing to do yet
+                return  # the earlier timer fires first and plans the next one
             self._wakeup.cancel()
         self._wakeup_ms = at_ms
         self._wakeup = asyncio.get_running_loop().call_later(max(0, at_ms - now_ms()) / 1000, self._on_wakeup)
@@ -232,7 +233,7 @@ class GossipSockets:
     # -- C nodes -------------------------------------------------------------------------------------------------------
 
     async def _tell_c_nodes(self) -> None:
-        """As C does: everybody when this node is new, then one at random per interval."""
+        """Send gossip text as Netflix Dynomite does: first to all such nodes, then to a random one per interval."""
         everybody = True
         while True:
             peers = self.membership.c_peers()
@@ -257,17 +258,17 @@ class GossipSockets:
 
 
 def text_frame(text: bytes, number: int = 0) -> bytes:
-    """Gossip text in a peer frame of type 7, as C sends it to any peer."""
+    """Wrap gossip text in a peer frame of type 7, as Netflix Dynomite does."""
     return b"   $2014$ %d 7 0 1 1 *1 a *%d\r\n%s" % (number, len(text), text)
 
 
 def now_ms() -> int:
-    """The clock of membership: it goes on while the process is stopped."""
+    """Return the monotonic time, which keeps running while the process is stopped."""
     return time.monotonic_ns() // 1_000_000
 
 
 async def bind(listen: Address) -> socket.socket:
-    """The UDP socket at the peer port; DynomiteError says why there is none."""
+    """Bind the UDP socket on the peer port. Raise DynomiteError if that fails."""
     host, port = listen
     try:
         address = host if is_address(host) else (await addresses_of(host))[0]
@@ -288,7 +289,7 @@ async def bind(listen: Address) -> socket.socket:
 
 
 async def advertised(listen: Address, advertise: Address | None, others: SeedList) -> Address:
-    """The address told to others: as configured, else that of dyn_listen, else the one this machine reaches them by."""
+    """Return the address to advertise: the configured one, else dyn_listen, else the source address for the seeds."""
     if advertise is not None:
         return advertise[0], advertise[1] or listen[1]
     if not is_wildcard(listen[0]):

@@ -1,9 +1,9 @@
-"""The gossip process: membership and failure detection, and the one author of topologies.
+"""The gossip process: membership and failure detection, and the only source of topology snapshots.
 
-What it is: the join between `GossipSockets` (the protocol on its sockets), the rings (links and gossip text that io
+It connects `GossipSockets` (the protocol on its sockets), the rings (links and gossip text that io
 workers see, topologies for everybody) and the node's identity, which outlives its processes.
 
-What it is not: the protocol is cluster/gossip/membership.py. Without `enable_gossip` the seeds are the cluster.
+The protocol itself is in cluster/gossip/membership.py. Without `enable_gossip` the seeds are the cluster.
 
     io, replication --LINK_STATE, GOSSIP_TEXT--> GossipSockets <--UDP--> other nodes
     supervisor      --CONTROL set node_state-->       |
@@ -34,14 +34,14 @@ from dynomite_mp.workers.links.security import SECURITY
 
 TOPOLOGY_READERS = (Role.IO, Role.REPLICATION, Role.ADMIN)
 PROBE_EVERY = 10  # ticks
-VERSIONS_PER_BOOT = 1_000_000  # a restarted process publishes higher versions than its predecessor did
+VERSIONS_PER_BOOT = 1_000_000  # a restarted process must use higher versions than its predecessor
 LONE_TOKEN = 0
 
 logger = logging.getLogger(__name__)
 
 
 class GossipWorker(Worker):
-    """One process a node."""
+    """The gossip role; one process per node."""
 
     def __init__(self, context: WorkerContext) -> None:
         super().__init__(context)
@@ -83,7 +83,7 @@ class GossipWorker(Worker):
         self.publish()
 
     def publish(self) -> None:
-        """Send the whole topology to every reader; a full ring keeps the newest."""
+        """Send the whole topology to every reader. If a ring buffer is full, only the newest topology waits."""
         version, blob = self._topology
         if not blob:
             return
@@ -130,7 +130,7 @@ class GossipWorker(Worker):
         self.slab.post(encode(Bulletin(alerts=SECURITY.alerts())))
 
     def tick(self) -> None:
-        """Now and then ask every reader whether it handles its ring; the answers are for the debug log."""
+        """Report refused gossip. Periodically ping every reader; the answers go to the debug log."""
         self._report_strangers()
         self._ticks += 1
         if self._ticks % PROBE_EVERY == 0:
@@ -152,7 +152,7 @@ def signing_keys(identity: ClusterIdentity) -> list[bytes | None]:
 
 
 def profile_of(config: Config, address: tuple[str, int]) -> Profile:
-    """What this node says of itself."""
+    """Return the profile that this node announces."""
     return Profile(
         config.datacenter,
         config.rack,

@@ -1,4 +1,4 @@
-# The face of call_path.pyx: what the replication process asks of single nodes.
+# Header of call_path.pyx: requests from the replication process to single nodes.
 from libc.stdint cimport uint64_t
 
 from dynomite_mp.workers.links.hooks cimport DataPath
@@ -6,16 +6,16 @@ from dynomite_mp.workers.links.request cimport Slot
 
 
 cdef class CallBatch:
-    cdef readonly list replies      # one a request: (bytes, extension or None), None where there is none
+    cdef readonly list replies      # per request: (bytes, extension or None), or None without a reply
     cdef readonly size_t pending
-    cdef object on_done             # called with the list when nothing is awaited any more
+    cdef object on_done             # called with `replies` when no request is pending
 
     cdef int settle(self, size_t place, object reply) except -1
 
 
 cdef struct Call:                   # one request, whose reply is awaited
     void* batch                     # CallBatch, a counted reference
-    size_t place                    # in it
+    size_t place                    # index in the batch
 
 
 cdef class CallPath(DataPath):

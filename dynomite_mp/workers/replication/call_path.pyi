@@ -36,11 +36,11 @@ class CallPath(DataPath):
         is_forward: bool = False,
         extensions: Sequence[bytes] | None = None,
     ) -> CallBatch | None:
-        """All on one connection, in this order; None: nothing was sent, the connection is of no use now.
+        """Send all payloads in order on one connection. Return None, and send nothing, if it is unusable.
 
-        `extensions` are those of the payloads, in their order; a C node gets none.
+        `extensions` has one entry per payload. A Netflix Dynomite node gets no extensions.
         """
     def waiting_bytes(self) -> int:
         """Bytes of requests that are not answered yet."""
     def tick(self) -> bool:
-        """Deadlines; True: call it again in 10 ms."""
+        """Check the deadlines. Return True if it must be called again in 10 ms."""

@@ -1,12 +1,12 @@
-"""Requests of the replication process to single nodes: many at once, each with its reply, none in a hurry.
+"""Sends batches of requests from the replication process to single nodes, and collects the replies.
 
-What it is: the data plane under `calls`. Handshake, encryption, silence and the match of replies by id are
-PeerOutConn's; here a batch of requests becomes slots of one connection, and the replies become one Python list.
+This is the data plane under `calls`. PeerOutConn does the handshake and encryption, detects an unresponsive peer and
+matches replies by id. Here a batch of requests becomes slots of one connection, and the replies become one Python list.
 
     PeerCalls.ask --> CallPath.send --> PeerOutConn.outbuf ~~~~> io worker of the node
                        CallBatch <-- target_reply, target_lost, target_expired
 
-What it is not: it does not know which node a connection leads to, connects nothing and sends nothing twice.
+This module does not know which node a connection leads to, connects nothing and sends nothing twice.
 
 Invariant: every request of a batch is settled exactly once, with a reply or with None.
 """
@@ -28,9 +28,9 @@ from dynomite_mp.workers.links.request cimport Slot
 from dynomite_mp.proto.dnode.frames import unpack_extension
 
 cdef enum:
-    SILENCE_NS = 2000000000         # a dump of a huge value takes its time
-    EXTENSION_ROOM = 256            # what an extension of ours may take
-    MARKS = EXTENSION_CATCHING_UP | EXTENSION_FORCE_READ            # what the node lacks, beside the time
+    SILENCE_NS = 2000000000         # dumping a huge value is slow
+    EXTENSION_ROOM = 256            # largest size of our extensions, in bytes
+    MARKS = EXTENSION_CATCHING_UP | EXTENSION_FORCE_READ            # flags that say what the node is missing
 
 
 cdef class CallBatch:
@@ -77,7 +77,7 @@ cdef class CallPath(DataPath):
             call = <Call*>malloc(sizeof(Call))
             if slot == NULL or call == NULL:
                 raise MemoryError
-            Py_INCREF(batch)                        # let go of by settle
+            Py_INCREF(batch)                        # released by settle
             call[0] = Call(<void*>batch, place)
             slot.asked = call
             place += 1
@@ -102,7 +102,7 @@ cdef class CallPath(DataPath):
         if conn.head.version >= DNODE_VERSION_OURS and 1 < conn.head.data_len < DNODE_DATA_MOST:
             data = buf_ptr(&conn.inbuf) + conn.head.data_off
             if decode_extension(data, conn.head.data_len, &said) and (said.flags & ~MARKS or said.fields):
-                extension = unpack_extension(data[:conn.head.data_len])     # else nothing that somebody asks for
+                extension = unpack_extension(data[:conn.head.data_len])     # only if a caller may need it
         return self.settle(<Call*>slot.asked, (p[:n], extension))
 
     cdef int target_expired(self, Conn target, Slot* slot, const char* p, size_t n) except -1:

@@ -1,17 +1,17 @@
-"""What the replication processes of two nodes say to each other, and what one asks of another node's datastore.
+"""Remote calls between the replication processes of two nodes, and requests to another node's datastore.
 
     calls.ask(address, [payloads])  --REQ------------------> io worker of the node --> its datastore
     calls.call(address, verb, ...)  --REQ DYNO CALL--------> io worker --PEER_CALL--> replication: handlers[verb](...)
                                     <------ msgpack: [DONE, result] or [FAILED, text] or [PENDING, ticket]
 
-Connections to a node are made when first needed: one for calls, one for news, one for the rest, so that no question is
-answered behind a stream of values. Replies on a connection come in order, so no handler may keep it: what is not done
-after PENDING_MS is answered with a ticket, and the asker asks for that (`wait`) until it is. `call` hides this.
+Connections to a node are made on first use: one for calls, one for broadcasts and one for other requests, so that no
+call waits behind a stream of values. Replies on a connection come in order, so no handler may block it. A call that
+takes longer than PENDING_MS is answered with a ticket, which the caller polls with `wait`. `call` hides this.
 
-What it is not: it knows no topology by itself (`swap`), re-sends nothing, and decides nothing.
+This module gets the topology through `swap`. It retries nothing and decides nothing.
 
-Invariants: a question is asked at most once; when the answer is lost, the asker gets CallError and cannot know whether
-it was carried out. Handlers are to be such that asking twice does no harm.
+Invariants: a request is sent at most once. If the reply is lost, the caller gets CallError and cannot know whether the
+request was executed. Handlers must therefore be idempotent.
 """
 
 import asyncio
@@ -58,16 +58,16 @@ class CallError(DynomiteError):
 
 
 class CNodeError(CallError):
-    """The node is one of C Dynomite: it has no replication process to call."""
+    """The node runs Netflix Dynomite, so it has no replication process to call."""
 
 
 class UnknownVerbError(CallError):
-    """The node does not know the question: it is of an older version."""
+    """The node does not know the verb, because it runs an older version."""
 
 
 @dataclass(frozen=True, slots=True)
 class CallWays:
-    """How connections are made; the same for all nodes."""
+    """Connection settings, the same for all nodes."""
 
     bind_host: str
     key: NodeKey | None
@@ -77,7 +77,7 @@ class CallWays:
 
 
 class PeerCalls:
-    """One a replication process. `handlers` is the table of verbs, open to whoever answers one."""
+    """Makes and answers remote calls; one per replication process. Other parts add their verbs to `handlers`."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, slab: SlabWriter, ways: CallWays) -> None:
         self._loop = loop
@@ -109,7 +109,7 @@ class PeerCalls:
         self.path.close_all()
 
     def swap(self, topology: Topology) -> None:
-        """Who may be asked, this node among them. Connections to nodes that left are closed."""
+        """Set the nodes that can be called, including this one. Close the connections to nodes that have left."""
         self._local = topology.local
         self._nodes = {node.address: node for node in topology.nodes()}
         self._places = Places(self._nodes.values())
@@ -133,7 +133,7 @@ class PeerCalls:
         extension: bytes | None = None,
         timeout_ms: int = ASK_MS,
     ) -> tuple[bytes, ExtensionFields | None]:
-        """One request for the node's datastore, or (is_forward) for its datacenter: its reply as it came."""
+        """Send one request to the node's datastore, or with `is_forward` to its datacenter. Return the raw reply."""
         extensions = None if extension is None else (extension,)
         replies = await self.ask_many(
             address, (payload,), is_forward=is_forward, extensions=extensions, timeout_ms=timeout_ms
@@ -152,10 +152,10 @@ class PeerCalls:
         is_hasty: bool = False,
         is_ours: bool = False,
     ) -> list[Reply]:
-        """The same for several that leave together, in this order, each with its extension (a C node gets none).
+        """Send several requests together and in order, each with its extension. Raise CallError if any gets no reply.
 
-        CallError if any has no reply. `is_hasty`: a node that refuses the connection is not waited for. `is_ours`: a C
-        node is not asked.
+        A Netflix Dynomite node gets no extensions; with `is_ours` it is not asked at all. With `is_hasty`, a failed
+        connection attempt raises at once instead of being retried.
         """
         try:
             async with asyncio.timeout(timeout_ms / 1000):
@@ -187,7 +187,7 @@ class PeerCalls:
         return await future
 
     async def call(self, address: str, verb: str, *args: Any, timeout_ms: int = ASK_MS, is_hasty: bool = False) -> Any:
-        """What the node's handler of this verb returns; CallError if it raises, or nobody answers in time."""
+        """Run the node's handler for `verb` and return its result. Raise CallError if it fails or times out."""
         end_s = self._loop.time() + timeout_ms / 1000
         question = [verb, *args]
         while True:
@@ -205,7 +205,7 @@ class PeerCalls:
             question = ["wait", value]
 
     async def _knows_places(self, address: str, timeout_ms: int, end_s: float, is_hasty: bool) -> bool:
-        """Once the connection for calls is up."""
+        """Wait for the call connection, then return whether the node understands the node names of cluster.places."""
         try:
             async with asyncio.timeout_at(end_s):
                 return (await self._link(address, CALLS, is_hasty)).knows_places
@@ -213,7 +213,7 @@ class PeerCalls:
             raise CallError(f"{address} did not answer within {timeout_ms} ms") from None
 
     async def _link(self, address: str, kind: int, is_hasty: bool) -> PeerLink:
-        """The connection to a node, once it is up; CallError when the node is not of the cluster."""
+        """Wait until the connection to a node is up, and return it. Raise CallError if the node is not a member."""
         while True:
             link = self._links.get((address, kind)) or self._open(address, kind)
             if link.conn is not None and link.conn.is_up:
@@ -247,20 +247,20 @@ class PeerCalls:
 
     @property
     def local_address(self) -> str:
-        """This node's, by which others know it."""
+        """The address of this node in the topology."""
         return self._local.address if self._local is not None else ""
 
     @property
     def addresses(self) -> Sequence[str]:
-        """Of all nodes, this one among them."""
+        """The addresses of all nodes, including this one."""
         return list(self._nodes)
 
     def is_up(self, address: str) -> bool:
-        """Whether a connection for calls or requests stands now."""
+        """Return whether a connection for calls or requests to this node is up."""
         return any(link.is_up for (other, kind), link in self._links.items() if other == address and kind != NEWS)
 
     def hurry(self, address: str, only: int | None = None) -> None:
-        """A connection to the node that is waited for is tried now, as when it has just said something."""
+        """Retry pending connections to the node now, for example because it has just sent something."""
         for (other, kind), link in self._links.items():
             if other == address and only in (None, kind):
                 link.hurry()
@@ -268,7 +268,7 @@ class PeerCalls:
     # ---- answering
 
     async def answer(self, payload: bytes) -> bytes:
-        """The reply to a PEER_CALL; within PENDING_MS, if only to say that it goes on."""
+        """Return the reply to a PEER_CALL within PENDING_MS: the result, or a ticket if the handler still runs."""
         try:
             verb, *args = self._places.addressed(msgpack.unpackb(payload, raw=False, strict_map_key=False))
             if verb == "wait":
@@ -292,7 +292,7 @@ class PeerCalls:
         return _sealed(*task.result())
 
     def _forget_old(self) -> None:
-        """Askers that never came back."""
+        """Cancel the oldest calls beyond TICKETS_MAX; their callers never collected the result."""
         while len(self._tickets) > TICKETS_MAX:
             self._tickets.pop(next(iter(self._tickets))).cancel()
 
@@ -303,14 +303,14 @@ async def _run(handler: Handler | None, verb: str, args: Sequence[Any]) -> tuple
     try:
         return DONE, await handler(*args)
     except Exception as problem:
-        # The other side sees the text; a defect of ours is to be seen here.
+        # The caller gets the text. An unexpected exception is a defect, so it is logged here too.
         if not isinstance(problem, DynomiteError):
             log.exception("call %s failed", verb)
         return FAILED, f"{type(problem).__name__}: {problem}"
 
 
 async def _ping(*args: Any) -> list[Any]:
-    """Says what was said: is the replication process there?"""
+    """Echo the arguments, to show that the replication process is alive."""
     return list(args)
 
 

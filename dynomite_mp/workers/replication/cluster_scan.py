@@ -1,14 +1,17 @@
-"""What a client asks of all nodes, because no datastore alone can say or do it.
+"""Answers commands that need the keys of more than one datastore, such as SCAN, KEYS and DBSIZE.
 
     client --> io worker --PEER_CALL--> answer(word) --calls--> each node of a rack: its own datastore --> one reply
 
-Keys are asked of a rack whose nodes all answer, and miss nothing if there is one: this node's own, or else another.
-A client may go through them page by page at any node: its cursor says where it is.
+Keys are read from one rack whose nodes all answer. A rack that is up to date is preferred, and then the nearest one.
 
-    cursor   inner cursor | mark of the datastore's identity | number of the node     0: the begin, and the end
+A SCAN cursor holds the whole position of the scan, so a client can continue at any node. From high bits to low:
 
-A datastore that was restarted has another order of keys, so its pages begin anew; and when a node is away, another
-rack's do. Then keys come twice, but none that was there throughout is left out.
+    the datastore's own cursor | checksum of the datastore's identity (8 bits) | number of the node (14 bits)
+
+Nodes are numbered from 1, sorted by datacenter, rack and token. Cursor 0 starts and ends a scan.
+
+A restarted datastore has a different key order, so its part of the scan starts again. If a node is unreachable, the
+scan starts again in another rack. Keys may then be returned twice, but no key that existed throughout is left out.
 
 A database from 1 up is on one node of each rack, so only that node is asked. The same holds for a scan of the elements
 of one key, whose cursor is described in proto.redis.element_cursors.
@@ -40,7 +43,7 @@ LACKS_MS: Final = 1000
 AWAY_S, AGAIN_S = 3.0, 0.1  # connections may be lost for a moment
 NODE_BITS, MARK_BITS = 14, 8
 WHOLE, LACKING, AWAY = 0, 1, 2
-"""What a node says of its keys."""
+"""A node's state for a scan: up to date, possibly missing writes, or unreachable."""
 LOST: Final = 0, WIRE_ERRORS["datastore_refused"].line
 
 T = TypeVar("T")
@@ -55,7 +58,11 @@ class Scope(NamedTuple):
 
 
 class ClusterScan:
-    """`connect()` makes a client of the own datastore; `is_lacking()`: it may miss writes."""
+    """Answers commands over all keys by asking the nodes of one rack.
+
+    `connect()` makes a client of the local datastore. `is_lacking()` returns whether that datastore may be missing
+    writes.
+    """
 
     def __init__(
         self,
@@ -100,7 +107,7 @@ class ClusterScan:
     async def answer(
         self, word: str, protocol: int, database: int, options: Sequence[bytes], token: int | None = None
     ) -> bytes:
-        """The reply for the client."""
+        """Run the operation named `word`, and return the encoded reply for the client."""
         if word == "end_script":
             return await self._end_script(options)
         try:
@@ -114,7 +121,7 @@ class ClusterScan:
     # ---- whom to ask
 
     async def _anew(self, ask: Callable[..., Awaitable[T]], *args: Any) -> T:
-        """A node may go after it was chosen; then others are."""
+        """Call `ask`, and retry for up to AWAY_S: a node may become unreachable after it was chosen."""
         clock = asyncio.get_running_loop().time
         end_s = clock() + AWAY_S
         while True:
@@ -192,11 +199,11 @@ class ClusterScan:
         return {node: max(own.get(scope.database, 0) - hidden.get(node, 0), 0) for node, own in found}
 
     async def _databases(self, scope: Scope, _options: Sequence[bytes]) -> list[int]:
-        """That may have keys."""
+        """Return the numbers of the databases that may have keys."""
         return sorted({database for sizes in await self._ask_rack(scope, self._dialect.sizes) for database in sizes})
 
     async def _tallies(self, scope: Scope, _options: Sequence[bytes]) -> list[list[int]]:
-        """For each database its number, its keys, those that expire, and in how many milliseconds on average."""
+        """Return for each database its number, its key count, its count of expiring keys, and their mean TTL in ms."""
         nodes = await self._rack(scope)
         found = await asyncio.gather(*(self._ask(node, self._dialect.tallies()) for node in nodes))
         rows = []
@@ -216,7 +223,7 @@ class ClusterScan:
         return list(dict.fromkeys(itertools.chain.from_iterable(found)))
 
     async def _any_key(self, scope: Scope, _options: Sequence[bytes]) -> bytes | None:
-        """Of a node that has many, one comes as often as it would from one datastore."""
+        """Return a random key. Nodes are weighted by their key count, so all keys are equally likely."""
         counts = await self._counts(scope)
         if not any(counts.values()):  # Kvrocks reports 0 although it has keys
             keys = await asyncio.gather(*(self._ask(node, self._dialect.any_key(scope.database)) for node in counts))
@@ -241,7 +248,7 @@ class ClusterScan:
         found = await self._page_of(rack[place], scope.database, inner, options, is_chosen=False) if rack else None
         if found is None:
             chosen = await self._rack(scope)
-            if chosen != rack:  # all of that one: its nodes may have other shares of the keys
+            if chosen != rack:  # start again: that rack may divide the keys differently among its nodes
                 rack, place, inner = chosen, 0, 0
             found = await self._page_of(rack[place], scope.database, inner, options, is_chosen=True)
         if found is None:
@@ -254,9 +261,9 @@ class ClusterScan:
     async def _page_of(
         self, node: Node, database: int, cursor: int, options: Sequence[bytes], *, is_chosen: bool
     ) -> tuple[int, int, list[bytes]] | None:
-        """None: it does not answer, or another one may have more."""
+        """Read one page from a node. Return None if it does not answer, or if another rack may have more keys."""
         args: list[Any] = [cursor >> MARK_BITS, cursor % (1 << MARK_BITS), list(options), is_chosen]
-        args += [database] if database else []  # older nodes know none
+        args += [database] if database else []  # older nodes do not take this argument
         try:
             if node.is_local:
                 found = await self._own_page(*args)
@@ -272,7 +279,11 @@ class ClusterScan:
     async def _own_page(
         self, inner: int, mark: int, options: Sequence[bytes], is_chosen: bool, database: int = 0
     ) -> tuple[int, int, list[bytes]] | str | None:
-        """Behind that cursor of the datastore that had this mark; a refusal as text."""
+        """Read the local page after the cursor `inner`, which came from the datastore whose identity has checksum
+        `mark`.
+
+        Return a refusal as text. Unless `is_chosen`, return None if this datastore is stale or has another identity.
+        """
         own_mark = zlib.crc32(await self._pages.ask(self._dialect.identity())) % (1 << MARK_BITS)
         is_same = not inner or mark == own_mark
         if not is_chosen and (self._is_lacking() or not is_same):
@@ -320,8 +331,10 @@ class ClusterScan:
     # ---- scripts
 
     async def _end_script(self, options: Sequence[bytes]) -> bytes:
-        """Each datastore is asked by a connection of its own: those of the io workers may stand still behind what is to
-        be ended."""
+        """Kill the running script in every datastore.
+
+        Each datastore gets a new connection, because those of the io workers may be blocked behind the script.
+        """
         asked = (self._end_script_at(address, options) for address in self._calls.addresses)
         return max(await asyncio.gather(*asked))[1]
 

@@ -1,12 +1,12 @@
-"""What the managed datastore has written to its append-only file reaches the disk within `datastore_sync_ms`.
+"""Syncs the managed datastore's append-only file to disk within `datastore_sync_ms`.
 
-    datastore --write(), before each reply--> the system's memory --sync(), twice as often--> disk
+    datastore --write(), before each reply--> page cache --sync(), twice per datastore_sync_ms--> disk
 
-The datastore could do that itself. But while one of its syncs is under way it writes nothing, for up to two seconds,
-and answers nevertheless: killed at that moment it lacks what it had acknowledged.
+The datastore could sync the file itself. But while its own sync runs, it delays writes to the file for up to two
+seconds and still replies. If it were killed then, it would lose acknowledged writes.
 
-Invariant: killed processes lose nothing. A machine that fails loses what came after the last sync: MARK, which has its
-boot id while the node runs, says so at the next start.
+Invariant: killing a process loses nothing. A machine failure loses the writes since the last sync. The file MARK holds
+the kernel's boot id while the node runs, so the next start can detect such a failure.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 def file_sync_of(context: WorkerContext) -> "FileSync | None":
-    """None: the datastore is somebody else's, keeps no log, or sees to that itself."""
+    """Return the FileSync of the datastore, or None if it is external, has no append-only file or syncs itself."""
     is_ours = context.datastore is not None and context.datastore.managed and not context.config.is_on_disk
     has_log = is_ours and context.config.datastore_persistence is not DatastorePersistence.NONE
     files = context.dialect.log_files
@@ -36,7 +36,7 @@ def file_sync_of(context: WorkerContext) -> "FileSync | None":
 
 
 class FileSync:
-    """One a node. `files`: patterns, in that `folder` of the data directory."""
+    """Periodically syncs the files that match the patterns `files` in `folder` of the data directory."""
 
     def __init__(
         self, data_dir: Path, files: Sequence[str], pause_s: float = PAUSE_S, folder: str = "datastore"
@@ -45,21 +45,21 @@ class FileSync:
         self._directory = data_dir / folder
         self._files = files
         self._trouble = ""
-        self._synced: dict[Path, tuple[int, int]] = {}  # size and time of each file at its last sync
+        self._synced: dict[Path, tuple[int, int]] = {}  # size and mtime of each file at its last sync
         self._mark = data_dir / MARK
 
     def begin(self) -> bool:
-        """Whether the machine has failed since the node ran last."""
+        """Record the boot id. Return whether the machine has failed since the node last ran."""
         now = BOOT_ID.read_text()
         before = self._mark.read_text() if self._mark.exists() else now
         try:
             self._mark.write_text(now)
-        except OSError as problem:  # a full disk; then it is compared once too often, or not after the next failure
+        except OSError as problem:  # a full disk: one repair too many runs, or none after the next failure
             log.error("%s cannot be written: %s", self._mark, problem.strerror)
         return before != now
 
     def end(self) -> None:
-        """The datastore ends in order, and syncs its log itself."""
+        """Remove the mark at a clean shutdown, when the datastore syncs its file itself."""
         self._mark.unlink(missing_ok=True)
 
     async def run(self) -> None:
@@ -71,7 +71,7 @@ class FileSync:
             self._trouble = trouble
 
     def sync(self) -> str:
-        """What went wrong, or nothing."""
+        """Sync every file that has changed. Return a description of the last error, or ""."""
         trouble, before, self._synced = "", self._synced, {}
         for path in (path for pattern in self._files for path in self._directory.glob(pattern)):
             try:
@@ -80,7 +80,7 @@ class FileSync:
                     if before.get(path) != (found.st_size, found.st_mtime_ns):
                         os.fdatasync(file.fileno())
                     self._synced[path] = found.st_size, found.st_mtime_ns
-            except FileNotFoundError:  # the datastore has just written its log anew
+            except FileNotFoundError:  # the datastore has just rewritten its append-only file
                 pass
             except OSError as problem:
                 trouble = f"{path}: {problem.strerror}"

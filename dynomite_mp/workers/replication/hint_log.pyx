@@ -1,27 +1,34 @@
-"""A checksummed log in files: appended at one end, read from anywhere, acknowledged from the other end.
+"""The hint log: a checksummed log in files, appended at one end and acknowledged from the other.
 
     00000000000000000000.log   00000000000004194310.log          state: acked, DIRTY since when and why
     | head | rec rec rec ... | | head | rec rec ... | buffer
-             ^ acked: what lies before is trimmed    ^ written    ^ end
+             ^ acked: earlier records are trimmed   ^ written    ^ end
 
-A position counts the bytes of all records ever appended; it names a record for ever, and is part of its checksum. A
-segment's name and head say the position of its first record. A record is a head of 20 bytes (length, checksum of the
-head, time in ms, checksum of the payload) and the payload, which means nothing here.
+A position counts the bytes of all records ever appended. It identifies a record permanently and is part of its
+checksum. A segment's name and head hold the position of its first record. A record is a head of 20 bytes (length,
+checksum of the head, time in ms, checksum of the payload) and an opaque payload.
 
-Appends collect in a buffer; write() puts them into the file with one call, and whoever appended from a ring lets go of
-the ring's records only afterwards. So a process that dies has appended a record, or meets it again in the ring.
+Appends collect in a buffer, and write() puts them into the file with one system call. A caller that appends from a ring
+buffer releases those records only afterwards. So after a process crash, each record is in the log or still in the ring
+buffer.
 
-What the disk refuses goes into segments in memory, MEMORY_BYTES at most, and from there into files as soon as it takes
-them. While any of it waits, the saved state says DIRTY: only a process that ends in the meantime loses it.
+write() does not sync. The replication process syncs every `hint_sync_ms`, but at most every 50 ms:
+ReplicationWorker._sync_hints (worker.py) calls HintLanes.sync (hint_delivery.py), which syncs the files that
+unsynced_fds() returns. A machine failure therefore loses the hints of about that interval. A failed sync marks the log
+DIRTY. close() syncs the segments that are open. DIRTY means that hints may be missing, so the replica needs a repair.
 
-What it is not: it does not know what a record says, who it is for, nor when it is too old (cluster.replicas.hints).
+If the disk refuses a write, up to MEMORY_BYTES go into segments in memory. They move to files when the disk accepts
+writes again. Until then the saved state says DIRTY, because the records are lost if the process ends.
+
+Not here: what a record means, which replica it is for, and when it expires (cluster.replicas.hints).
 
 Invariants:
-- what read() gives was appended as it is: a flipped byte, a torn end, a file of another name are seen;
-- behind a damaged record nothing of its segment is given; the log goes on with the next one and is DIRTY;
-- the acknowledged position is saved now and then: after a crash acknowledged records may come again, after close()
-  never;
-- a full disk raises nothing: what is not kept in memory either is counted, the log is DIRTY, and it tries again later.
+- read() returns records exactly as they were appended. It detects a flipped byte, a torn end and a renamed file.
+- After a damaged record, the rest of its segment is skipped. The log continues with the next segment and is DIRTY.
+- The acknowledged position is saved periodically. Acknowledged records may be read again after a crash, but never after
+  close().
+- A full disk raises nothing. Records that do not fit in memory either are counted as lost, the log is DIRTY, and it
+  tries again later.
 """
 
 import logging
@@ -46,7 +53,7 @@ cdef enum:
     RETRY_MS = 1000
 
     SCAN_END = 0                    # the bytes end, perhaps inside a record
-    SCAN_BAD = 1                    # a record that nobody wrote
+    SCAN_BAD = 1                    # a record with a wrong checksum
 
 RECORD_HEAD_BYTES = HEAD
 SEGMENT_MAGIC = b"dynhint1"
@@ -64,7 +71,7 @@ cdef int DAMAGED = DirtyReason.DAMAGED
 
 
 cdef void fill_crc() noexcept:
-    """The tables of CRC-32 as zlib computes it, for eight bytes at a time."""
+    """Fill the tables for zlib's CRC-32, computed eight bytes at a time."""
     cdef uint32_t value
     cdef int i, k, _bit
     for i in range(256):
@@ -113,7 +120,7 @@ cdef uint32_t head_crc(uint32_t length, uint64_t at_ms, uint32_t payload_crc, ui
 cdef int scan(
     const char* p, size_t n, uint64_t position, list out, size_t* used, uint64_t* count, uint64_t most=UINT64_MAX
 ) except -1:
-    """Whole records from p on, the first of which is at `position`; with `out`, payloads are checked and given."""
+    """Count the whole records at p, which start at `position`. With `out`, also check and append their payloads."""
     cdef uint32_t length, own_crc, payload_crc
     cdef uint64_t at_ms
     used[0] = 0
@@ -139,7 +146,7 @@ cdef int scan(
 
 
 cdef class Segment:
-    """One file, or one in memory that the disk has not taken yet."""
+    """One file of the log. It stays in memory while the disk refuses it."""
 
     def __cinit__(self):
         self.fd = -1
@@ -162,18 +169,18 @@ cdef class Segment:
         return self.fd
 
     def close(self):
-        """Until it is read again; what is in memory only stays open."""
+        """Close the file until the next read. A segment in memory stays open."""
         if self.fd >= 0 and not self.is_in_memory:
             os.close(self.fd)
             self.fd = -1
 
     def remove(self):
-        """Nobody needs its records any more."""
+        """Delete a segment whose records are no longer needed."""
         self.close()
-        self.path.unlink(missing_ok=True)           # also what is left of an attempt to write it
+        self.path.unlink(missing_ok=True)           # also the remains of a failed attempt to write it
 
     def put_on_disk(self):
-        """From memory into its file; OSError leaves it where it is."""
+        """Move the segment from memory to its file. After an OSError it is still in memory."""
         cdef uint64_t done = 0
         cdef uint64_t size = SEGMENT_HEAD_BYTES + self.size
         fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
@@ -191,7 +198,7 @@ cdef class Segment:
         self.is_unsynced = True
 
     def read(self, uint64_t position, size_t n):
-        """Bytes from a position on; fewer where the segment ends."""
+        """Return n bytes from a position, or fewer at the end of the segment."""
         cdef uint64_t rest = self.start + self.size - position
         return os.pread(self.open(os.O_RDWR), min(n, rest), SEGMENT_HEAD_BYTES + position - self.start)
 
@@ -204,7 +211,7 @@ cdef class Segment:
 
 
 cdef class HintLog:
-    """One directory; one process has it open. Beyond `bytes_max` unacknowledged bytes nothing is kept."""
+    """The log in one directory, open in one process. Records beyond `bytes_max` unacknowledged bytes are dropped."""
 
     def __cinit__(self):
         buf_init(&self.buffer)
@@ -225,7 +232,7 @@ cdef class HintLog:
     def __dealloc__(self):
         buf_free(&self.buffer)
 
-    # ---- what is there at the start
+    # ---- recovery at the start ---------------------------------------------------------------------------------------
 
     def load_state(self):
         cdef bytes text = os.pread(self.state_file, STATE.size + 4, 0)
@@ -239,7 +246,7 @@ cdef class HintLog:
             self.acked, self.dirty_since_ms, self.dirty_reason = acked, since_ms, reason
 
     def find_segments(self):
-        """Segments in order; a torn end is cut off, damage elsewhere is met by the reader."""
+        """Load the segments in order, and truncate a torn end. Other damage is left for read() to skip."""
         cdef Segment segment, before = None
         for path in sorted(self.path.glob("*.log")):
             if not path.stem.isdigit():
@@ -276,7 +283,7 @@ cdef class HintLog:
             chunk = segment.read(position, most)
             if scan(chunk, len(chunk), position, [], &used, &count) == SCAN_BAD:
                 self.mark_dirty(DAMAGED, 0)
-                return                              # the reader says where, and passes over it
+                return                              # read() reports the damage and skips it
             if used == 0:
                 if <size_t>len(chunk) < most:
                     break
@@ -290,7 +297,7 @@ cdef class HintLog:
             self.end = position
 
     def count(self, Segment segment):
-        """Records from the acknowledged position on, as far as they are sound."""
+        """Count the intact records of a segment from the acknowledged position on."""
         cdef uint64_t position = max(segment.start, self.acked)
         cdef uint64_t count
         cdef uint64_t found = 0
@@ -316,7 +323,7 @@ cdef class HintLog:
         return self.end - self.acked
 
     cdef uint64_t c_append(self, const char* p, size_t n, uint64_t at_ms) except? 0:
-        """Position behind the record; 0 when it is not kept: the log is full or the disk is."""
+        """Buffer a record. Return the position after it, or 0 if it is dropped because the log or the disk is full."""
         cdef char[HEAD] head
         cdef uint32_t length = <uint32_t>n
         cdef uint32_t payload_crc
@@ -328,7 +335,7 @@ cdef class HintLog:
             return 0
         if at_ms < self.retry_ms:
             self.lost += 1
-            self.mark_dirty(DISK, at_ms)            # anew: a comparison may have ended since the disk refused
+            self.mark_dirty(DISK, at_ms)            # again: a repair may have ended since the disk error
             return 0
         payload_crc = crc32(p, n)
         own_crc = head_crc(length, at_ms, payload_crc, self.end)
@@ -344,11 +351,11 @@ cdef class HintLog:
         return self.end
 
     def append(self, bytes payload, at_ms):
-        """Position behind the record; 0 when it is not kept. In the file after write()."""
+        """Buffer a record until write(). Return the position after it, or 0 if it is dropped."""
         return self.c_append(payload, len(payload), at_ms)
 
     def write(self):
-        """Puts what was appended into the file, or into memory; False when it went into neither (it is lost then)."""
+        """Write the buffered records to the file, or else to memory. Return False if both fail; they are then lost."""
         if buf_len(&self.buffer) == 0:
             return True
         if self.now_ms >= self.disk_retry_ms:
@@ -368,7 +375,7 @@ cdef class HintLog:
         return False
 
     cdef int put(self, bint is_in_memory) except -1:
-        """The buffer, behind the last record."""
+        """Write the buffer after the last record, starting a new segment if needed."""
         cdef Segment segment = self.current
         cdef size_t size = buf_len(&self.buffer)
         if segment is None or segment.size >= self.segment_bytes or segment.is_in_memory != is_in_memory:
@@ -406,17 +413,17 @@ cdef class HintLog:
         return found
 
     cdef int put_on_disk(self) except -1:
-        """What waits in memory for that; OSError when the disk still refuses it."""
+        """Move the segments in memory to disk. Raise OSError if the disk still refuses them."""
         cdef Segment segment
         for segment in self.segments:
             if segment.is_in_memory:
                 segment.put_on_disk()
                 self.state_changed = True
-                self.trouble = ""                   # the next one is said again
+                self.trouble = ""                   # so that the next error is logged again
         return 0
 
     def settle(self, now_ms):
-        """Once a second: what is in memory goes to the disk, if it takes it now."""
+        """Try to move the segments in memory to disk. Call this once a second."""
         self.now_ms = max(self.now_ms, now_ms)
         if not self.is_open or self.now_ms < self.disk_retry_ms or not self.memory_bytes():
             return
@@ -426,7 +433,7 @@ cdef class HintLog:
             self.disk_refused(failure)
 
     cdef int disk_refused(self, failure) except -1:
-        """It is full, or worse: said once."""
+        """Handle a disk error: undo the partial write, delay the next attempt, and log each new error once."""
         cdef Segment segment = self.current
         self.disk_retry_ms = self.now_ms + RETRY_MS
         if segment is not None and not segment.is_in_memory:
@@ -443,7 +450,7 @@ cdef class HintLog:
         return 0
 
     cdef int give_up(self) except -1:
-        """What is buffered is lost."""
+        """Drop the buffered records, and mark the log DIRTY."""
         self.lost += self.buffered
         self.records -= self.buffered
         if self.gives_back:
@@ -457,7 +464,7 @@ cdef class HintLog:
         return 0
 
     cdef list buffered_records(self):
-        """[(start, payload)] of what is not in the file."""
+        """Return (start, payload) for each buffered record."""
         cdef const char* p = buf_ptr(&self.buffer)
         cdef size_t n = buf_len(&self.buffer)
         cdef size_t at = 0
@@ -475,7 +482,7 @@ cdef class HintLog:
         buf_shrink_idle(&self.buffer, BUFFER_KEEP)
 
     def unsynced_fds(self):
-        """Descriptors to be synced and closed by the caller, of all files that were written since."""
+        """Return a new descriptor for each file written since the last call. The caller syncs and closes them."""
         cdef Segment segment
         cdef list found = []
         for segment in self.segments:
@@ -488,7 +495,7 @@ cdef class HintLog:
     # ---- reading
 
     cdef Segment segment_at(self, uint64_t position):
-        """The first segment that ends behind a position, None behind the last."""
+        """Return the first segment that ends after a position, or None."""
         cdef Segment segment
         for segment in self.segments:
             if segment.end() > position:
@@ -496,7 +503,8 @@ cdef class HintLog:
         return None
 
     def read(self, uint64_t position, size_t bytes_most=CHUNK, uint64_t records_most=UINT64_MAX):
-        """([(start, end, at_ms, payload)], position behind them) from a position on; an empty list at the end."""
+        """Read from a position. Return ([(start, end, at_ms, payload)], next position); at the end the list is empty.
+        """
         cdef list out = []
         cdef Segment segment
         cdef size_t used
@@ -526,7 +534,7 @@ cdef class HintLog:
         return out, position
 
     def skip(self, Segment segment):
-        """Nothing more of a damaged segment is used."""
+        """Give up the rest of a damaged segment, and return the position of its end."""
         self.mark_dirty(DAMAGED, self.now_ms)
         log.error("%s: %s is damaged; what is behind the damage is not used", self.path.name, segment.path.name)
         if segment is self.current:
@@ -535,7 +543,7 @@ cdef class HintLog:
         return segment.end()
 
     def oldest_ms(self):
-        """When the oldest unacknowledged record was appended; 0: there is none."""
+        """Return when the oldest unacknowledged record was appended, or 0 if there is none."""
         if self.records == 0:
             return 0
         out, _ = self.read(self.acked, HEAD)
@@ -544,7 +552,7 @@ cdef class HintLog:
     # ---- acknowledging
 
     def ack(self, uint64_t position, uint64_t records):
-        """Everything before a position is done with; so many records of it were not before."""
+        """Acknowledge everything before a position. `records` is the number of newly acknowledged records."""
         if position > self.acked:
             self.acked = position
             self.state_changed = True
@@ -565,7 +573,7 @@ cdef class HintLog:
     # ---- state
 
     def mark_dirty(self, int reason, uint64_t now_ms):
-        """Whether it was not before."""
+        """Mark the log as incomplete. Return False if it was DIRTY already."""
         self.dirty_marks += 1
         if self.dirty_reason:
             return False
@@ -576,14 +584,14 @@ cdef class HintLog:
         return True
 
     def clear_dirty(self):
-        """A comparison has mended the lane."""
+        """Clear the DIRTY mark after a repair."""
         self.dirty_reason = 0
         self.dirty_since_ms = 0
         self.state_changed = True
         self.save()
 
     def save(self):
-        """The acknowledged position and the DIRTY mark, over the same bytes of the same file: needs no room."""
+        """Save the acknowledged position and the DIRTY mark. This overwrites in place, so it works on a full disk."""
         if not self.state_changed or not self.is_open:
             return
         since_ms, reason = self.dirty_since_ms, self.dirty_reason
@@ -598,7 +606,7 @@ cdef class HintLog:
         self.state_changed = False
 
     cdef bint has_unsaved(self) except -1:
-        """Whether records that somebody still needs are in memory only."""
+        """Return whether any unacknowledged record is only in memory."""
         cdef Segment segment
         for segment in self.segments:
             if segment.is_in_memory and segment.end() > self.acked:
@@ -628,7 +636,7 @@ cdef class HintLog:
 
 
 def write_all(int fd, bytes data, uint64_t offset):
-    """The whole of it, or OSError."""
+    """Write all of `data` at an offset, or raise OSError."""
     cdef size_t done = 0
     while done < <size_t>len(data):
         done += os.pwrite(fd, data[done:] if done else data, offset + done)

@@ -1,7 +1,8 @@
-"""Asks the other nodes in turn for their state, so that `status` knows it without gossip and without requests.
+"""Polls the other nodes in turn for their state, so that `status` knows it without gossip or client requests.
 
-A node that is cut off closes no connection: only a question without an answer shows it.
-What it is not: requests do not go by it; their own connections tell them (links.target_conn).
+A network partition closes no connection, so only an unanswered poll reveals it.
+
+Request routing does not use these results. It uses the state of its own connections (links.target_conn).
 """
 
 import asyncio
@@ -18,10 +19,10 @@ from dynomite_mp.ipc.bulletin import PeerRow
 from dynomite_mp.proto.dnode import questions
 from dynomite_mp.workers.replication.calls import NEWS, CallError, CNodeError, PeerCalls
 
-ASKED_MOST: Final = 5  # nodes a second
+ASKED_MOST: Final = 5  # nodes per second
 ANSWER_MS: Final = 1500
-MISSES: Final = 2  # one may be a pause of this process
-NOT_THERE: Final = os.strerror(errno.ECONNREFUSED)  # all connections show that, and show sooner that it is over
+MISSES: Final = 2  # a single miss may be a pause of this process
+NOT_THERE: Final = os.strerror(errno.ECONNREFUSED)  # no miss: the connections show this, and show its end sooner
 
 
 @dataclass(slots=True)
@@ -54,7 +55,7 @@ class PeerPoll:
                 one.asking = asyncio.create_task(self._ask(one))
 
     def rows(self) -> tuple[PeerRow, ...]:
-        """Of those that are not as their connections look."""
+        """Return a row for each node whose polled state is neither UNKNOWN nor NORMAL."""
         states = ((one.node, NodeState.DOWN if one.misses >= MISSES else one.state) for one in self._called)
         usual = NodeState.UNKNOWN, NodeState.NORMAL
         return tuple(PeerRow(node.host, node.port, state=int(state)) for node, state in states if state not in usual)
@@ -64,7 +65,7 @@ class PeerPoll:
         try:
             ((reply, _),) = await self._calls.ask_many(address, asked, timeout_ms=ANSWER_MS, kind=NEWS, is_hasty=True)
             one.state, one.misses = int(questions.call_answered(reply)), 0
-        except (CNodeError, ProtocolError):  # it is there, and does not know the question
+        except (CNodeError, ProtocolError):  # the node is alive, but does not know this request
             one.misses = 0
         except CallError as problem:
             one.state, one.misses = NodeState.UNKNOWN, 0 if NOT_THERE in str(problem) else one.misses + 1

@@ -1,11 +1,11 @@
-"""Carries what an io worker tells others (workers.io.broadcasts), and brings their answers.
+"""Delivers the broadcasts of an io worker (workers.io.broadcasts) to other io workers, and returns their answers.
 
     io worker --PEER_CALL--> tell --+--NEWS--> the other io workers of this node --PEER_CALL--> heard
                                     +--DYNO HEAR--> one io worker of each other node, which tells the rest there
 
-What it is not: it does not look into news, and keeps none for a node that is away.
-Invariants: news of one io worker reach each other one in their order, at most once; a node that has not answered
-within ANSWER_S is not waited for until it does.
+The relay does not read broadcasts, and stores none for an unreachable node.
+Invariants: the broadcasts of one io worker reach every other worker in order and at most once. If a node has not
+answered within ANSWER_S, the relay stops waiting for it until it answers again.
 """
 
 import asyncio
@@ -24,13 +24,13 @@ from dynomite_mp.workers.replication.calls import NEWS, CallError, PeerCalls
 log = logging.getLogger("dynomite_mp.replication")
 
 ANSWER_S: Final = 1.0
-REMOTE_NODES: Final = "-"  # those of other datacenters
+REMOTE_NODES: Final = "-"  # the nodes of other datacenters
 WAITING_BYTES: Final = 64 << 20  # for one node
 
 
 @dataclass(slots=True)
 class Way:
-    """To one node."""
+    """The queue of broadcasts for one node."""
 
     address: str
     waiting: list[tuple[bytes, asyncio.Future[bytes]]] = field(default_factory=list)
@@ -41,13 +41,13 @@ class Way:
 
 
 class Relay:
-    """`to_worker(index, number, news)` reaches an io worker of this node."""
+    """Delivers broadcasts. `to_worker(index, number, news)` sends one to an io worker of this node."""
 
     def __init__(self, calls: PeerCalls, workers: int, to_worker: Callable[[int, int, bytes], object]) -> None:
         self._calls = calls
         self._workers = workers
         self._to_worker = to_worker
-        self._ways: dict[str, list[Way]] = {}  # by whom news are for
+        self._ways: dict[str, list[Way]] = {}  # by the name of the audience
         self._numbers = itertools.count(1)
         self._asked: dict[int, asyncio.Future[bytes]] = {}
 
@@ -62,7 +62,7 @@ class Relay:
                     self._ways.setdefault(whom, []).append(way)
 
     async def tell(self, sender: int, whom: str, news: bytes) -> bytes:
-        """The answers that have come in time, one behind the other."""
+        """Send a broadcast to the audience `whom`. Return the answers that came in time, concatenated."""
         loop = asyncio.get_running_loop()
         near: dict[int, asyncio.Future[bytes]] = {}
         if whom in questions.WITH_OWN_NODE:

@@ -1,12 +1,12 @@
-"""The replication process's own connections to this node's datastore: a few questions, never a client's request.
+"""The replication process's own connections to the local datastore. They never carry client requests.
 
     count = await store.ask(store.dialect.count())
 
-What it is: it carries what a dialect asks (store.dialect) on an asyncio stream, which is made again when it was lost.
-What it is not: it knows no command of any store. Everything that orders writes with those of clients goes through the
-io workers instead (key_holds).
+A dialect (store.dialect) builds the requests; this module knows no commands. It sends them on an asyncio stream, and
+reconnects after a loss. Work that must be ordered with client writes goes through the io workers instead (key_holds).
 
-Invariant: a loss ends the question that meets it. So who has a client alone, and gives up then, has asked one process.
+Invariant: a lost connection fails the request that meets it. A caller that does not share its client, and stops at the
+first failure, has therefore talked to only one datastore process.
 """
 
 import asyncio
@@ -18,13 +18,13 @@ from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 
 ANSWER_S: Final = 10.0
-REPLIES_PER_S: Final = 100  # at least, where there are many
+REPLIES_PER_S: Final = 100  # lowest rate allowed for in the timeout of a large batch
 
 T = TypeVar("T")
 
 
 class StoreClient:
-    """Tasks that share one take turns, an exchange each."""
+    """One connection to the datastore. Tasks that share it take turns, one exchange each."""
 
     def __init__(self, address: DatastoreAddress | None, dialect: Dialect) -> None:
         self.dialect = dialect
@@ -33,7 +33,7 @@ class StoreClient:
         self._turn = asyncio.Lock()
 
     async def ask(self, question: Question[T]) -> T:
-        """DatastoreUnreachable when the datastore does not answer, or refuses."""
+        """Return the answer to a question. Raise DatastoreUnreachable if the datastore does not answer or refuses."""
         return await answer(question, self._exchange_directly)
 
     async def _exchange_directly(self, asked: Requests) -> list[Any]:
@@ -41,7 +41,7 @@ class StoreClient:
             try:
                 return await answer(self.dialect.directly(asked), self._exchange)
             except BaseException:
-                self.close()  # replies that still come would be taken for those of the next exchange
+                self.close()  # late replies would be mistaken for those of the next exchange
                 raise
 
     async def _exchange(self, asked: Requests) -> list[Any]:

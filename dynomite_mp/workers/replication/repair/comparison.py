@@ -1,15 +1,14 @@
-"""One comparison: this node's keys against those of the owners of the same tokens in other racks, and what differs is
-mended.
+"""One anti-entropy repair: compares this node's keys with the replicas in other racks, and repairs the differences.
 
-    own scan, and `digest` at every peer at once          a tree for each pair
+    own scan, and `digest` at every peer at once          a Merkle tree for each pair
     Descent, `digest_nodes`                               the leaves that differ, 16 children a step
-    own scan, and `keys_of_bucket`                        the keys in them that differ: suspects
-    `lacking` at every peer                               who is known to have missed writes
-    KeyRepair                                            of the suspects those that differ for good are mended
+    own scan, and `keys_of_bucket`                        the keys in them that differ: candidates
+    `lacking` at every peer                               the replicas that are known to have missed writes
+    KeyRepair                                             repairs the candidates that keep differing
 
-What it is not: it does not choose when to compare, nor with whom (rounds.py).
+Not here: when to repair, and with which peers (rounds.py).
 
-Invariant: a peer that cannot be compared leaves the comparison, and the others go on.
+Invariant: a peer that cannot be compared is left out, and the repair continues with the others.
 """
 
 import asyncio
@@ -24,17 +23,20 @@ from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, KeyR
 from dynomite_mp.workers.replication.repair.key_trees import PAGE_ROWS, KeyTrees
 
 SETTLE_S: Final = 0.5
-"""Between two looks at a key: a write on its way has arrived by then."""
+"""Pause between two reads of a key, long enough for a write in flight to arrive."""
 PLACES_PER_CALL: Final = 256
 KEYS_AT_ONCE: Final = 5000
-"""Of those that differ: each replica tells up to a thousand writes of each."""
+"""Differing keys per batch. Each replica may report up to a thousand writes for each of them."""
 ROWS_PER_PASS: Final = 200_000
 """Keys of differing leaves that are held in memory at a time; more take further scans."""
 
 
 class Comparison:
-    """Made for one run. Trees are made with the `compared` peers only; all of them say what they have of a key that
-    differs. `lacking`: what this node itself knows of replicas that have missed writes."""
+    """One repair run.
+
+    Trees are compared only with the `compared` peers, but all peers are asked about a key that differs. `lacking` are
+    the replicas that this node knows to have missed writes.
+    """
 
     def __init__(
         self,
@@ -62,7 +64,7 @@ class Comparison:
         leaves = await self._differing_leaves()
         for part in self._passes(leaves):
             suspects = await self._suspects(part)
-            if suspects:  # asked now, not before: a replica may have come back meanwhile, with its own view of it
+            if suspects:  # ask only now: a replica may have come back meanwhile, and may know of others
                 await asyncio.gather(*(self._ask_lacking(address) for address in list(self._keys.peers)))
             for some in parts(suspects, KEYS_AT_ONCE):
                 await self._keys.run(some)
@@ -72,7 +74,10 @@ class Comparison:
         return self.found
 
     async def _ask_lacking(self, address: str) -> None:
-        """A replica that cannot be asked this is not judged either, but for one that does not know the question."""
+        """Ask a peer which replicas have missed writes. If the call fails, leave the peer out of the repair.
+
+        An older peer that does not know the verb stays in.
+        """
         answer = await self._keys.attempt(address, self._lacking_at(address))
         self._keys.lacking.update(answer or ())
 
@@ -82,13 +87,13 @@ class Comparison:
         return []
 
     def _compared_peers(self) -> dict[str, Peer]:
-        """Without those left out."""
+        """Return the compared peers that have not been left out."""
         return {address: self._keys.peers[address] for address in self._compared if address in self._keys.peers}
 
     # ---- trees
 
     async def _differing_leaves(self) -> dict[str, list[int]]:
-        """By peer. Our own keys are read while the peers read theirs."""
+        """Return the differing leaves by peer. This node and its peers build their trees at the same time."""
         growing = asyncio.ensure_future(
             self._trees.grow({address: peer.ranges for address, peer in self._compared_peers().items()}, self._rate)
         )
@@ -124,7 +129,7 @@ class Comparison:
         return descent.leaves
 
     def _passes(self, leaves: Mapping[str, list[int]]) -> Iterator[dict[str, list[int]]]:
-        """The differing leaves in so many parts that the keys of one fit in memory."""
+        """Split the differing leaves into parts whose keys fit in memory."""
         union = sorted({leaf for part in leaves.values() for leaf in part})
         if not union:
             return
@@ -136,7 +141,7 @@ class Comparison:
             yield {address: own for address, own in part.items() if own}
 
     async def _suspects(self, leaves: Mapping[str, list[int]]) -> list[bytes]:
-        """Keys that looked different when they were read, not at the same time."""
+        """Return the keys that look different. Replicas are read at different times, so some may really be equal."""
         theirs = {address: asyncio.ensure_future(self._rows(address, own)) for address, own in leaves.items()}
         wanted = {address: (self._keys.peers[address].ranges, frozenset(own)) for address, own in leaves.items()}
         try:

@@ -1,18 +1,20 @@
-"""Single keys that may differ between replicas: what each has of them now, who is stale, and the mending.
+"""Repairs single keys that may differ: reads them at every replica, finds the stale replicas, and has them copy the
+key.
 
-    suspects --`key_looks` at every replica, twice--> those that differ and stand still
-                                       more often --> those that never do; `key_sums`: which of them lack a write
-             --`key_states`--> stale replicas (replicas.comparison.judge) --`copy` there, then `key_states`--> mended
+    candidates --`key_looks` at every replica, twice--> keys that differ and have not changed
+                                           more often --> keys that keep changing; `key_sums` finds missing writes
+               --`key_states`--> stale replicas (replicas.comparison.judge) --`copy`, then `key_states`--> repaired
 
-What it is not: it does not find the suspects: a comparison of trees does, or a read whose replicas answered
-differently. It copies no value itself: a stale replica fetches the key from the others, with all the care that a key
-under writes needs (key copies).
+The candidates come from a comparison of trees, or from a read whose replicas disagreed. This module copies no value. A
+stale replica fetches the key from the others, in a way that is safe under concurrent writes (key_copies).
 
-Invariants: a key is only called divergent if two looks, some time apart, saw the same difference, or it never stood
-still; one in doubt (`needs_proof`) is only called equal if two looks saw the same, as replicas are not read at the same
-moment, or if its last write is so old that one tells as much, and if all have had the same writes: one too many and
-one too few look equal; a peer that cannot be asked is left out, named in
-`left_out`, and the others go on; no datacenter takes the value of another while a queue between them is long.
+Invariants:
+- A key counts as divergent only if two reads, some time apart, saw the same difference, or if it kept changing.
+- Replicas are not read at the same moment. So with `needs_proof`, a key counts as equal only if two reads saw the same,
+  or if its last write is so old that one read is enough. All replicas must also have had the same writes, because an
+  extra write and a missing write can give equal values.
+- A peer that cannot be asked is named in `left_out`, and the repair continues with the others.
+- No datacenter takes the value of another while a queue between them is long.
 """
 
 import asyncio
@@ -47,19 +49,19 @@ from dynomite_mp.workers.replication.repair.key_trees import BEING_FILLED, KeyTr
 log = logging.getLogger("dynomite_mp.replication")
 
 OWN: Final = ""
-"""What `mend` gets for this node, which is not asked over the network."""
+"""The address that a `Repair` gets for this node, which is not called over the network."""
 HOUR_MS: Final = 3_600_000
 LOOKS_MAX: Final = 4
 KEYS_PER_CALL: Final = 200
 
 States = dict[str, KeyState]
 Repair = Callable[[str, Sequence[bytes], Sequence[str], bool], Awaitable[Collection[bytes]]]
-"""mend(address, keys, sources, loses_nothing): copy these keys to a replica, from others; which could not be copied.
-`loses_nothing`: not from one that lacks a recent write which the replica has."""
+"""repair(address, keys, sources, loses_nothing) copies keys to a replica, and returns those that could not be copied.
+With `loses_nothing`, it does not copy from a source that is missing a recent write which the replica has."""
 
 
 class Asker(Protocol):
-    """How another node is asked; replication.calls.PeerCalls."""
+    """The part of replication.calls.PeerCalls that calls another node."""
 
     async def call(self, address: str, verb: str, *args: Any, timeout_ms: int = ...) -> Any: ...
 
@@ -70,13 +72,13 @@ class Peer:
 
     address: str
     place: tuple[str, str]
-    """Datacenter and rack: the order of the judgement, the same at every node."""
+    """Datacenter and rack. Replicas are judged in this order, which is the same at every node."""
     ranges: TokenRanges
 
 
 @dataclass(slots=True)
 class Found:
-    """What a comparison has come to so far."""
+    """The results of a repair so far."""
 
     peers: int = 0
     peers_done: int = 0
@@ -87,22 +89,22 @@ class Found:
     call_bytes: int = 0
     left_out: dict[str, str] = field(default_factory=dict)
     silent: set[str] = field(default_factory=set)
-    """Of those the ones that may have something to say another time: not the nodes of C Dynomite, nor one that gets all
-    of its keys from the others."""
+    """The peers in `left_out` that may answer later: all but Netflix Dynomite nodes and those in `unfilled`."""
 
     unfilled: set[str] = field(default_factory=set)
-    """Those that get all keys from the others, or have just started and do not know yet whether they will."""
+    """The peers that are in a full sync, or have just started and do not know yet whether they need one."""
 
     unproven: list[bytes] = field(default_factory=list)
-    """Keys whose replicas are not known to be equal yet: those that still differ or did a moment ago, those that never
-    stood still, of which writes that not all replicas remember could not be compared, and, where proof is needed, those
-    that were just mended."""
+    """Keys whose replicas are not yet known to be equal:
+    - keys that still differ, or did a moment ago;
+    - keys that kept changing, if some replica no longer remembers the writes that had to be compared;
+    - with `needs_proof`, keys that were just repaired."""
 
     settled: list[bytes] = field(default_factory=list)
-    """Keys whose replicas all hold the same: found so, with proof where that is needed, or mended."""
+    """Keys that are equal on all replicas: found equal, with proof if needed, or repaired."""
 
     put_off: set[bytes] = field(default_factory=set)
-    """Keys that differ, of which each datacenter was judged by itself."""
+    """Differing keys for which each datacenter was judged separately."""
 
     @property
     def keys_left(self) -> int:
@@ -110,8 +112,10 @@ class Found:
 
 
 class KeyRepair:
-    """Of one comparison, or of one bundle of reads. The replicas of a key are those whose ranges have its token;
-    `lacking` are those that are known to lack writes."""
+    """Checks and repairs the keys of one anti-entropy repair, or of one batch of read repairs.
+
+    The replicas of a key are the peers whose ranges contain its token. `lacking` are those known to have missed writes.
+    """
 
     def __init__(
         self,
@@ -140,7 +144,7 @@ class KeyRepair:
         self.found = Found()
 
     async def run(self, suspects: Sequence[bytes]) -> None:
-        """Looks, and mends what is divergent; `found` has the outcome."""
+        """Check the keys, and repair the divergent ones. The results are in `found`."""
         self.found.keys_suspected += len(suspects)
         async for divergent in self._divergent(suspects):
             self.found.keys_differing += len(divergent)
@@ -148,8 +152,11 @@ class KeyRepair:
                 await self._repair_all(divergent)
 
     async def _divergent(self, suspects: Sequence[bytes]) -> AsyncIterator[dict[bytes, Judgement]]:
-        """Keys that differ for good, and which of their replicas are stale, as soon as they are found. The writes of a
-        key are asked for last, of those keys that are left then: under load they are more than all values."""
+        """Yield the keys that keep differing, with their stale replicas, as soon as they are found.
+
+        The lists of writes are fetched last, and only for the remaining keys: under load they are larger than the
+        values.
+        """
         before: dict[bytes, States] = {}
         moving = list(suspects)
         unlike: dict[bytes, States] = {}
@@ -178,7 +185,7 @@ class KeyRepair:
             yield divergent
 
     async def _judged(self, different: Mapping[bytes, States], *, is_restless: bool = False) -> dict[bytes, Judgement]:
-        """Those of them that have stale replicas; what the others are is not proven."""
+        """Return the keys that have stale replicas, and record the others as unproven."""
         are_apart = await self._are_apart({address for seen in different.values() for address in seen})
         states = await self._states(list(different)) if different else {}
         found = {
@@ -201,8 +208,11 @@ class KeyRepair:
         return judgement(states, self.lacking, is_restless=is_restless)
 
     async def _are_apart(self, replicas: Collection[str]) -> bool:
-        """Whether old writes may be on their way between the datacenters of these replicas. Keys in doubt are compared
-        again when a silent replica is back, so for them its queue is waited for as well."""
+        """Return whether old writes may be in flight between the datacenters of these replicas.
+
+        Keys with a pending repair are compared again when an unresponsive replica is back. So with `needs_proof`, the
+        queue of that replica is waited for too.
+        """
         datacenters = {self._datacenter_of[address] for address in replicas}
         if len(datacenters) < 2:
             return False
@@ -224,7 +234,8 @@ class KeyRepair:
         return list(found.values())
 
     async def _unlike(self, keys: Mapping[bytes, States], rest: int = SETTLED_STAMPS) -> dict[bytes, States]:
-        """Those whose replicas may not have had the same writes; the latest of these, by `rest`, do not count."""
+        """Return the keys whose replicas may have had different writes. The newest writes, within `rest`, are ignored.
+        """
         bounds = {key: windows(states, rest) for key, states in keys.items()}
         asked = {key: bound for key, bound in bounds.items() if bound}
         sums = await self._ask(list(asked), "key_sums", asked) if asked else {}
@@ -240,7 +251,7 @@ class KeyRepair:
     async def _ask(
         self, keys: Sequence[bytes], verb: str, bounds: Mapping[bytes, Sequence[int]] | None = None
     ) -> dict[bytes, dict[str, Any]]:
-        """Of every key what each of its replicas says that can be asked, in the order of the judgement."""
+        """Call a verb at all reachable replicas. Return their answers by key, in the order of `Peer.place`."""
         asked = [one for one in self._replicas if one is self._local or one.address in self.peers]
         told = await asyncio.gather(*(self._ask_one(replica, keys, verb, bounds) for replica in asked))
         found: dict[bytes, dict[str, Any]] = {key: {} for key in keys}
@@ -252,7 +263,7 @@ class KeyRepair:
     async def _ask_one(
         self, replica: Peer, keys: Sequence[bytes], verb: str, bounds: Mapping[bytes, Sequence[int]] | None
     ) -> dict[bytes, Any]:
-        """Of the keys that it holds. One that fails is asked no more."""
+        """Call a verb for those of the keys that one replica holds. A replica that fails is not asked again."""
         found: dict[bytes, Any] = {}
         held = [key for key in keys if self._token_of(key) in replica.ranges]
         for part in parts(held, KEYS_PER_CALL):
@@ -268,8 +279,11 @@ class KeyRepair:
         return found
 
     async def _repair_all(self, divergent: Mapping[bytes, Judgement]) -> None:
-        """Key copies at the stale replicas, then one more look. One datacenter after the other, in their order: whoever
-        copies a key may ask the lead in the first one what its value is, and that would say that there is none."""
+        """Have the stale replicas copy the keys, then check the keys again.
+
+        Datacenters are repaired one after another, in order. A replica that copies a key may ask the leader in the
+        first datacenter for the value, and that leader would report the key as absent until it is repaired.
+        """
         failed: set[bytes] = set()
         for datacenter in dict.fromkeys(replica.place[0] for replica in self._replicas):
             groups = self._groups(datacenter, {key: of for key, of in divergent.items() if key not in failed})
@@ -285,7 +299,7 @@ class KeyRepair:
     def _groups(
         self, datacenter: str, divergent: Mapping[bytes, Judgement]
     ) -> dict[tuple[str, tuple[str, ...], bool], list[bytes]]:
-        """Keys by (stale replica in this datacenter, from where it copies them, whether it loses nothing by that)."""
+        """Group the keys by (stale replica in this datacenter, its sources, the `loses_nothing` flag)."""
         groups: dict[tuple[str, tuple[str, ...], bool], list[bytes]] = {}
         for key, found in divergent.items():
             token = self._token_of(key)
@@ -304,7 +318,7 @@ class KeyRepair:
     async def _repair_at(
         self, address: str, fresh: Sequence[str], loses_nothing: bool, keys: Sequence[bytes]
     ) -> list[bytes]:
-        """Those that could not be copied."""
+        """Have one replica copy keys from the `fresh` replicas. Return the keys that could not be copied."""
         assert self._repair is not None
         stale = OWN if address == self._local.address else address
         failed: list[bytes] = []
@@ -321,7 +335,11 @@ class KeyRepair:
         return answer
 
     async def attempt(self, address: str, asked: Awaitable[Any], *, forever: bool = True) -> Any:
-        """None for a peer that fails; it is asked no more, but for a copy, which may fail by itself."""
+        """Await a call to a peer. If it fails, record the reason and return None.
+
+        With `forever`, the peer is not asked again. A copy passes False, because it can fail although the peer is
+        healthy.
+        """
         try:
             return await asked
         except DynomiteError as problem:

@@ -1,17 +1,17 @@
-"""Trees over the keys of this node's datastore: for a comparison of its own, and, as verbs, for those of other nodes.
+"""Builds Merkle trees over the keys of the local datastore, for this node's repairs and, as verbs, for other nodes.
 
     another node --call digest(tree, ranges)-------> one scan of all keys: a HashTree    <-- root, number of keys
                  --call digest_nodes(tree, ...)----> its nodes, level by level
                  --call keys_of_bucket(tree, ...)--> one more scan: keys, digests and expiries in the leaves that differ
-                 --call key_looks(keys)------------> the same of single keys, now, with the stamps of their last writes
+                 --call key_looks(keys)------------> the same for single keys, with the timestamps of their last writes
                  --call key_states(keys)-----------> the same with the ids of these writes
                  --call key_sums(keys, bounds)-----> sums of these ids
-                 --call lagging()------------------> the datacenters for which writes have waited here for long
+                 --call lagging()------------------> the datacenters for which this node has a long backlog of writes
 
-What it is not: it compares nothing (comparison.py).
+Not here: comparing the trees (comparison.py).
 
-Invariants: the datastore is read at most at the asked rate; one that is still to be filled from other racks is not
-read; a tree that nobody asks for is forgotten, and so are all but the last TREES_MAX.
+Invariants: the datastore is read at no more than the requested rate. A datastore that still needs a full sync is not
+read. Only the last TREES_MAX trees are kept.
 """
 
 import asyncio
@@ -43,18 +43,18 @@ Bounds = Mapping[bytes, Sequence[int]]
 
 
 class KnownOf(Protocol):
-    """KeyCopies.known."""
+    """The signature of KeyCopies.known, which returns what the io workers remember of the writes of each key."""
 
     def __call__(self, keys: Sequence[bytes], bounds: Bounds | None = None, /) -> Awaitable[Mapping[bytes, Known]]: ...
 
 
 async def nothing_known(keys: Sequence[bytes], _bounds: Bounds | None = None) -> Mapping[bytes, Known]:
-    """Where no io worker can be asked."""
+    """Report no writes for any key. This is the default when no io worker can be asked."""
     return dict.fromkeys(keys, Known())
 
 
 class Pace:
-    """Holds a reader to so many keys a second; 0: as fast as it can."""
+    """Limits a reader to a number of keys per second; 0 means no limit."""
 
     def __init__(self, keys_per_s: int) -> None:
         self._keys_per_s = keys_per_s
@@ -80,8 +80,11 @@ class KnownTree:
 
 
 def state_of(held: KeyState, known: Known) -> KeyState:
-    """A value together with what is known of its writes. Who has skipped an overwrite remembers it all the same,
-    so that counts for nothing there."""
+    """Combine a key's value with its known writes.
+
+    A replica also remembers an overwrite that it has skipped. So for a key that is known to be stale, the writes are
+    left out.
+    """
     if known.is_lacking:
         return KeyState(held.digest, held.expires_ms, known.stamp, 0, {}, 0, is_lacking=True)
     writes = dict.fromkeys(map(tuple, known.all_ids), 0)
@@ -91,7 +94,7 @@ def state_of(held: KeyState, known: Known) -> KeyState:
 
 
 def look_of(held: KeyState, known: Known) -> KeyState:
-    """The same without the writes themselves."""
+    """Combine a key's value with its timestamps, like state_of, but without the list of writes."""
     horizon = NOTHING_TOLD if known.is_lacking else known.horizon
     return KeyState(held.digest, held.expires_ms, known.stamp, known.overwrite[0], None, horizon)
 
@@ -102,7 +105,7 @@ def row_of(state: KeyState) -> Row:
 
 
 def state_of_row(row: Row) -> KeyState:
-    """Older nodes tell no more than the stamp."""
+    """Decode a row of `key_states` or `key_looks`. The rows of older nodes end after the timestamp."""
     digest, expires_ms, stamp, *more = row
     if len(more) < 3:
         return KeyState(digest, expires_ms, stamp)
@@ -110,7 +113,8 @@ def state_of_row(row: Row) -> KeyState:
 
 
 class KeyTrees:
-    """`connect()`: a client of the datastore for one reader, who closes it."""
+    """Reads trees and key states from the local datastore. `connect()` makes a client for one reader, which closes it.
+    """
 
     def __init__(
         self,
@@ -129,7 +133,7 @@ class KeyTrees:
         self.has_log = False
 
     def verbs(self) -> dict[str, Callable[..., Awaitable[Any]]]:
-        """For the table of a PeerCalls."""
+        """Return the handlers to add to PeerCalls.handlers."""
         return {
             "digest": self.digest,
             "digest_nodes": self.digest_nodes,
@@ -148,14 +152,14 @@ class KeyTrees:
 
     @contextlib.asynccontextmanager
     async def _store(self) -> AsyncIterator[StoreClient]:
-        """One that has all that it is to have: an empty one would be taken for one in which all keys were deleted."""
+        """Connect to the datastore. Raise StoreError if it is incomplete: its missing keys would look deleted."""
         with contextlib.closing(self._connect()) as store:
             if not self._is_whole(await store.ask(store.dialect.identity())):
                 raise StoreError(BEING_FILLED)
             yield store
 
     async def grow(self, wanted: Mapping[str, TokenRanges], rate: int) -> dict[str, HashTree]:
-        """One tree for each set of ranges, of one scan."""
+        """Build one tree for each set of ranges, in a single scan."""
         trees = {name: HashTree() for name in wanted}
 
         def takes(token: int) -> bool:
@@ -172,7 +176,7 @@ class KeyTrees:
     async def in_leaves(
         self, wanted: Mapping[str, tuple[TokenRanges, frozenset[int]]], rate: int
     ) -> dict[str, dict[bytes, KeyState]]:
-        """The keys of some leaves of each set of ranges, of one scan."""
+        """Return the keys in the given leaves of each set of ranges, from a single scan."""
         found: dict[str, dict[bytes, KeyState]] = {name: {} for name in wanted}
 
         def takes(token: int) -> bool:
@@ -190,7 +194,7 @@ class KeyTrees:
     async def _scan(
         self, takes: Callable[[int], bool], take: Callable[[bytes, int, KeyState], None], rate: int
     ) -> None:
-        """Every key whose token is taken, once or, if the datastore resizes its table, twice."""
+        """Call `take` for every key whose token `takes` accepts. A key may come twice if the datastore rehashes."""
         pace = Pace(rate)
         async with self._store() as store:
             cursor = 0
@@ -209,8 +213,11 @@ class KeyTrees:
                 await asyncio.sleep(0)
 
     async def states(self, keys: Sequence[bytes], *, tells_writes: bool = True) -> dict[bytes, KeyState]:
-        """What this node holds of these keys now; absent keys too. What is known of them is asked for first: a write
-        between the two leaves an older stamp at a newer value, which at worst is mended with what it already has."""
+        """Return the current state of these keys, including absent ones.
+
+        The known writes are read before the values. A write in between then pairs a newer value with an older
+        timestamp, which at worst causes a repair that changes nothing.
+        """
         known = await self._known_of(keys, None if tells_writes else dict.fromkeys(keys, ()))
         found: dict[bytes, KeyState] = {}
         async with self._store() as store:
@@ -238,7 +245,7 @@ class KeyTrees:
         return self._tree(tree).tree.children(level, places)
 
     async def keys_of_bucket(self, tree: str, leaves: Sequence[int], start: int) -> list[Row]:
-        """A page of the keys in these leaves, from row `start`; with 0 they are read anew. The last page is short."""
+        """Return a page of the keys in these leaves, from row `start`. Row 0 scans again. The last page is short."""
         known = self._tree(tree)
         if start == 0:
             held = await self.in_leaves({tree: (known.ranges, frozenset(leaves))}, known.rate)

@@ -1,4 +1,4 @@
-"""Everything of a replication process that compares and mends replicas, put together; no behaviour of its own."""
+"""Creates and connects the parts of the replication process that compare and repair replicas."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -26,17 +26,23 @@ from dynomite_mp.workers.replication.store_client import StoreClient
 
 COPY_VERB: Final = "copy"
 REPAIR_MS: Final = 600_000
-DOUBT_S, DOUBT_MAX_S = 0.5, 60.0  # until keys in doubt are looked at again
+DOUBT_S, DOUBT_MAX_S = 0.5, 60.0  # delay before keys with a pending repair are checked again
 
 
 class Repairs:
-    """Comparisons on request and in rounds, and read repair; their verbs join the table of `calls`. `is_whole` says by
-    its identity whether the datastore may be compared, `lagging` for which datacenters this node's queue is long;
-    `tell_compared` gets keys of which their lead knew nothing, `tell_settled` those that a killed io worker was
-    writing, once all replicas hold the same.
+    """All repairs of a node: on request, periodic, and of single keys. Their verbs are added to `calls`.
 
-    `reads`, `unheard` and `doubted` are single keys that may differ: the replicas of a read answered differently; their
-    lead is to publish them and does not know them; a killed io worker was writing them."""
+    Callbacks:
+    - `is_whole` takes the datastore's identity, and returns whether the datastore may be compared.
+    - `lagging` returns the datacenters for which this node's queue is long.
+    - `tell_compared` gets the keys of `unheard` after they were compared.
+    - `tell_settled` gets the keys of `doubted` once all their replicas are equal.
+
+    Queues of single keys that may differ:
+    - `reads`: the replicas of a read disagreed.
+    - `unheard`: the leader has to push the key's value, but knows nothing of the key.
+    - `doubted`: an io worker was killed while it wrote the key.
+    """
 
     def __init__(
         self,
@@ -55,7 +61,7 @@ class Repairs:
             return hash_key(config.hash, hashed) if hashed else 0
 
         self._calls = calls
-        self._far: dict[str, str] = {}  # the datacenter of each node of another one, by its address
+        self._far: dict[str, str] = {}  # the datacenter of each remote node, by address
         self._copy: Callable[..., Awaitable[Collection[bytes]]] = copies.on_call
         self._silent = Rests(DOUBT_S, DOUBT_MAX_S)
         self._restless = Rests(DOUBT_S, DOUBT_MAX_S)
@@ -100,13 +106,16 @@ class Repairs:
         self._slab.count("read_repair_keys_mended", found.keys_mended)
 
     def _let_publish(self, keys: list[bytes], found: Found) -> None:
-        """A replica that has not answered, or another datacenter, may be the only one that has a key: its lead will ask
-        again."""
+        """Report the compared keys to their leader, but only if all replicas have answered.
+
+        An unresponsive replica or another datacenter may hold the only copy of a key. The leader asks again for such
+        keys.
+        """
         if not found.silent:
             self.tell_compared([key for key in keys if key not in found.put_off])
 
     def _look_again(self, keys: list[bytes], found: Found) -> None:
-        """Until all replicas have answered, and are equal."""
+        """Report the settled keys, and schedule the others again until all replicas have answered and are equal."""
         if found.settled and not found.silent:
             self.tell_settled(found.settled)
         now_s = asyncio.get_running_loop().time()

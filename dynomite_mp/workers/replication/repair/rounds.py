@@ -1,13 +1,13 @@
-"""When this node compares its keys, with whom, and what is known of it: one comparison at a time.
+"""Schedules this node's anti-entropy repairs, one at a time, chooses their peers, and reports their progress.
 
     REST /repair/start, `dynomite-mp repair`    "asked for"   every replica in every datacenter
     anti_entropy_interval_ms                    "round"       racks after our own, so that a pair is compared once
-    a node whose lane to this one is DIRTY      "dirty"       every replica in the datacenters that it names
+    a node whose hint log for this one is DIRTY "dirty"       every replica in the datacenters that it names
 
-What it is not: the comparison itself (comparison.py), nor the state of lanes (incomplete_logs.py).
+Not here: the repair itself (comparison.py), and the state of hint logs (incomplete_logs.py).
 
-Invariant: an order that comes while a comparison runs is dropped; only the verb `compare` waits for its turn. Several
-nodes that ask for the same meanwhile share the next one.
+Invariant: a request that arrives while a repair runs is dropped, except for the verb `compare`, which waits for its
+turn. Nodes that ask for the same datacenters meanwhile share the next repair.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ DIRTY: Final = "dirty"
 REPAIR_SETTING: Final = "repair"
 STOP: Final = "stop"
 TEXT_CHARACTERS: Final = 200
-WRITES_S: Final = 60.0  # then whoever wants the comparison asks again
+WRITES_S: Final = 60.0  # longest wait for missed writes; after it the caller asks again
 WRITES_POLL_S: Final = 0.2
 Outcome = tuple[str, Found, str]  # done or failed, what was found, what failed
 
@@ -45,19 +45,19 @@ async def _yes() -> bool:
 
 
 class RepairError(DynomiteError):
-    """A comparison that did not come to its end."""
+    """A repair did not finish."""
 
 
 @dataclass(frozen=True, slots=True)
 class RepairSettings:
     interval_ms: int
-    """0: no rounds."""
+    """Time between periodic repairs; 0 turns them off."""
     rate: int
-    """Keys read a second; 0: no limit."""
+    """Keys read per second; 0 means no limit."""
 
 
 class RepairRounds:
-    """One a replication process."""
+    """Starts, stops and reports the repairs of this node; one per replication process."""
 
     def __init__(
         self,
@@ -76,16 +76,16 @@ class RepairRounds:
         self._repair = repair
         self._topology: Topology | None = None
         self._task: asyncio.Task[Outcome] | None = None
-        self._next: dict[frozenset[str], asyncio.Task[Outcome]] = {}  # by datacenters: not begun yet
+        self._next: dict[frozenset[str], asyncio.Task[Outcome]] = {}  # waiting repairs, by datacenters
         self._comparison: Comparison | None = None
         self._next_round_ms = 0
         self._row: RepairRow | None = None
         self._read_before = 0
         self.lacking: Callable[[], Collection[str]] = frozenset  # addresses of replicas
         self.on_unproven: Callable[[list[bytes]], None] = lambda _keys: None
-        """Keys that never stood still while this node's own datastore was in doubt: what it knows of their writes says
-        nothing about their values then."""
-        self.has_writes: Callable[[], Awaitable[bool]] = _yes  # whether this node has what others keep for it
+        """Gets the unproven keys of a repair that ran while the local datastore itself may have missed writes. The
+        writes that this node remembers then say nothing about the values."""
+        self.has_writes: Callable[[], Awaitable[bool]] = _yes  # whether this node has received all its hints
 
     def swap(self, topology: Topology) -> None:
         self._topology = topology
@@ -100,7 +100,7 @@ class RepairRounds:
             self._task.cancel()
 
     def take_order(self, key: str, value: str) -> None:
-        """A setting; the name of a run that is asked for, or `stop`."""
+        """Handle the setting `repair`, whose value is the name of a new run, or `stop`."""
         if key != REPAIR_SETTING:
             return
         if value == STOP:
@@ -109,7 +109,7 @@ class RepairRounds:
             self._begin(value, ASKED)
 
     def tick(self) -> None:
-        """Once a second."""
+        """Start a periodic repair if one is due. Call this once a second."""
         now_ms = time.monotonic_ns() // 1_000_000
         if self._settings.interval_ms:
             if self._next_round_ms and now_ms >= self._next_round_ms:
@@ -118,7 +118,8 @@ class RepairRounds:
                 self._next_round_ms = now_ms + self._settings.interval_ms
 
     async def compare(self, datacenters: Sequence[str]) -> list[Any]:
-        """The verb: with all replicas in these datacenters. [keys left different, why some replicas were left out]."""
+        """Repair with all replicas in these datacenters. Return [keys that still differ, why replicas were left out].
+        """
         wanted = frozenset(datacenters)
         if wanted not in self._next:
             self._next[wanted] = asyncio.get_running_loop().create_task(self._compare_next(wanted))
@@ -140,7 +141,10 @@ class RepairRounds:
         return await asyncio.shield(task)
 
     async def _wait_for_writes(self) -> None:
-        """A key on its way from an old value to the newest may pass one that looks like that."""
+        """Wait until this node has received the writes that it missed.
+
+        While those writes are replayed, a key may pass through an older value that looks like the newest one.
+        """
         end_s = asyncio.get_running_loop().time() + WRITES_S
         while not await self.has_writes():
             if asyncio.get_running_loop().time() > end_s:
@@ -148,7 +152,7 @@ class RepairRounds:
             await asyncio.sleep(WRITES_POLL_S)
 
     def rows(self) -> tuple[RepairRow, ...]:
-        """For the bulletin: the comparison under way, else the last one."""
+        """Return the bulletin row of the running repair, or else of the last one."""
         row = self._row
         if row is None:
             return ()
@@ -160,7 +164,7 @@ class RepairRounds:
     # ---- one run
 
     def _begin(self, run: str, why: str, datacenters: Collection[str] = ()) -> asyncio.Task[Outcome] | None:
-        """None while another one runs."""
+        """Start a repair. Return None if another one is running, or if the topology is not known yet."""
         if self._task is not None or self._topology is None:
             return None
         local, peers = replicas(self._topology)
