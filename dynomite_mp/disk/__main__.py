@@ -1,4 +1,4 @@
-"""The store as a process: `python -m dynomite_mp.disk FILE`, with the options that the supervisor has put there."""
+"""The entry point of the disk store: `python -m dynomite_mp.disk FILE`. The supervisor writes the options to FILE."""
 
 import ctypes
 import gc

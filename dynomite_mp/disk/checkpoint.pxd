@@ -1,4 +1,4 @@
-# What one checkpoint has for the engine. See checkpoint.pyx.
+# The changes that one checkpoint writes to the engine. See checkpoint.pyx.
 cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint32_t
 

@@ -3,7 +3,7 @@ from typing import final
 
 @final
 class Checkpoint:
-    """An engines.Changes."""
+    """The changes that one checkpoint writes to the engine. Implements engines.Changes."""
 
     @property
     def first_expiry_ms(self) -> int:

@@ -1,6 +1,7 @@
-"""What one checkpoint has for the engine: a copy of the changes. The writer's thread sorts them and makes objects.
+"""A copy of the changes that one checkpoint writes to the engine.
 
-Clients wait while it is filled, so that is no more than copying.
+Clients wait while a checkpoint is filled, so filling only copies bytes. The writer thread sorts the changes and creates
+the Python objects.
 """
 
 cimport cython

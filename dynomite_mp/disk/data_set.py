@@ -1,11 +1,12 @@
-"""A data set, opened: its engine, what the journal has beyond that, and whether anything may have been lost.
+"""Opens a data set: opens the engine, replays the journal, and decides whether writes may have been lost.
 
     engine's state   journal                             the data set
     none             none, or a later segment            is new
-    of segment N     from N on                           is whole, unless the machine failed while parts were not synced
-    of segment N     none, another one's, or after N     is what the engine has, counted anew
+    of segment N     from N on                           is complete, unless the machine failed before a sync
+    of segment N     none, another one's, or after N     is what the engine has; its keys are counted again
 
-Invariant: the identity stays exactly when every acknowledged write is there. The node fills a store with another one.
+Invariant: the data set keeps its identity if and only if it has every acknowledged write. When the identity changes,
+the node runs a full sync.
 """
 
 import errno
@@ -37,7 +38,7 @@ COUNTED_AT_ONCE: Final = 256
 
 
 class DataSet:
-    """Its parts, and what needs several of them."""
+    """Owns the engine, records, journal and helper Valkey, and has the operations that involve several of them."""
 
     def __init__(self, options: DiskOptions, boot: str) -> None:
         self.options = options

@@ -1,6 +1,6 @@
-"""What the workbench is sent for a command: which keys it has to be lent, and what stands around the command.
+"""Turns a command into a job for the helper Valkey: the keys to check out, and the requests to send around it.
 
-Invariants: the workbench never blocks. Only a script may use a key that was not named here (script_calls.py).
+Invariants: the helper Valkey never blocks. Only a script may use a key that was not named here (script_calls.py).
 """
 
 import functools

@@ -1,12 +1,13 @@
-"""The journal: all that has changed and may not be in the engine, in files that only grow.
+"""The journal: append-only files with every change that the engine may not have yet.
 
     journal.N    frame, frame, ...     frame: size (8) | CRC-32 of the notes (4) | of these 12 (4) | notes (layout.py)
 
-A frame holds a whole turn of the server and counts as a whole. A segment begins with the state, and is sealed by the
-state with the number of the next one; it goes when the engine has all of it.
+A frame holds the changes of one turn of the server's loop, and is atomic. A segment begins with the state. It is sealed
+by a state that has the number of the next segment. A segment is deleted once the engine has all of its changes.
 
-Invariants: a frame is with the system before the replies of its turn leave, so a killed process loses nothing; what
-stands behind a frame that is not whole, or behind a segment without its seal, is never used.
+Invariants:
+- A frame is written to the kernel before the replies of its turn are sent, so a killed process loses nothing.
+- Data after an incomplete frame, or after an unsealed segment, is never used.
 """
 
 import ctypes
@@ -37,7 +38,7 @@ _fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int6
 
 
 class Damaged(StoreError):
-    """A segment has bytes that nobody wrote there."""
+    """A journal segment is corrupt."""
 
 
 def segments_in(directory: Path) -> list[int]:
@@ -76,7 +77,7 @@ def sync_directory(directory: Path) -> None:
 
 
 class Journal:
-    """Goes on with a segment, behind so many bytes. `sync` and `drop_before` are for any thread."""
+    """Appends to segment `number` from offset `size_bytes`. Any thread may call `sync` and `drop_before`."""
 
     def __init__(self, directory: Path, number: int, size_bytes: int, sync_ms: int) -> None:
         self._directory = directory

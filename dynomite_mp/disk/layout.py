@@ -1,12 +1,13 @@
-"""The bytes of a data set, format 1: what the engine holds, and the notes of the journal.
+"""Format 1 of a data set: the rows of the engine, and the entries (notes) of the journal.
 
     row                                      value
     0 (4) | "state"                          State, as of the last checkpoint that was written to its end
     space (4) | hash of a key (16)           kind (1) | expiry in ms, or 0 (8) | size of the key (4) | key | value
     255 | expiry (8) | a row of a key        nothing: the list of expiries
 
-Numbers in rows have their highest byte first, all others their lowest. The value of a string is its bytes, any other is
-what DUMP gives. A database is a space; emptied, it gets a new one, and what is in the old one goes by and by.
+Numbers in rows are big-endian, and all others are little-endian. A string is stored as its bytes, and any other value
+as its DUMP payload. Each database has a row prefix, called its space. A flushed database gets a new space, and the rows
+of the old one are deleted in the background.
 
     note    tag (1) | size (4) | content
 """
@@ -63,7 +64,7 @@ class Record(NamedTuple):
 
 @dataclass(slots=True)
 class State:
-    """What belongs to a data set beside its keys."""
+    """The metadata of a data set: everything except its keys."""
 
     seed: bytes
     """Of the hash; it tells one data set from another."""

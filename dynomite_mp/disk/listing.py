@@ -1,7 +1,8 @@
-"""The keys of a database in the order of their hashes: SCAN, KEYS and RANDOMKEY.
+"""SCAN, KEYS and RANDOMKEY: lists the keys of a database in the order of their hashes.
 
-A cursor is the first 40 bits of a hash, so it holds over restarts, and fits into the one that a node gives out.
-A page is what the engine has in a range of hashes, under what it lacks there; of lent keys the workbench is asked.
+A cursor is the first 40 bits of a hash, so it stays valid across restarts and fits into a node's SCAN cursor. A page
+merges the engine's rows in a range of hashes with the changes that the engine does not have yet. The helper Valkey is
+asked about checked-out keys.
 """
 
 import random

@@ -1,12 +1,13 @@
-"""Keys that are lent to the workbench, and the commands that it executes on them.
+"""Checks keys out to the helper Valkey (the workbench), and executes commands on them there.
 
     a command's keys --RESTORE--> workbench --its log--> the journal: so a write costs its own size, not the value's
-                       records <--DUMP-- settled: for a checkpoint, and when room is made there
+                    records <--DUMP-- settled (written back): for a checkpoint, and to free memory in the workbench
 
-A key is lent from its first such command until room is needed; each checkpoint takes some strings back. Meanwhile its
-record is what the journal's commands are applied to after a crash (`Replay`), and nothing else.
+A key stays checked out (lent) from its first such command until memory is needed. Each checkpoint also returns some
+strings. While a key is checked out, its record has one use: after a crash, the journal's commands are applied to it
+(`Replay`).
 
-A script is lent its declared keys before it starts, and any other key when it first uses it (script_calls.py).
+A script's declared keys are checked out before it starts, and any other key on first use (script_calls.py).
 """
 
 import itertools
@@ -38,7 +39,7 @@ COMMON_VERSION: Final = 11  # of DUMP: behind it Redis and Valkey have gone diff
 
 
 class Job(NamedTuple):
-    """One command for the workbench."""
+    """One command for the helper Valkey."""
 
     requests: Sequence[bytes]
     reply_at: int
@@ -60,7 +61,7 @@ class Loan:
 
 
 class Versions:
-    """Of DUMP: which ones a workbench takes as they are."""
+    """Knows which DUMP versions the helper Valkey accepts, and converts payloads of other versions."""
 
     def __init__(self, own: int) -> None:
         self._own = own
@@ -85,7 +86,7 @@ class Versions:
 
 
 class Replay:
-    """What a new workbench has to execute to hold what the journal's last commands made."""
+    """Collects the commands that a new helper Valkey must execute to restore the journal's last writes."""
 
     def __init__(self, records: Records) -> None:
         self._records = records
@@ -113,7 +114,11 @@ class Replay:
 
 
 class Loans:
-    """`found`: what the workbench has of a Replay. Jobs of one database and protocol gather until `finish`."""
+    """Tracks the checked-out keys and executes jobs on them.
+
+    `found` has the keys that a Replay has loaded into the helper Valkey. Jobs for one database and protocol are batched
+    until `finish`.
+    """
 
     def __init__(
         self, records: Records, bench: Workbench, versions: Versions, found: dict[bytes, Loan], limit: ValueLimit

@@ -1,7 +1,8 @@
-"""All commands but the plain ones on strings: who answers each, and those about a connection or the whole data set.
+"""Dispatches every command that string_commands does not execute.
 
-Commands with keys and those of PASSED go to the workbench, those of the table here are answered here, all others are
-refused: they are about a server's memory, files or followers, or need a connection that listens.
+- Commands about a connection or the whole data set are answered here.
+- Commands with keys, and those that match PASSED, go to the helper Valkey.
+- All others are refused. They concern a server's memory, files or replicas, or need a connection that receives pushes.
 """
 
 import os
@@ -49,7 +50,7 @@ Handler = Callable[[Session, Sequence[bytes]], bytes]
 
 @dataclass(slots=True)
 class Dealings:
-    """Of one connection."""
+    """The MULTI and WATCH state of one connection."""
 
     queued: list[bytes] = field(default_factory=list)
     is_spoilt: bool = False  # a command was refused while it was to be queued
@@ -59,7 +60,7 @@ class Dealings:
 
 
 class OtherCommands:
-    """Of one store."""
+    """The command dispatcher of one disk store, with the transaction and tracking state of its connections."""
 
     def __init__(self, data: DataSet, upkeep: Upkeep) -> None:
         self._data = data

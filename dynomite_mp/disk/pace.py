@@ -1,8 +1,8 @@
-"""How long clients wait so that the engine keeps up with them.
+"""Backpressure: computes how long clients must wait so that the engine keeps up with their writes.
 
-While a checkpoint is being written and the next one is full, changes are taken at the speed at which the engine wrote
-last, or is seen to write now, and the more slowly the fuller the next one is. So memory is bounded without a wall at
-which requests would time out; reads add no waiting.
+Throttling starts when one checkpoint is being written and the next one is full. Changes are then accepted at the
+engine's last or current write rate, and more slowly the further the next checkpoint is overfilled. This bounds memory
+without a hard stop at which requests would time out. Reads add no waiting.
 """
 
 import math
@@ -13,7 +13,7 @@ OWED_MOST_S: Final = 1.0
 
 
 class Pace:
-    """`full_bytes`: of a checkpoint."""
+    """Computes the pause after each turn of the server. `full_bytes` is the size of a full checkpoint."""
 
     def __init__(self, full_bytes: int) -> None:
         self._full_bytes = full_bytes

@@ -1,12 +1,11 @@
-"""Records in memory: those that the engine lacks so far, and as many others as there is room for.
+"""The in-memory hash table of records: all that the engine does not have yet, and a cache of others.
 
-    row     space (4 bytes) | hash of the key (16), both highest byte first: what the engine has for a key
+    row     space (4 bytes) | hash of the key (16), both big-endian: the engine's key for a record
 
-The hash is SipHash-1-3 with a secret of the data set, so nobody can choose keys that meet. Its highest bits choose the
-bucket: a walk over the buckets has the order of the engine. Room is made by a hand that goes round and takes what was
-not used since its last visit.
+The hash is SipHash-1-3, keyed with a secret of the data set, so nobody can choose keys that collide. Its highest bits
+select the bucket, so a walk over the buckets has the engine's order. Eviction uses the CLOCK algorithm.
 
-Invariant: an entry stays where it is until `shrink`, which passes over pinned ones.
+Invariant: an entry keeps its address until `shrink`, and `shrink` skips pinned entries.
 """
 
 cimport cython

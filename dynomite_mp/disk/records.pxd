@@ -1,4 +1,4 @@
-# The keys of a data set as they are at this moment. See records.pyx.
+# The current contents of a data set. See records.pyx.
 cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy

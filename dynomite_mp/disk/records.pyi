@@ -6,7 +6,7 @@ from dynomite_mp.disk.engines import Engine
 
 @final
 class Records:
-    """Of one data set; only the thread that serves uses it."""
+    """The current contents of one data set. Only the server's thread uses it."""
 
     now_ms: int
     lent: dict[bytes, Any]

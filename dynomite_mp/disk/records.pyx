@@ -1,11 +1,11 @@
-"""The keys of a data set as they are at this moment: the engine's records, under the changes that it lacks so far.
+"""The current contents of a data set: the engine's records, overlaid with the changes that it does not have yet.
 
-    change --> table (pinned), notes for the journal --take_changes--> a checkpoint --changes_stored--> free to go
+    change --> table (pinned), notes for the journal --take_changes--> a checkpoint --changes_stored--> evictable
 
-The bytes of records, notes and rows of the list of expiries are described in layout.py.
+layout.py describes the format of records, notes and the expiry index. This module writes neither the journal nor the
+engine, and knows no commands.
 
-What it is not: it writes neither journal nor engine, and knows no command.
-Invariants: a record is read before it is changed, so the tallies are exact; a key that is found expired is removed.
+Invariants: a record is read before it is changed, so the key counts are exact. A key that is found expired is removed.
 """
 
 cimport cython

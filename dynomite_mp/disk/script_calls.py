@@ -1,7 +1,7 @@
-"""What the store does when a script calls a command that needs more than the script's declared keys.
+"""Handles a script's call that needs more than the script's declared keys.
 
-The workbench's module pauses the script (workbench_module.c). The store then lends the missing keys, or answers a
-command that is about a whole database. The script runs exactly once, and sees the same data as it would in Redis.
+The helper Valkey's module pauses the script (workbench_module.c). The store then checks out the missing keys, or
+answers a command about a whole database. The script runs exactly once, and sees the same data as it would in Redis.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,8 +1,8 @@
-"""The store's loop: connections, and the order of a turn.
+"""The event loop of the disk store. One iteration is called a turn.
 
-    receive --> serve each that has requests, a slice --> journal --> send --> upkeep
+    receive --> serve a slice of each connection's requests --> journal --> send --> upkeep
 
-Invariant: no reply leaves before the journal has all that was done before it, that of a read neither.
+Invariant: no reply is sent before the journal has every earlier write. This also holds for the replies to reads.
 """
 
 import logging

@@ -4,7 +4,7 @@ from dynomite_mp.disk.records import Records
 
 @final
 class Session:
-    """`others` has `serve(session, words, frame)` and `finish()` of other_commands."""
+    """One connection. `others` is an OtherCommands: it has `serve(session, words, frame)` and `finish()`."""
 
     database: int
     protocol: int

@@ -1,9 +1,10 @@
-"""One connection to the store: its bytes become requests, and their replies stand in the same order.
+"""One connection to the disk store: parses its requests, and keeps the replies in request order.
 
     receive --> serve: look ahead, read all their keys at once --> each: string_commands, else other_commands --> send
 
-What the workbench is to answer leaves a gap, and those of one `serve` are filled with one round trip.
-Invariant: nothing is sent here but by `send`, which the server calls when the journal has what was done.
+A request for the helper Valkey leaves a gap in the replies. One round trip fills all gaps of one `serve`.
+
+Invariant: only `send` sends replies, and the server calls it after the writes are in the journal.
 """
 
 cimport cython

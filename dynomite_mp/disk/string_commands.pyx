@@ -1,7 +1,7 @@
-"""Commands on strings and on keys as a whole, executed on the records.
+"""The fast path: executes commands on strings and on whole keys directly on the records.
 
-Only what is in order is done here. A request with a doubtful word, a value of another type, a number that overflows or
-a key that is lent goes to the workbench, untouched: so every error is the datastore's own.
+Only requests that succeed are executed here. A request goes unchanged to the helper Valkey if it has a questionable
+argument, a value of another type, a number that overflows, or a checked-out key. So every error text is Valkey's own.
 """
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t

@@ -1,10 +1,11 @@
-"""What the store does between requests: checkpoints, expired keys, room in memory and on the disk.
+"""The disk store's maintenance between requests: checkpoints, key expiry, and limits on memory and disk space.
 
-    server's thread    settle, seal the segment, take the changes ................... they are free to leave memory
+    server's thread    settle, seal the segment, take the changes ................... the changes become evictable
     writer                         sync the journal, write them, write the state, drop the segment
 
-Invariants: the engine gets nothing that the journal has not on the disk; nothing here waits for the engine. Where that
-falls behind, clients are served more slowly, and while it fails or the disk is full, writes are refused.
+If the engine falls behind, clients are throttled. While the engine fails or the disk is full, writes are refused.
+
+Invariants: the engine gets a change only after the journal has synced it. Nothing here waits for the engine.
 """
 
 import logging
@@ -36,7 +37,7 @@ NEVER: Final = 1 << 63
 
 
 class Upkeep:
-    """`tick` and `after_turn` are called between turns of the server, which writes their notes to the journal."""
+    """Runs the maintenance. The server calls `tick` and `after_turn` between turns, and journals their notes."""
 
     def __init__(self, data: DataSet) -> None:
         self._data = data

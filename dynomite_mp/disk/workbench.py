@@ -1,10 +1,10 @@
-"""The workbench: a helper Valkey or Redis, run as a child process, that executes all commands but string_commands.
+"""The helper Valkey (workbench): a Valkey or Redis child process that executes all commands but string_commands.
 
-It holds only the keys that the store lends it, and never expires a key in the background. Its append-only file tells
+It holds only the keys that are checked out to it, and never expires a key in the background. Its append-only file tells
 the store what each command did, in a form that can be replayed. That file is in memory (memfd), so a full disk cannot
-make the workbench acknowledge a write that the store does not see.
+make the helper acknowledge a write that the store does not see.
 
-If the workbench exits, the store exits too, and the supervisor restarts both.
+If the helper exits, the store exits too, and the supervisor restarts both.
 """
 
 import contextlib

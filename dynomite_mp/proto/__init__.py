@@ -1,7 +1,6 @@
-"""Bytes to requests and replies, and what is known about every command. No I/O, no clock.
+"""Wire protocols: parses requests and replies, and describes every command. This package has no I/O and no clock.
 
-Order of the modules; each may import those before it:
-
+Import order (a module may import those before it):
     buffer, digest, verdicts
     redis.command_rows > redis.commands > command_lookup
     buffer, command_lookup > frames, split_request

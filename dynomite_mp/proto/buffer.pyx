@@ -1,5 +1,4 @@
-"""The byte buffer of buffer.pxd, with a face for its test. All that matters is in the header; nothing here is on the
-hot path, and nothing but the test uses ByteBuffer."""
+"""A Python wrapper for the byte buffer. The implementation is inline in buffer.pxd."""
 
 from dynomite_mp.proto.buffer cimport (
     buf_append,

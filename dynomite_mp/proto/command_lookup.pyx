@@ -1,17 +1,16 @@
-"""Finds the row of a command by the bytes of its name, and its subcommand's, without a Python object.
+"""Looks up the table row of a command or subcommand by name, without creating a Python object.
 
-The rows are those of each protocol's commands.py,
-laid out as C structs when the module is imported. A name of at most 16 bytes, which all but a handful are, is two
-machine words; the hash multiplies them, the comparison is of words.
+The rows come from each protocol's commands.py, and are converted to C structs at import. Nearly all names have at most
+16 bytes, and so fit into two machine words. The hash multiplies these words, and the comparison compares them.
 
     "GeT"  ->  two words  ->  | 0x20 in every byte  ->  hash  ->  slot  ->  words | the row's letter mask == the row's?
 
-Setting bit 5 lowers a letter, but it also makes other bytes equal ('[' and '{'); so it is good enough to hash with, and
-the comparison sets it only where the row's name has a letter.
+Setting bit 5 converts a letter to lower case, but it also makes other bytes equal ('[' and '{'). That is good enough
+for the hash. The comparison sets the bit only where the row's name has a letter.
 
-This is not a place that knows what a command means, and not the parser: the caller has the name already.
+This module neither parses requests nor knows what a command means.
 
-Invariants: rows and slots are written during import only; at most half of the slots are used, so a probe ends.
+Invariants: rows and slots are written only during import. At most half of the slots are used, so every probe ends.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t

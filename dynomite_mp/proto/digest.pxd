@@ -1,4 +1,4 @@
-# Of bytes: replies are compared by it, and keys found. No module of its own.
+# A 64-bit hash of bytes, used to compare replies and to look up keys. No module of its own.
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcpy
 

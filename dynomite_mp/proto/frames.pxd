@@ -1,5 +1,5 @@
-# What a protocol finds in the bytes of a request or a reply: where it ends, where its arguments lie. Who fills it in:
-# proto.protocol. No module of its own.
+# The results of parsing a request or reply: where it ends and where its arguments are. The functions of proto.protocol
+# fill them in. No module of its own.
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t
 
 

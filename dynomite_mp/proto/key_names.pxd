@@ -1,8 +1,8 @@
-# What a key of a database other than 0 is called between the client's node and the datastore: a head, then its name.
+# Between the client's node and the datastore, a key of a database other than 0 has a prefix (head) with its database.
 #
 #     \xffdyno:db1:jobs        the key `jobs` of database 1; the number is one hexadecimal digit
 #
-# So logs, tables and comparisons keep databases apart without knowing of them. All keys with one head have one token.
+# So logs, tables and repairs keep databases apart without knowing about them. All keys with one prefix share a token.
 # No module of its own.
 
 from libc.stdint cimport uint32_t

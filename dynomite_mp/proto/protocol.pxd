@@ -1,4 +1,4 @@
-# What clients and datastores of one kind speak: a table of functions a protocol. See protocol.pyx.
+# The table of functions that each protocol implements. See protocol.pyx.
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t
 
 from dynomite_mp.proto.buffer cimport Buf

@@ -1,1 +1,1 @@
-"""What the request path asks of a protocol: no Python face."""
+"""The protocol interface of the data path. This module has no Python interface."""

@@ -1,9 +1,9 @@
-"""What the request path asks of a protocol: one table of functions for each.
+"""The protocol interface of the data path: one table of functions for each protocol.
 
     data_store: 0    REDIS       RESP2 and RESP3, proto.redis
     data_store: 1    MEMCACHE    text and meta commands, proto.memcache; between nodes they are arrays too
 
-What it is not: it has no state, and decides nothing; who asks goes by DataPath.protocol, and names no protocol.
+This module has no state and makes no decisions. Callers go through DataPath.protocol and never name a protocol.
 """
 
 from dynomite_mp.proto.buffer cimport Buf, buf_append

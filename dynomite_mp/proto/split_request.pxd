@@ -1,4 +1,4 @@
-# One request over several groups of keys: its parts' frames, their replies, and the one reply. A protocol has its own.
+# The base class of a multi-key request that is split into parts. Each protocol has its own subclass.
 from libc.stdint cimport uint64_t
 
 from dynomite_mp.proto.buffer cimport Buf

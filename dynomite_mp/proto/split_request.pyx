@@ -1,4 +1,4 @@
-"""What the request path knows of a request that is split over several owners; a protocol's own class does it."""
+"""The data path's interface to a request that is split over several owners. Each protocol has its own subclass."""
 
 from libc.stdint cimport uint64_t
 

@@ -1,4 +1,4 @@
-# What the functions of a protocol say (proto.protocol). No module of its own.
+# The result codes of a protocol's functions (proto.protocol). No module of its own.
 
 cdef enum:
     FATE_OPEN = 1               # of an error reply; see errors.Fate

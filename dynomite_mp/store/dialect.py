@@ -1,11 +1,11 @@
-"""What a node asks of its datastore, in no store's words; DIALECTS has who answers that, by kind of store.
+"""The interface through which a node queries its datastore. DIALECTS has one implementation per kind of datastore.
 
-    config.data_store --DIALECTS--> Dialect --count(), states(keys)--> Question, carried by whoever has a connection
+    config.data_store --DIALECTS--> Dialect --count(), states(keys)--> Question, run by whoever has a connection
 
-A kind of store is one module beside this one (redis, memcache). Replication, repair, warm-up and start-up know this
-interface and no command of any store; tests/test_architecture.py sees to that.
+Each implementation is a module in this package (redis, memcache). Replication, repair, full sync and start-up use only
+this interface and no datastore commands. tests/test_architecture.py checks that.
 
-What it is not: requests of clients never come by here, and no connection is opened.
+Client requests do not pass here, and this module opens no connections.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -18,7 +18,7 @@ from dynomite_mp.store.redis import Redis
 
 
 class Replies(Protocol):
-    """The bytes of one connection, as replies. DatastoreUnreachable: they are none."""
+    """Parses the bytes of one connection into replies. Raises DatastoreUnreachable for malformed input."""
 
     def feed(self, data: bytes, /) -> object: ...
     def gets(self) -> Any:
@@ -26,7 +26,7 @@ class Replies(Protocol):
 
 
 class Follower(Protocol):
-    """What a datastore says to the one that it copies, where this node stands between the two."""
+    """Handles what a datastore sends to its replication source, while this node proxies between the two."""
 
     is_known: bool
     """It has logged in."""
@@ -38,7 +38,7 @@ class Follower(Protocol):
 
 
 class Snapshot(Protocol):
-    """What a datastore answers who wants its snapshot: these two requests, one after the other's answer."""
+    """Requests and parses a datastore's snapshot. Send `greeting`, wait for its reply, and then send `wish`."""
 
     greeting: bytes
     wish: bytes
@@ -54,7 +54,7 @@ class Snapshot(Protocol):
 
 
 class Replication(Protocol):
-    """Of datastores that copy each other by themselves: how a node takes all of its keys at once."""
+    """The datastore's native replication, which a node uses for a full sync."""
 
     # ---- the one that is copied
 
@@ -100,7 +100,7 @@ class Replication(Protocol):
 
 
 class Dialect(Protocol):
-    """One kind of store."""
+    """The queries and commands of one kind of datastore."""
 
     @property
     def replication(self) -> Replication | None:

@@ -1,4 +1,4 @@
-"""The engines that keep data on disk, and what the store in front of them (dynomite_mp.disk) is told at its start."""
+"""The table of disk engines, and the start-up options of the disk store (dynomite_mp.disk)."""
 
 import json
 from dataclasses import asdict, dataclass, field

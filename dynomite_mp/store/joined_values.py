@@ -1,6 +1,6 @@
-"""Values of Redis that come element by element, for a datastore that does not take them in one piece.
+"""Writes a Redis value element by element, for a datastore that does not accept it in one piece.
 
-Not here: reading the elements (store.redis).
+store.redis reads the elements.
 """
 
 from typing import Final

@@ -1,9 +1,9 @@
-"""The dialect of memcached 1.6: how it is asked what replication, repair, warm-up and start-up want to know.
+"""The dialect of memcached 1.6: the queries that replication, repair, full sync and start-up need.
 
-Questions are put as nodes put them to each other (proto.memcache.commands), and replies are their bytes. memcached has
-no cursor: its keys are listed all at once, on a connection that is nobody else's, and kept here until they are read.
+Requests have the array form that nodes use (proto.memcache.commands), and replies are raw bytes. memcached has no
+cursor. So its keys are listed all at once on a dedicated connection, and are kept here until they are read.
 
-Not here: the bytes of the protocol (proto.memcache), who carries them (store.question).
+proto.memcache has the wire format, and store.question runs the queries.
 """
 
 import itertools
@@ -37,11 +37,11 @@ PAGE_KEYS: Final = 500
 
 
 class Listing(bytearray):
-    """Keys as a listing names them, each with a blank behind it."""
+    """The keys of an `lru_crawler metadump`, still URL-encoded, each followed by a space."""
 
 
 class MemcacheReplies:
-    """A store.dialect.Replies."""
+    """Parses memcached's replies. Implements store.dialect.Replies."""
 
     def __init__(self) -> None:
         self._data = bytearray()
@@ -67,7 +67,7 @@ class MemcacheReplies:
 
 
 class Memcache:
-    """A store.dialect.Dialect."""
+    """Implements store.dialect.Dialect for memcached."""
 
     replication = None
     lists_keys_directly = True

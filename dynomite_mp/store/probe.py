@@ -1,8 +1,8 @@
-"""Asks a managed datastore that is starting whether it answers yet.
+"""Checks whether a managed datastore that is starting is ready.
 
-For the supervisor, which has no event loop and must not wait: a unix socket connects at once or not at all, and a
-server that serves answers within a moment; on a busy machine the answer is there when it is looked for next. While it
-loads its data it refuses.
+The supervisor uses this. It has no event loop and must not block. A Unix socket connects at once or not at all, and a
+ready server answers almost at once. On a busy machine, the next check picks up the reply. A server that is still
+loading its data returns an error.
 """
 
 import select
@@ -16,7 +16,7 @@ _PATIENCE_MS = 5
 
 
 class StoreProbe:
-    """One question at a time, to whoever listens on the socket."""
+    """Pings the server on a Unix socket, with at most one ping in flight."""
 
     def __init__(self) -> None:
         self._asked: socket.socket | None = None

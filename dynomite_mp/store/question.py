@@ -1,12 +1,12 @@
-"""A question to a datastore: what is sent, and what the replies mean. Who carries it, and where to, is not known here.
+"""Question: a datastore query as a generator that yields requests and interprets replies, independent of any I/O.
 
-    def count() -> Question[int]:                        a generator, of a dialect
+    def count() -> Question[int]:                        a generator, defined by a dialect
         (size,) = yield Requests((b"...",), 1)
         return int(size)
 
-    await answer(count(), exchange)                      `exchange` sends to the own datastore, or to another node's
+    await answer(count(), exchange)                      `exchange` sends to the local datastore, or to another node's
 
-Not here: the questions themselves (store.dialect), connections (workers.replication.store_client).
+The queries are in store.dialect, and the connections are in workers.replication.store_client.
 """
 
 from collections.abc import Awaitable, Callable, Generator, Sequence
@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class Requests(NamedTuple):
-    """What leaves together."""
+    """Requests that are sent together as one pipeline."""
 
     payloads: Sequence[bytes]
     replies: int
@@ -39,7 +39,7 @@ class ElementPage(NamedTuple):
 
 
 class Held(NamedTuple):
-    """A key as a client sees it, in a few bytes."""
+    """A compact summary of a key as clients see it: its digest and expiry."""
 
     digest: int
     """Of its value: equal wherever clients see the same, however it is kept. Never 0."""
@@ -48,7 +48,7 @@ class Held(NamedTuple):
 
 
 class Value(NamedTuple):
-    """A key on its way to another datastore of the same kind."""
+    """A key's value and expiry, for copying to another datastore of the same kind."""
 
     content: bytes | None
     """None: there is no such key."""
@@ -61,7 +61,7 @@ class Value(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """Of a datastore that copies another one."""
+    """The progress of a datastore that replicates from another one."""
 
     is_following: bool
     """It has what the other one had when the copy began, and takes what is written there."""
@@ -75,7 +75,7 @@ Exchange = Callable[[Requests], Awaitable[list[Any]]]
 
 
 class Refused(StoreError):
-    """What a client has asked for in its own words; the detail is the error for the client."""
+    """The datastore refused a command with a client's arguments. The detail is the error for the client."""
 
 
 class DatastoreUnreachable(StoreError):
@@ -83,7 +83,7 @@ class DatastoreUnreachable(StoreError):
 
 
 class DatastoreLoading(DatastoreUnreachable):
-    """It is reading its data, and will answer when it has done so, however long that takes."""
+    """The datastore is loading its data. It will answer afterwards, however long that takes."""
 
 
 async def answer(question: Question[T], exchange: Exchange) -> T:

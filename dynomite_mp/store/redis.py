@@ -1,13 +1,13 @@
-"""The dialect of Redis and Valkey: how they are asked what replication, repair, warm-up and start-up want to know.
+"""The dialect of Redis and Valkey: the queries that replication, repair, full sync and start-up need.
 
     Question --Requests--> datastore --replies (ReplyError: refused)--> Question --> answer
 
-Of Redis before 7, which has no PEXPIRETIME, expiries are what is left of a key's time and the datastore's own clock.
+Redis before 7 has no PEXPIRETIME, so there an expiry is computed from PTTL and the datastore's own clock.
 
-Not here: the bytes of the protocol (proto.redis), who carries them (store.question), clients' commands (proto.redis).
+proto.redis has the wire format and the commands of clients, and store.question runs the queries.
 
-Invariants: no reply is larger than CHUNK elements, but for strings; a value that changes its type between two commands
-is left out, as it is being written and will be looked at again.
+Invariants: no reply has more than CHUNK elements; strings have no limit. A value whose type changes between two
+commands is left out, because it is being written and will be checked again.
 """
 
 import re
@@ -65,7 +65,7 @@ TEXT_CURSORS: Final = f"the datastore returns cursors that are not numbers; in K
 
 
 class Redis:
-    """A store.dialect.Dialect."""
+    """Implements store.dialect.Dialect for Redis and Valkey."""
 
     lists_keys_directly = False
     ping = request("PING")

@@ -1,4 +1,4 @@
-"""What all questions to a Redis are made of, and how they reach its databases."""
+"""The building blocks of queries to a Redis datastore, including access to databases other than 0."""
 
 import itertools
 import re

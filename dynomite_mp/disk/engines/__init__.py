@@ -1,7 +1,7 @@
-"""What the store wants of an engine: rows of bytes, in order. Each module here has one, called `Opened`.
+"""The interface of a storage engine: ordered rows of bytes. Each engine module implements it as the class `Opened`.
 
-One thread reads while another one writes. What is being written need not be seen, nor survive together: the journal has
-it until `write` has returned.
+One thread reads while another one writes. A write in progress need not be visible or atomic, because the journal keeps
+its changes until `write` has returned.
 """
 
 from collections.abc import Iterable, Sequence

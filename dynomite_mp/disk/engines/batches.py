@@ -1,4 +1,4 @@
-"""Changes in parts: a call into an engine may keep all other threads waiting, and needs memory for all it is given."""
+"""Splits changes into batches. A call into an engine may block all other threads, and needs memory for all its rows."""
 
 from collections.abc import Iterator
 from typing import Final

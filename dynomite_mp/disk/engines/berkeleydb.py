@@ -1,6 +1,7 @@
-"""Berkeley DB: a B-tree with transactions. One thread at a time is in it, for a few rows, so it needs no locks.
+"""Berkeley DB: a B-tree with transactions.
 
-Its file does not shrink: free pages are used again.
+Only one thread uses it at a time, for a few rows, so its own locking is off. Its file does not shrink: free pages are
+reused.
 """
 
 import threading

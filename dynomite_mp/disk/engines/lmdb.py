@@ -1,4 +1,4 @@
-"""LMDB, in the mode in which no loss of power damages it. Its file does not shrink: free pages are used again."""
+"""LMDB, in the mode that is safe against power loss. Its file does not shrink: free pages are reused."""
 
 import itertools
 import shutil

@@ -1,6 +1,6 @@
-"""RocksDB, through rocksdict. It has no log of its own here: a write ends with a table file.
+"""RocksDB, through rocksdict. Its write-ahead log is off: each `write` ends with a flush to a table file.
 
-rocksdict keeps Python's lock while it writes, so a write must never wait for a compaction in there.
+rocksdict holds the GIL while it writes, so a write must never wait for a compaction inside rocksdict.
 """
 
 import time

@@ -1,19 +1,19 @@
-"""Encryption of peer frames as C Dynomite does it: one AES key per connection, sent once under the cluster's RSA key.
+"""Encrypts peer frames as Netflix Dynomite does: one AES key per connection, sent once under the cluster's RSA key.
 
     first frame of a connection       *128 <RSA-OAEP of 32 random bytes>  *N <ciphertext>
     all others, and every answer      *1 d                                *N <ciphertext>
 
-The cipher is AES-128-CBC; the first 16 of the 32 bytes are its key and its initial vector, for every piece anew. A
-payload is encrypted in pieces, each padded on its own, and no length of a piece goes over the wire: the pieces of a C
-node are its buffers. A C node reads what is cut every `mbuf_size - 64` bytes; what it writes may have other pieces
-where a message began inside a buffer, and `open` finds them by their padding and by the payload being one message; it
-refuses what can be read in two ways.
+The cipher is AES-128-CBC. The first 16 of the 32 bytes are both the key and the IV of every piece. A payload is
+encrypted in pieces that are padded separately, and their lengths are not sent: a Netflix Dynomite node encrypts one
+buffer at a time. Such a node reads pieces of `mbuf_size - 64` bytes, but may write other sizes if a message began
+inside a buffer. `open` finds those boundaries from the padding, and from the rule that a payload is one message. It
+refuses a payload that can be read in two ways.
 
-This is what C Dynomite has, not what protects a network: it proves no origin, repeats its vectors and shares one RSA
-key. Nothing here draws random bytes for keys (the caller brings them), reads files, or knows connections.
+This scheme exists for compatibility and does not protect a network: it has no authentication, reuses its IVs and shares
+one RSA key. The caller supplies the random bytes for keys. This module reads no files and knows no connections.
 
-Invariants: `open` gives back what `seal` took; it raises ProtocolError or gives back bytes that end in sound padding
-and satisfy the check, whatever comes in. The `cryptography` package is imported when a key is first used.
+Invariants: `open` reverses `seal`. For any input, `open` either raises ProtocolError or returns bytes that had valid
+padding and pass the check. The `cryptography` package is imported when a key is first used.
 """
 
 from __future__ import annotations
@@ -205,10 +205,10 @@ class _Step(NamedTuple):
 
 
 class _Pieces:
-    """A payload decrypted once, as if it were one piece, and the ways to cut it.
+    """A payload that was decrypted once as a single piece, and the ways to split it into pieces.
 
-    Cutting it elsewhere changes one block only: the first of a piece, which is combined with the initial vector instead
-    of with the block before it. Places are block numbers; an end is the number of the block behind a piece.
+    A split changes only the first block of a piece, which is combined with the IV instead of with the preceding block.
+    Positions are block numbers. An end is the number of the block after a piece.
     """
 
     def __init__(self, sealed: bytes, vector: bytes, cipher: Cipher[CBC]) -> None:

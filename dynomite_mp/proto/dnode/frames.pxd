@@ -1,4 +1,4 @@
-# The Python face of peer frames. See frames.pyx.
+# The Python interface to peer frames. See frames.pyx.
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.dnode.header cimport DnodeScan
 from dynomite_mp.proto.frames cimport ReplyScan, RequestScan

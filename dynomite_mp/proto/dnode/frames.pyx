@@ -1,13 +1,12 @@
-"""Python face of peer frames: for the processes off the hot path, for tests, tools and measurements.
+"""The Python interface to peer frames, for processes off the data path and for tests, tools and benchmarks.
 
     bytes of a connection --> DnodeFramer.feed() --> [DnodeFrame, ...]         encode_frame() --> bytes of a connection
 
-Everything is decided in header.pyx; here its results become objects. The end of a payload whose length cannot be
-trusted is found by resp.pyx, so plaintext requests and replies of C nodes are RESP here, not memcached.
+header.pyx does the parsing, and this module turns its results into objects. If a payload's length cannot be trusted,
+resp.pyx finds its end. So the plaintext requests and replies of Netflix Dynomite nodes must be RESP here, not
+memcached. Decryption is in crypto.py.
 
-This is not a place that decrypts (crypto.py) or knows sockets.
-
-Invariants: a framer gives each byte to at most one frame; after an error it gives back nothing more.
+Invariants: a framer assigns each byte to at most one frame. After an error it returns no more frames.
 """
 
 from collections import namedtuple

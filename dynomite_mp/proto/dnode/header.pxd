@@ -1,5 +1,5 @@
-# Frames between nodes: a text header around a request or a reply, as C Dynomite writes it, and the extension that
-# nodes of this program put into its data field. See header.pyx.
+# Frames between nodes: Netflix Dynomite's text header before a request or reply, and the extension that dynomite-mp
+# nodes put into its data field. See header.pyx.
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 

@@ -1,4 +1,4 @@
-"""Frames between nodes: finds the header in a stream of bytes, writes one, packs the extension of our own nodes.
+"""Parses and writes the header of frames between nodes, and the extension that dynomite-mp nodes add to it.
 
      p[0]     skipped                                  data_off        pos
       | junk ..  |   $2014$ 17 3 0 2 1 *21 |  extension | *22\\r\\n      | *2 $3 GET $3 foo
@@ -6,20 +6,20 @@
                   magic id type flags     data length   payload       payload, not read here
                         version same_dc                 length
 
-The text in front of the payload is C Dynomite's, byte for byte. There are no lengths to rely on in front of it, so a
-stream that was cut in the wrong place is searched for the next magic, as a C node does; on a connection to one of our
-nodes the caller takes `skipped` for what it is, a broken stream. A C node may write a wrong payload length on a
-plaintext request or reply, and the end of the payload is then where resp.pyx says.
+The header is Netflix Dynomite's, byte for byte. It has no length prefix, so the parser resynchronises by searching for
+the next magic, as Netflix Dynomite does. On a connection to a dynomite-mp node, the caller treats `skipped` bytes as a
+broken stream. A Netflix Dynomite node may write a wrong payload length for a plaintext request or reply, so resp.pyx
+finds the end of such a payload.
 
-The extension is a msgpack map in the data field, which C nodes fill with one letter: small integers are its keys,
-unsigned integers its values. What this version writes has a fixed width per field, so any msgpack reader reads it and
-the writer has next to nothing to decide. The reader takes any map, passes over keys that it does not know, and so
-versions can be mixed in one cluster. docs/internals/formats.md has the table of fields.
+The extension is a msgpack map in the data field, which Netflix Dynomite fills with one letter. Its keys are small
+integers, and its values are unsigned integers. This version writes each field with a fixed width, which is valid
+msgpack and cheap to encode. The reader accepts any map and skips unknown keys, so a cluster may mix versions.
+docs/internals/formats.md has the table of fields.
 
-This is not a place for sockets, for encryption (crypto.py), for matching answers to requests, nor for gossip
-text. The Python face is frames.pyx.
+Sockets, encryption (crypto.py), gossip text and the matching of replies to requests are elsewhere. The Python interface
+is frames.pyx.
 
-Invariants: pos <= n and never goes back; cutting the input anywhere changes no result; nothing is allocated.
+Invariants: pos <= n, and pos never decreases. Any split of the input gives the same result. Nothing is allocated.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t

@@ -1,10 +1,10 @@
-"""What nodes of ours ask each other beside the requests of clients: DYNO, a word, and what goes with it.
+"""The internal requests that dynomite-mp nodes send each other: DYNO, a subcommand and an argument.
 
     call, hear, about_key, _place, _state ----> a request; it starts with OURS_ONLY
     the answer  <--call_answered, answer_of-- the reply to a call
                 <--key_answered-------------- the reply about a key
 
-These are in the form of RESP whatever the clients of the cluster speak.
+These requests are always RESP, even in a memcached cluster.
 """
 
 from typing import Any, Final

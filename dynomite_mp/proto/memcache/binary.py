@@ -1,9 +1,9 @@
-"""memcached's binary protocol: a request is the line of text that does the same, and the reply to that a packet.
+"""Translates memcached's binary protocol: a request packet into the equivalent text line, and the reply into a packet.
 
     packet --line--> command_lines.read --> the array that travels;   reply + the packet's header and key --> packet
 
-Each reply of this protocol has a cas id, and only those of a key's lead count. So all that has a key goes there, but
-for a delete without an id, and a quiet set without one, of which no id is said.
+Every reply of this protocol has a cas id, and only the ids of the key's leader are valid. So every request with a key
+goes to the leader. The exceptions are a delete without an id and a quiet set without an id, whose replies have none.
 """
 
 import re

@@ -1,8 +1,10 @@
-"""Cas ids as clients see them: each datastore counts its own from 1 at every start, so they carry whose they are.
+"""Translates cas ids between datastore and client.
+
+Each datastore counts its ids from 1 at every start, so the id that a client sees has a mark that names the datastore:
 
     bit 63: 0 | 19 bits: the mark | 44 bits: the datastore's id
 
-An id with another mark is larger than any that the datastore has, which answers EXISTS then.
+An id with another mark is larger than any id that the datastore has, so the datastore answers EXISTS.
 """
 
 import re
@@ -16,7 +18,7 @@ TOLD: Final = re.compile(rb"(?<= c)\d+(?= |$)")
 
 
 class CasIds:
-    """Of one io worker. `mark` is drawn anew, from 1 to MARKS, for each connection to the datastore."""
+    """The translator of one io worker. `mark` is chosen at random from 1 to MARKS for each datastore connection."""
 
     def __init__(self, mark: int) -> None:
         self.mark = mark

@@ -1,4 +1,4 @@
-# What is kept of a client's request until its reply. See client_notes.pyx; the functions are those of proto.protocol.
+# The state that is kept from a client's request until its reply. See client_notes.pyx and proto.protocol.
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.frames cimport RequestScan
 

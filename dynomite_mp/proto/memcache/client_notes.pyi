@@ -1,1 +1,1 @@
-"""What is kept of a client's request until its reply comes; nothing of it is for Python."""
+"""The state that is kept from a client's request until its reply. This module has no Python interface."""

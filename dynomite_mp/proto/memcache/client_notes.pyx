@@ -1,7 +1,7 @@
-"""What is kept of a client's request until its reply comes, and the reply as that asks for it.
+"""Records what is needed to format the reply to a memcached client, and formats the reply when it arrives.
 
-    text:    manner
-    binary:  manner, the packet up to its value; of one that is too large or has too long a key, up to its key
+    text:    the Manner
+    binary:  the Manner, and the packet up to its value; only up to its key if the packet or the key is too large
 """
 
 from libc.stdint cimport uint8_t

@@ -1,4 +1,4 @@
-# What memcached's clients send. See client_text.pyx; the functions are those of proto.protocol.
+# The parser for requests of memcached clients. See client_text.pyx; proto.protocol describes the functions.
 from libc.stdint cimport int64_t
 
 from dynomite_mp.proto.buffer cimport Buf

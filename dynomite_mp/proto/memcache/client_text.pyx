@@ -1,10 +1,10 @@
-"""What memcached's clients send: where a request ends, and the array that it travels as (commands.py).
+"""Parses the requests of memcached clients, and converts each to the array form that nodes use (commands.py).
 
-    a line --> one of the usual forms, written as everybody does: read here
+    a line --> a common command in its usual spelling: parsed here
            --> anything else: command_lines, in Python
     a packet of the binary protocol --> binary, in Python
 
-Invariants: both ways make the same request of a line, but for its blanks; memory grows only with bytes that have come.
+Invariants: both parsers make the same request from a line, apart from spaces. Memory grows only with bytes received.
 """
 
 from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint16_t, uint64_t

@@ -1,10 +1,10 @@
-"""What memcached 1.6 makes of a client's line, whatever it holds: a request, or the error that it would answer.
+"""Parses any client line as memcached 1.6 does: the result is a request, or the error that memcached would return.
 
-The usual lines are read in client_text, and do not come here.
+This is the slow path. client_text parses the common lines.
 
-Invariant: a datastore gets only requests that it answers once, and of which it takes just the bytes that were sent. Its
-connection is that of all clients: noreply, a line that it would break off at, or a value that it would take for the
-next command must not reach it.
+Invariant: a datastore gets only requests that it answers exactly once and of which it consumes exactly the bytes sent.
+All clients share its connection, so it must never get noreply, a line that makes it close the connection, or a value
+that it would parse as the next command.
 """
 
 import base64

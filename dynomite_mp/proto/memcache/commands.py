@@ -1,13 +1,14 @@
-"""memcached's rows of the command table, and the form in which its requests travel.
+"""memcached's rows of the command table, and the form that its requests have between nodes.
 
-Between the client's node and the datastore a request is an array, as all that nodes tell each other; so logs, rings and
-copies need no second reader, and a key stands there as it is, be it binary:
+Between the client's node and the datastore, a request is a RESP array like all other traffic between nodes. So logs,
+ring buffers and replication need no second parser, and a key is stored unencoded even if it is binary:
 
     set k 0 60 2 noreply / hi  -->  mc:set, k, "set k 0 60 2", "hi"  the datastore gets the last two, line ends and all
     gat 60 a b                 -->  mc:gat, a, b, 60                 it gets a line made of these
 
-Replies travel as memcached words them, errors of nodes in their own form; the client's node rewords these (replies).
-The columns are those of proto.redis.commands, and ids follow those of its rows. A dot names a kind of a command.
+Replies keep memcached's format, and errors of nodes keep their own. The client's node translates those errors
+(replies.pyx). The columns are those of proto.redis.commands, and the ids follow the ids of its rows. A dot in a name
+marks a variant of a command.
 """
 
 from enum import IntEnum
@@ -61,7 +62,7 @@ WITH_IDS: Final = frozenset(
 
 
 class Manner(IntEnum):
-    """What a client is to hear of a reply; in the order of the enum of replies.pxd."""
+    """How a reply is formatted for the client. The order matches the enum in replies.pxd."""
 
     STORING = 0
     DELETING = 1

@@ -1,13 +1,13 @@
-"""What the other replicas are sent of a command that a key's lead has executed.
+"""Computes the effect that followers get for a memcached command that the key's leader has executed.
 
-Each datastore evicts by itself, so a replica may lack what the lead has, or have what the lead lacks. An effect never
-builds on what is there: it is a whole item, a removal, or a new expiry.
+Each datastore evicts independently, so a follower and the leader may have different items. An effect therefore never
+depends on the existing item: it is a whole item, a removal, or a new expiry.
 
     add, replace, cas, ms       the item of the request
     append, incr, ma ..         the item as the lead has it afterwards (probes)
     touch, gat, mg, md I        the same command, without ids and with what only the lead may decide left out
 
-Expiries in the requests at hand are absolute already.
+Expiries in the requests are already absolute.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,4 +1,4 @@
-# Requests as they travel (commands.py). See forms.pyx.
+# memcached requests in the array form that nodes use (commands.py). See forms.pyx.
 from libc.stdint cimport int64_t, uint16_t
 
 from dynomite_mp.proto.buffer cimport Buf

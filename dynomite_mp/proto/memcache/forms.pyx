@@ -1,6 +1,7 @@
-"""Requests as they travel (commands.py): their rows, their expiries, and the text that a datastore gets for them.
+"""Handles memcached requests in array form (commands.py): finds their rows, makes their expiries absolute, and writes
+the text for the datastore.
 
-What it is not: it does not read what clients send (client_text).
+Requests from clients are parsed in client_text.
 """
 
 from libc.stdint cimport int64_t, uint16_t

@@ -1,4 +1,4 @@
-"""An item as a whole, by its key of any bytes: how nodes read it, write it and remove it."""
+"""Builds the requests with which nodes read, write and remove a whole memcached item. A key may contain any bytes."""
 
 import base64
 import re

@@ -1,4 +1,4 @@
-# Gets that follow each other, as one line. See joined_gets.pyx; the functions are those of proto.protocol.
+# Joins consecutive gets into one line. See joined_gets.pyx; proto.protocol describes the functions.
 from dynomite_mp.proto.frames cimport ReplyScan
 
 

@@ -1,12 +1,12 @@
-"""Gets that wait side by side for a datastore leave as one line, and its reply is dealt out to them.
+"""Joins consecutive gets for a datastore into one line, and splits the reply among them.
 
-memcached sends the reply to each get by itself, which costs it and the node more than finding the keys does.
+memcached sends the reply to each get separately, which costs it and the node more than looking up the keys.
 
-    get a | get b c            -->  get a     b c                    in place, by blanks: each keeps its size
-    VALUE a .. VALUE c .. END  -->  VALUE a .. END | VALUE c .. END  the last one's reply is what the others leave
+    get a | get b c            -->  get a     b c                    in place, with spaces: each keeps its size
+    VALUE a .. VALUE c .. END  -->  VALUE a .. END | VALUE c .. END  the last get receives what the others leave
 
-Invariant: a get is given only values of its own keys, in their order. A value goes to the first place at which its key
-may be meant: of a key that is asked twice and written in between, the earlier get may have the later one's value.
+Invariant: a get receives only values of its own keys, in their order. A value goes to the first position that can match
+its key. So if a key is requested twice and written in between, the earlier get may receive the later value.
 """
 
 from libc.stdint cimport int64_t, uint64_t

@@ -1,7 +1,7 @@
-"""memcached's replies: where one ends, when two are equal, and what a client hears of one.
+"""Parses and compares memcached's replies, and formats them for clients.
 
-Among them are those that nodes make themselves, in the form that all nodes share: it begins with no letter or digit.
-A client gets none of these as it is.
+Nodes also create replies themselves, in RESP, which never begins with a letter or digit. Those are always translated
+before a client gets them.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint64_t

@@ -1,6 +1,6 @@
-"""A retrieval of keys that have several owners: one request for each, and one reply in the order of the client's keys.
+"""Splits a retrieval whose keys have several owners into one request per owner, and merges the replies in key order.
 
-Invariant: a part that fails, or answers what was not asked, is a miss of its keys.
+Invariant: if a part fails or returns keys that were not requested, its keys count as misses.
 """
 
 from libc.stdint cimport int64_t, uint64_t
@@ -22,7 +22,7 @@ cdef enum:
 
 
 cdef class Retrievals(SplitRequest):
-    """Each is built once."""
+    """One split retrieval. `build` may be called only once."""
 
     def __cinit__(self):
         buf_init(&self.texts)

@@ -1,5 +1,5 @@
-# Words of memcached's lines, read, and written as those of an array.
-# No module of its own: all is inline, as it runs several times for each key.
+# Reads the words of memcached lines, and writes them as elements of a RESP array.
+# No module of its own: everything is inline, because it runs several times for each key.
 from libc.stdint cimport int64_t, uint64_t
 from libc.string cimport memcpy
 

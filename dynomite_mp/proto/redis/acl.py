@@ -1,9 +1,10 @@
-"""Users as an ACL file of Redis describes them, and what each may ask.
+"""ACL users: parses a Redis ACL file, and checks a user's commands, key patterns and channel patterns.
 
     user alice on >secret ~app:* %R~shared:* &news.* +@all -@dangerous
 
-Invariants: a rule that is not understood refuses the whole file; no message repeats a rule, which may be a password.
-What it is not: it does not see what a script calls (script_rights).
+Key patterns are checked here, in `User.denial`. The commands that a script calls are not: see script_rights.
+
+Invariants: one unknown rule rejects the whole file. No message quotes a rule, because it may be a password.
 """
 
 import hashlib

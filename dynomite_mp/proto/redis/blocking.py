@@ -1,11 +1,11 @@
-"""Blocking commands, taken apart into what does not block: one attempt for each key, and the reply made of it.
+"""Splits a blocking command into one non-blocking attempt per key, and builds the reply from an attempt's result.
 
     BLPOP a b 5               LPOP a     $1 x   ->   [a, x]          to take it back: LPUSH a x
     BZMPOP 5 2 a b MIN        ZMPOP 1 a MIN                          ZADD a NX score member
     BLMOVE a b LEFT LEFT 5    LMOVE a b LEFT LEFT                    nothing: b has it
     XREAD BLOCK 5 STREAMS ..  XREAD STREAMS a id                     nothing: the stream has it
 
-What it is not: it does not wait (workers.io.commands.blocking).
+The waiting is done in workers.io.commands.blocking.
 """
 
 import math
@@ -31,7 +31,7 @@ HAS_OWN_WORDS: Final = re.compile(rb"redis_version:(6|7\.0)\.")  # later ones ex
 
 @dataclass(slots=True)
 class Blocking:
-    """One request; an attempt is `before`, a key, `after`, and of a stream where to read."""
+    """One blocking request. An attempt consists of `before`, a key, `after`, and for a stream the id to read from."""
 
     kind: bytes
     """Of the value that it waits for, as TYPE says."""

@@ -1,4 +1,4 @@
-"""Categories of commands, as rules of users name them: what COMMAND of Redis 8.8 and Valkey 9.1 says of each.
+"""The ACL categories of commands, as COMMAND of Redis 8.8 and Valkey 9.1 reports them.
 
 `read` and `write` follow from the command table, and `slow` is what is not `fast`. Commands that a node refuses are
 listed too, because `admin_commands` and `cluster_mode` serve some of them.

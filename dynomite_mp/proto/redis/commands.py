@@ -73,8 +73,11 @@ SPECIAL_KEYS = frozenset({"sort", "sort_ro", "georadius", "georadiusbymember"})
 
 @dataclass(frozen=True, slots=True)
 class LeaderIf:
-    """When a command of another class is one of class lead: one of the words, or the lack of it, from argument `first`
-    on; behind the word FIELDS there are no options."""
+    """The condition under which a command of another class gets class lead.
+
+    It holds if one of `words` is present (or absent, with `is_unless`) from argument `first` on. Arguments after the
+    word FIELDS are not options.
+    """
 
     first: int
     words: tuple[str, ...]

@@ -1,4 +1,4 @@
-# The face of databases.pyx: requests whose keys name their database, and back.
+# Adds the database prefix to the keys of a request, and removes it. See databases.pyx.
 
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.command_lookup cimport CommandRow

@@ -1,4 +1,4 @@
-"""Requests of databases 1 to 15: their keys get the head of proto.key_names, and lose it before the datastore.
+"""Adds the database prefix (proto.key_names) to the keys of databases 1 to 15, and removes it for the datastore.
 
     client, in database 1    LPUSH jobs x
     between nodes, in logs   LPUSH <head 1>jobs x            DYNO:IN <head 1>* DBSIZE

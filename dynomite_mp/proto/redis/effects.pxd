@@ -1,4 +1,4 @@
-# What the other replicas are sent for a command that its lead has executed. See effects.pyx.
+# The effect that followers get for a command that the leader has executed. See effects.pyx.
 from libc.stdint cimport int64_t
 
 from dynomite_mp.proto.buffer cimport Buf

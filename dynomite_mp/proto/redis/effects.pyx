@@ -1,9 +1,9 @@
-"""Effects: what the other replicas are sent for a command that runs at one place, the key's lead.
+"""Computes the effect that followers get for a command that only the key's leader executes.
 
-What it is: pure functions from a request and its reply to other requests. LPOP on three replicas would pop what each
-has in front; so the lead pops, and the others are told what is to go.
+These are pure functions from a request and its reply to other requests. For example, SPOP would remove a different
+member on each replica. So only the leader pops, and the followers are told what to remove.
 
-    request and reply at the lead          effect at the other replicas
+    request and reply at the leader        effect at the followers
     SETNX k v           :1                 SET k v                  (:0: nothing)
     SET k v GET PXAT t  $3 old             SET k v PXAT t           (NX, XX, IFEQ: only if it was set)
     GETDEL k            $3 old             DEL k
@@ -12,19 +12,19 @@ has in front; so the lead pops, and the others are told what is to go.
     SPOP k              $1 a               SREM k a
     ZPOPMIN k           *2 a 1             ZREM k a
     LMOVE a b ..        $1 x               the same
-    LPUSH, HSET, INCR   no error           the same: they run at the lead for their order, or for their reply
+    LPUSH, HSET, INCR   no error           the same: they run at the leader for their order, or for their reply
     XADD k * f v        $.. 17-0           XADD k 17-0 f v
-    XCLAIM k g c ..     *1 17-0 ..         XCLAIM k g c 0 17-0 FORCE, and what is struck out of the pending ones
-    EVAL ..             anything           the same, where its writes were not noted (units.py)
-    SUNIONSTORE d a b   :2                 RESTORE d 0 <bytes> REPLACE ABSTTL, from probes sent behind it:
+    XCLAIM k g c ..     *1 17-0 ..         XCLAIM k g c 0 17-0 FORCE, and the removals from the pending list
+    EVAL ..             anything           the same, if its writes were not recorded (transactions.py)
+    SUNIONSTORE d a b   :2                 RESTORE d 0 <bytes> REPLACE ABSTTL, from probes sent after it:
                                            DUMP d, PTTL d
 
-What it is not: it sends nothing and keeps nothing; relative expiries have been made absolute before (expiry.pyx).
+This module sends nothing. Relative expiries must already be absolute (expiry.pyx).
 
 Invariants:
-- every row of class lead or ordered has a rule, and of class commute but APART (checked at import);
-- an error changes nothing, except a script's, which may have written before;
-- applied in the order of the lead's replies, effects make an equal replica equal again.
+- Every row of class lead, ordered or commute has a rule, except those in _APART. This is checked at import.
+- An error has no effect. The exception is a script, which may have written before it failed.
+- A replica that equals the leader stays equal if it applies the effects in the order of the leader's replies.
 """
 
 from libc.stdint cimport int64_t, uint8_t

@@ -1,4 +1,4 @@
-# One request over several groups of keys: its parts' frames, their replies, and the one reply. See fragment.pyx.
+# Splits a multi-key request into parts, and merges their replies. See fragment.pyx.
 cimport cython
 from libc.stdint cimport uint32_t, uint64_t
 

@@ -1,4 +1,4 @@
-"""One request over several groups of keys: cuts it into a request a group, and stitches their replies together.
+"""Splits a multi-key request into one request per group of keys, and merges the replies.
 
     *5 $4 mget $1 a $1 b $1 c $1 d        groups  7 9 7 7
                  |
@@ -9,20 +9,19 @@
                                                                        merge     v
                                                                          *4 $1 A $1 B $1 C $1 D
 
-What a group is, the caller says: a number a key. Keys, values, elements and the command's name are copied as the bytes
-they came in, a run of neighbours at a time; element ends are found by the reply framer, so RESP2, RESP3, nesting and
-attributes of elements need no case here. Attributes in front of a part's reply describe that part only and are left
-out.
+The caller assigns a group number to each key. Keys, values, elements and the command's name are copied unchanged, a run
+of neighbours at a time. The reply framer finds the ends of elements, so RESP2, RESP3, nesting and attributes of
+elements need no special cases. Attributes before a part's reply describe only that part, and are dropped.
 
-Replies go by the merge column of the command: the elements in the order of the keys, the sum of the integers, or +OK.
-An error of any part is the answer: the first part's, whatever came first. It beats a reply of another shape than the
-command has (too few elements, cut off, bytes behind it, a push), which becomes the wire error part_failed.
+The command's merge column selects the reply: the elements in key order, the sum of the integers, or +OK. If any part
+returns an error, the reply is the error of the lowest such part, whatever the order of arrival. Otherwise, a reply of
+the wrong shape (too few elements, truncated, trailing bytes, a push) gives the wire error part_failed.
 
-This is not a place that chooses groups, sends, waits or retries; it promises no atomicity between parts. One key lies
-in one group, or a part may overtake another that sets the same key.
+This module does not choose groups, send, wait or retry, and the parts are not atomic together. The caller must put
+equal keys into one group, or one part could overtake another that sets the same key.
 
-Invariants: time and memory are linear in the bytes of the request and the replies, whatever the number of groups. The
-answer is one whole frame, whatever the replies hold. Each part reply is looked at only as far as it reaches.
+Invariants: time and memory are linear in the size of the request and the replies, for any number of groups. The result
+is one complete frame, whatever the replies contain. No part's reply is read beyond its end.
 """
 
 cimport cython

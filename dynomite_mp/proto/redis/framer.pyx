@@ -1,13 +1,12 @@
-"""A Python face of resp.pyx: streams of bytes in pieces go in, whole requests and replies as objects come out.
+"""The Python interface to resp.pyx: turns pieces of a byte stream into request and reply objects.
 
     RequestFramer().feed(b"*1\\r\\n$4\\r\\nPI")  ->  []
                   .feed(b"NG\\r\\n")              ->  [RequestFrame([b"PING"], raw, False)]
 
-Tests, the fuzzer, the benchmark and cold answers (COMMAND GETKEYS) use it. The data plane does not: it makes no object
-for a frame. What two parts of resp.pyx say about one frame is compared on the way, so everything that feeds a framer
-checks that, too.
+Tests, the fuzzer, the benchmark and slow-path commands (COMMAND GETKEYS) use it. The data path does not, because it
+creates no object for a frame. Where two functions of resp.pyx report on the same frame, the framer cross-checks them.
 
-Invariant: a framer that met an error gives nothing more.
+Invariant: after an error, a framer returns nothing more.
 """
 
 from collections import namedtuple

@@ -1,7 +1,7 @@
-"""A function as a script that does the same, so that it can tell what it did (script_notes).
+"""Converts a Redis function into an equivalent script, so that its calls can be recorded (script_notes).
 
-The script runs the library's code, which registers its functions with a stand-in, and calls one of them. So the
-datastore's own library stays as it was loaded, and nothing lasts in the library's variables from one call to the next.
+The script runs the library's code, which registers its functions with a stub, and then calls one of them. So the
+datastore's own library is unchanged, and the library's variables do not persist between calls.
 """
 
 import re

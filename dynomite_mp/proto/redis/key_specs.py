@@ -1,7 +1,7 @@
-"""Commands that the table does not know, as COMMAND of a datastore describes them: newer ones, and those of modules.
+"""Builds table rows for unknown commands (newer ones, and those of modules) from a datastore's reply to COMMAND.
 
-Invariant: nothing is guessed. One is served only if it reads or writes, all of its keys can be found, and it cannot
-hold up a connection that all clients share.
+Invariant: nothing is guessed. A command is served only if it reads or writes, all of its keys can be found, and it
+cannot block a connection that all clients share.
 """
 
 from collections.abc import Sequence
@@ -21,7 +21,7 @@ Spec = dict[bytes, Any]
 
 @dataclass(frozen=True, slots=True)
 class Described(Command):
-    """A row that a datastore has given."""
+    """A command row that was built from a datastore's reply to COMMAND."""
 
     specs: Sequence[Spec] = ()
 

@@ -1,4 +1,4 @@
-"""The words of MIGRATE: host port key database timeout [COPY] [REPLACE] [AUTH word | AUTH2 user word] [KEYS key..]."""
+"""Parses MIGRATE host port key database timeout [COPY] [REPLACE] [AUTH word | AUTH2 user word] [KEYS key..]."""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -1,4 +1,4 @@
-# The face of moves.pyx: a command that moves an element between keys, as one request for each key.
+# Splits a command that moves an element between keys into one request per key. See moves.pyx.
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport RequestScan

@@ -1,13 +1,13 @@
-"""A command that moves an element between keys, as one request for each key, by what its reply says was moved.
+"""Splits a command that moves an element between keys into one request per key, using the element in its reply.
 
     RPOPLPUSH a b          $1 x        LPUSH b x    RPOP a
     LMOVE a b LEFT RIGHT   $1 x        RPUSH b x    LPOP a
     SMOVE a b x            :1          SADD b x     SREM a x
 
-Elsewhere the first key may hold something else at that moment, and the second is not to get that. Between the two the
-element is in both places, never in none.
+On another replica the source key may hold a different element at that moment, and the destination must not get that
+one. Between the two requests the element is in both keys, never in neither.
 
-What it is not: it says nothing of other commands, nor of those that have the same key twice; proto.redis.effects does.
+proto.redis.effects handles all other commands, and moves whose source and destination are the same key.
 """
 
 from libc.string cimport memchr, memcmp, memset

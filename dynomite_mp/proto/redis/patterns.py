@@ -1,7 +1,7 @@
-"""Patterns of channels, as Redis reads them: `*`, `?`, `[a-z]`, `[^a]` and the backslash.
+"""Compiles Redis glob patterns for channels and keys: `*`, `?`, `[a-z]`, `[^a]` and the backslash.
 
-Invariant: a match takes at most the pattern's length times the name's; what stands between two stars is never tried
-at a later place once it has been found.
+Invariant: a match takes at most (pattern length * name length) steps. Once the text between two stars has matched, it
+is never retried at a later position.
 """
 
 import re

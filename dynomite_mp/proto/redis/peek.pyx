@@ -1,9 +1,8 @@
-"""A guess at the key of the request that comes next, before it is framed.
+"""Guesses the key of the next request before it is parsed, so that the key's state can be prefetched.
 
-What it is: a glance at bytes that may be the begin of a request in array form. While one request is handled, what is
-known of the next one's key comes from memory; that takes longer than the guess.
+Loading that state from memory takes longer than the guess, and can overlap with the current request.
 
-What it is not: no parser. It may be wrong, or give up where one would not, and nothing but time may depend on it.
+This is not a parser. It may be wrong or give up, so only speed may depend on it.
 """
 
 from libc.stdint cimport uint8_t

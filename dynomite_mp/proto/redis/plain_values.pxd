@@ -1,4 +1,4 @@
-# Values in a form that datastores of other versions take too. See plain_values.pyx.
+# Converts DUMP payloads to a form that datastores of other versions accept. See plain_values.pyx.
 from dynomite_mp.proto.buffer cimport Buf
 
 

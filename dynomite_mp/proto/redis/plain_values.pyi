@@ -1,4 +1,4 @@
-"""Values in a form that datastores of other versions take too."""
+"""Converts DUMP payloads to a form that datastores of other versions accept."""
 
 def has_ambiguous_element(dump: bytes) -> bool:
     """Whether the payload is safe only for the server version that wrote it. Raises StoreError."""

@@ -1,19 +1,19 @@
-"""A value as DUMP gives it, in a form that datastores of other versions take too.
+"""Converts a DUMP payload to a portable form, which datastores of other versions accept.
 
-    what is written since    Redis 7.0: 16 to 19    7.2: 20 21    8.6: 26 27    form that all take
+    RDB types since          Redis 7.0: 16 to 19    7.2: 20 21    8.6: 26 27    portable form
     hash, sorted set, list   small ones in one piece (listpacks)     4, 5, 1: element by element
     set                      the same                                2
-    stream                   with numbers that only XINFO tells      15: without them
+    stream                   with counters that only XINFO shows     15: without them
 
-A datastore refuses whatever has a newer version than its own, even a value whose form it knows; and since they went
-different ways, Valkey and Redis refuse each other's. So the version is changed as well, and the checksum with it.
+A datastore refuses a payload with a newer version than its own, even if it knows the type. Since the fork, Valkey and
+Redis also refuse each other's versions. So the version and the checksum are rewritten too.
 
 Servers also disagree about a listpack element of exactly 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes, such as a string of
 16,378 bytes. Redis 7.0 ends it with one more byte than Redis 8.8 and Valkey 9.1, and crashes on their form. A stream
 consists of listpacks in every form, so a stream with such an element has no form that all take.
 
-What it is not: it does not know which datastore takes what (workers.io.path.value_fit learns it). What has no older
-form stays as it is, to be refused; only hashes with expiring fields are converted (field_expiry.py).
+workers.io.path.value_fit learns which datastore accepts what. A value without an older form is left unchanged, and is
+refused. The exception is a hash with expiring fields, which is converted (field_expiry.py).
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t

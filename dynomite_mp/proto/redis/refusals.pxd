@@ -1,4 +1,4 @@
-# The face of refusals.pyx: what an error reply says of the request that it answers.
+# Classifies error replies: was the request executed, and may it be retried? See refusals.pyx.
 from libc.stdint cimport uint16_t
 
 from dynomite_mp.proto.buffer cimport Buf

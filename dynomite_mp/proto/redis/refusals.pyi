@@ -1,4 +1,4 @@
-"""What an error reply says of the request that it answers."""
+"""Classifies error replies: was the request executed, and may it be retried?"""
 
 BECAUSE: bytes
 """How the refusal of a transaction begins."""

@@ -1,13 +1,13 @@
-"""What an error reply says of the request that it answers: was it executed, and may it come again?
+"""Classifies error replies: was the request executed, and may it be retried?
 
-    fate_of(p, n)    bits of errors.Fate, for whatever a node or its datastore has answered
-    says(p, n, code) whether it is this row of errors.WIRE_ERRORS
-    quote_of(p, n)   a script may return any error as its result. One that nodes would take for a refusal travels behind
-                     QUOTED, which the client's node takes off
-    distinct(reply)  an error of a node that no Redis would give with errors.DISTINCT for ERR; other replies as they are
+    fate_of(p, n)    returns the bits of errors.Fate for a reply of a node or datastore
+    says(p, n, code) tells whether the reply is this row of errors.WIRE_ERRORS
+    quote_of(p, n)   finds the prefix QUOTED. A script may return any error as its result. If nodes would mistake that
+                     for a refusal, it gets this prefix, which the client's node removes
+    distinct(reply)  replaces ERR by errors.DISTINCT in a node's own error; other replies are unchanged
 
-This is the one place that judges by the text of an error. Texts of nodes are rows of errors.WIRE_ERRORS, with their
-fate; those of datastores, and the beginnings that all texts of C nodes share, stand here.
+This is the only module that interprets the text of an error. The errors of nodes are rows of errors.WIRE_ERRORS, with
+their fate. The errors of datastores, and the prefixes of Netflix Dynomite's errors, are listed here.
 """
 
 from libc.stdint cimport uint16_t

@@ -1,4 +1,4 @@
-# The face of reply_digest.pyx: when two replicas' replies are equal.
+# The digest by which the replies of replicas are compared. See reply_digest.pyx.
 from libc.stdint cimport uint64_t
 
 from dynomite_mp.proto.command_lookup cimport CommandRow

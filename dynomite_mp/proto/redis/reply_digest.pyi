@@ -1,1 +1,1 @@
-"""When two replicas' replies are equal: no Python face."""
+"""The digest by which the replies of replicas are compared. This module has no Python interface."""

@@ -1,7 +1,7 @@
-"""When two replicas' replies are equal: the digest that cluster.replicas.quorum compares.
+"""Computes the digest by which cluster.replicas.quorum compares the replies of replicas.
 
-Commands whose reply lists its elements in no particular order (CommandRow.is_unordered) are compared as sets. A
-HyperLogLog is compared without the count that PFCOUNT leaves in it at the replica that was asked.
+Replies whose elements have no defined order (CommandRow.is_unordered) are compared as sets. A HyperLogLog is compared
+without its cached count, because PFCOUNT updates that only at the replica that it reads.
 """
 
 from libc.stdint cimport uint64_t

@@ -1,8 +1,8 @@
-"""The values in a reply, whatever arrays, maps and sets they lie in; of RESP2 and RESP3 alike.
+"""Iterates over the scalar values (leaves) of a RESP2 or RESP3 reply, through any arrays, maps and sets.
 
     *2 $1 a *1 :5    a, 5
 
-What it is not: it knows no command (effects).
+This module knows no commands: see effects.
 """
 
 from libc.string cimport memchr

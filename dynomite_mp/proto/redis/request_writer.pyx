@@ -1,8 +1,6 @@
-"""Writes requests: the array form that every datastore reads.
+"""Appends requests to a buffer in RESP array form, which every datastore reads.
 
-What it is: functions that append to a buffer. Who rewrites a request copies its arguments one by one.
-
-What it is not: it knows of a command no more than its name.
+A caller that rewrites a request copies its arguments one by one. This module knows only the names of commands.
 """
 
 from libc.stdint cimport int64_t, uint16_t

@@ -1,4 +1,4 @@
-"""Requests as bytes, for whoever asks a datastore or a node on its own account. Not for what passes through."""
+"""Builds the requests that a node itself sends to a datastore or another node. Client requests do not pass here."""
 
 import re
 from typing import Final

@@ -1,23 +1,23 @@
-"""Frames RESP: says where a request or a reply ends and where its arguments lie, and nothing about what they mean.
+"""Frames RESP: finds where a request or reply ends and where its arguments are, without interpreting them.
 
-Both directions, RESP2 and RESP3, inline commands too. A scan holds all there is to know about a frame of which some
-bytes have come; it starts where it stopped, looks at no byte twice, skips the bytes of bulk strings unseen, allocates
-nothing and cannot recurse: nesting is a counter.
+It handles RESP2, RESP3 and inline commands. A scan holds the whole state of a partly received frame. It resumes where
+it stopped, reads no byte twice, skips the contents of bulk strings, and allocates nothing. Nesting is a counter, so
+there is no recursion.
 
     p[0]                       pos                n
      |  *3 $3 SET $5 key:1 $9  |  val (incomplete)|
      +-------------------------+------------------+      FRAME_MORE; the next call brings the same bytes and more
             [0]     [1]
 
-The caller keeps the frame's bytes from its first byte on (they may move between calls; offsets are relative), forwards
-them as they are, and needs objects nowhere.
+The caller keeps the frame's bytes from the first byte on, and forwards them unchanged. The bytes may move between
+calls, because offsets are relative.
 
-This is not a parser into objects (hiredis is; framer.pyx has a Python face for tests), not a place that knows
-connections or time, and it frames a bulk string of any announced length without reserving room for it.
+This module creates no objects (framer.pyx is the Python interface) and knows no connections or time. It frames a bulk
+string of any announced length without reserving memory for it.
 
-Invariants: pos <= n. Cutting the input anywhere changes no result. Whatever is accepted here a Redis server frames the
-same way, byte for byte, so nothing can hide in a frame; where Redis is laxer (it does not look at the CRLF behind a
-bulk string) the request is refused here.
+Invariants: pos <= n. Any split of the input gives the same result. A Redis server frames every accepted request in the
+same way, byte for byte, so no command can hide in a frame. Where Redis is more lenient (it ignores the CRLF after a
+bulk string), the request is refused here.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t

@@ -1,15 +1,14 @@
-"""A RESP2 reply as the RESP3 reply that the same command would have had: column resp3_shape of the command table.
+"""Converts a RESP2 reply to the RESP3 reply of the same command, by the column resp3_shape of the command table.
 
-Nodes of C Dynomite speak RESP2 to everybody. A client of ours that said HELLO 3 expects maps, sets and doubles all the
-same, and replies of several replicas are compared byte by byte, so a reply that comes from a C node is put into shape
-before anything else is done with it.
+Netflix Dynomite nodes speak only RESP2. A client that sent HELLO 3 still expects maps, sets and doubles, and the
+replies of replicas are compared byte by byte. So a reply from such a node is converted before anything else uses it.
 
     tree of the RESP2 reply --> SHAPERS[row.resp3_shape](tree, words of the request) --> bytes of RESP3
 
-What it is not: it is not on the way of replies of our own nodes; those had a RESP3 datastore.
+Replies of dynomite-mp nodes do not pass here, because their datastores speak RESP3.
 
-Invariants: pure; a null becomes the null of RESP3 wherever it stands; what does not look as its shape says, or is
-nested deeper than any reply, is left as it came, which is valid RESP3 too.
+Invariants: the functions are pure. Every null becomes the RESP3 null. A reply that does not match its shape, or is
+nested too deeply, is returned unchanged, which is also valid RESP3.
 """
 
 from collections.abc import Callable, Sequence

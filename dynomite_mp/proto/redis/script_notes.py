@@ -1,13 +1,13 @@
-"""A script that tells what it did: text around the user's, and what to make of its reply.
+"""Wraps a user's script so that it records its calls (notes), and decodes the wrapped script's reply.
 
-    noting(text)    the user's script as a function, in which `redis` notes each call that succeeds, and its reply
-    its reply       [notes, result], or [notes, message, line, error]: what was written before an error counts too.
-                    The last is for the datastore's statistics, which count an error when it is sent
+    noting(text)    the user's script as a function, in which `redis` records each successful call and its reply
+    its reply       [notes, result], or [notes, message, line, error], because writes before an error count too.
+                    The last element is for the datastore's statistics, which count an error when it is sent
 
-The user's text keeps its line numbers, and sees none of the names that are used around it. Numbers are noted as the
-text that the datastore made of them, which differs between versions.
+The user's text keeps its line numbers, and cannot see the wrapper's variables. Numbers are recorded as the text that
+the datastore converts them to, which differs between versions.
 
-What it is not: it does not know which calls write, nor what replicas get for them (units).
+transactions.py decides which calls are writes, and what the replicas get for them.
 """
 
 import hashlib

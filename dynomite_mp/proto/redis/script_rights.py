@@ -1,11 +1,11 @@
-"""Scripts of users who may not do everything. What a script calls only the datastore sees, so that checks it.
+"""Enforces the ACL rules of restricted users in scripts. Only the datastore sees a script's calls, so it checks them.
 
-    the client's node   limited(user, script)   one request of a unit, with the user's rules
-    the keys' lead      Rights.around           within MULTI: a user with these rules is made, runs it, and is deleted
-    other replicas      the same, for a script that cannot tell what it did
+    the client's node   limited(user, script)   one request of a transaction, with the user's rules
+    the keys' leader    Rights.around           within MULTI: create a user with these rules, run the script, delete it
+    other replicas      the same, for a script whose calls cannot be recorded
 
-Invariant: whatever goes wrong, the script has no more rights than its user. A datastore that does not let the node make
-users refuses the whole transaction, and a rule that it does not know leaves a user who may do nothing.
+Invariant: even after a failure, the script has no more rights than its user. A datastore that does not let the node
+create users refuses the whole transaction. A rule that the datastore does not know leaves a user with no rights.
 """
 
 from collections.abc import Iterator, Sequence
@@ -44,7 +44,10 @@ def opened(asked: bytes) -> tuple[bytes, bytes]:
 
 
 class Rights:
-    """Of one datastore, at which the node logs in as `user`. `secret`: others can log in while a script takes long."""
+    """Wraps scripts for one datastore, at which the node logs in as `user`.
+
+    `secret` is the temporary user's password. It is needed because others can log in during a slow script.
+    """
 
     def __init__(self, secret: bytes, user: str | None, password: str | None) -> None:
         self._make = request(b"ACL", b"SETUSER", NAME, b"reset", b"resetchannels", b"on", b">" + secret)

@@ -1,4 +1,4 @@
-"""A request as MONITOR and the slow log show it: without its secrets, and cut where Redis cuts it."""
+"""Formats a request for MONITOR and the slow log: redacts its secrets, and truncates it as Redis does."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

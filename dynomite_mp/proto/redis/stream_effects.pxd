@@ -1,4 +1,4 @@
-# Effects of commands on streams: EFFECT_*, as effects has them. See stream_effects.pyx.
+# Effects of stream commands. The functions return EFFECT_*, as in effects.pxd. See stream_effects.pyx.
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport RequestScan

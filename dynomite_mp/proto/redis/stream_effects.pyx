@@ -1,9 +1,9 @@
-"""Effects of commands on streams: what the lead's datastore has decided, named one by one.
+"""Computes the effects of stream commands, which name the entry ids that the leader's datastore has chosen.
 
     XADD k * f v           $.. 17-0       XADD k 17-0 f v
     XCLAIM, XAUTOCLAIM     [17-0 ..]      XCLAIM k group consumer 0 17-0 .. FORCE
 
-What it is not: it says nothing of other commands (effects).
+effects.pyx handles all other commands.
 """
 
 from libc.stdint cimport int64_t

@@ -1,4 +1,4 @@
-"""What a client asks for by CLIENT TRACKING, by the rules and in the words of Redis."""
+"""Parses the options of CLIENT TRACKING, with the rules and error texts of Redis."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,1 +1,1 @@
-# The face of transaction_commands.pyx: only Python calls it, so see the .pyi.
+# Only Python calls transaction_commands.pyx, so its interface is in the .pyi.

@@ -1,10 +1,10 @@
-"""The commands within a unit, one by one: how they are sent, and what they have written.
+"""Encodes the commands of a transaction, and records what each of them has written.
 
     packed(words of each)           -> keys, requests       at the client's node
-    note_write(request, reply, ..)  -> writes, keys         at the lead, for the other replicas
+    note_write(request, reply, ..)  -> writes, keys         at the leader, for the followers
     note_calls(a script's calls)    -> the same
 
-Every transaction and every script passes here. What it is not: it knows neither units nor scripts (units).
+Every transaction and every script passes here. This module handles single commands; transactions.py handles the whole.
 """
 
 from libc.stdint cimport int64_t

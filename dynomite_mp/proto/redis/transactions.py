@@ -1,11 +1,12 @@
-"""Units: commands that a datastore executes with nothing between them, as one request between nodes.
+"""Transactions between nodes: one request with commands that a datastore executes atomically.
 
-    DYNO:UNIT  numkeys key.. how watch request..    to the keys' lead; each request is an argument, as a datastore
-                                                    takes it
-    DYNO:APPLY numkeys key.. request..              what a unit or a script has written, for the other replicas
+    DYNO:UNIT  numkeys key.. how watch request..    to the keys' leader; each request is one argument, in the form
+                                                    that the datastore takes
+    DYNO:APPLY numkeys key.. request..              the writes of a transaction or script, for the followers
 
-The keys name the database (proto.key_names). A replica has all of a unit's writes or none, under one id.
-What it is not: it sends nothing (workers.io.commands.transactions, execution).
+The keys name the database (proto.key_names). A replica applies all of a transaction's writes or none, under one id.
+
+This module sends nothing: see workers.io.commands.transactions and execution.
 """
 
 from collections.abc import Sequence
@@ -64,7 +65,7 @@ def joined(row: Command, replies: Sequence[bytes]) -> bytes:
 
 @dataclass(slots=True)
 class Done:
-    """What a unit or a script has done."""
+    """The reply and the writes of a transaction or script that has run."""
 
     reply: bytes
     database: int = 0

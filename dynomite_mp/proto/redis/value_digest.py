@@ -1,11 +1,11 @@
-"""Digests of values: 64 bits that are equal wherever clients see the same.
+"""Computes 64-bit digests of values. Two values that look the same to clients have the same digest.
 
-    TYPE, value as reading it whole gives it --value_digest--> 64 bits
+    TYPE, the complete value --value_digest--> 64 bits
 
-A digest is canonical: it is made of what a client sees, not of how a datastore keeps it. The order of sets and hashes
-does not count, nor the count that a HyperLogLog keeps of itself. When a key expires is no part of it.
+A digest does not depend on the datastore's encoding. It ignores the order in sets and hashes, the cached count of a
+HyperLogLog, and the key's expiry.
 
-What it is not: it reads no datastore (store.redis) and compares nothing (cluster.replicas.comparison).
+store.redis reads the values, and anti-entropy repair compares the digests.
 """
 
 import hashlib

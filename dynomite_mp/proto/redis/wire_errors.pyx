@@ -1,13 +1,12 @@
-"""Error replies as bytes: the rows of errors.WIRE_ERRORS for code that has no Python object at hand, and the replies
-that name what the client sent.
+"""Writes error replies without Python objects: the rows of errors.WIRE_ERRORS, and errors that quote the client.
 
-    append_error(out, code)  ->  "-ERR dynomite-mp: ...; ...\\r\\n" behind what `out` holds
+    append_error(out, code)  ->  appends "-ERR dynomite-mp: ...; ...\\r\\n" to `out`
 
-row_of finds the row of a request, or appends why there is none.
+row_of finds the command row of a request, or appends the error that says why there is none.
 
-What a client sent goes into a reply only after CR and LF are made blanks, cut at 128 bytes as Redis does.
+Text from a client is quoted as in Redis: CR and LF become spaces, and it is cut at 128 bytes.
 
-Invariant: whatever the arguments hold, exactly one line is appended, or nothing and -1.
+Invariant: for any arguments, a function appends exactly one line, or appends nothing and returns -1.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t
