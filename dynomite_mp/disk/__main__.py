@@ -19,10 +19,12 @@ from dynomite_mp.disk.server import Server
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.store.engines import DiskOptions
 
-SWITCH_S = 0.0005  # so long the writer may keep requests waiting, each time that they need Python's lock
+SWITCH_S = 0.0005  # the longest that the writer thread may keep the GIL from the server's thread
 MALLOC = {-8: 2, -3: 1 << 20, -1: 8 << 20}
-"""Arenas, from which size a block is mapped by itself, and how much is kept at the end of the heap: left to itself
-glibc keeps the largest checkpoint, and the largest compaction of each thread, for good."""
+"""The mallopt values M_ARENA_MAX, M_MMAP_THRESHOLD and M_TRIM_THRESHOLD.
+
+By default, glibc never returns the memory of the largest checkpoint, or of each thread's largest compaction.
+"""
 
 
 def open_data_set(options: DiskOptions) -> DataSet:
@@ -52,7 +54,7 @@ def serve(options: DiskOptions) -> None:
     threading.Thread(target=data.journal.keep_syncing, daemon=True).start()
     logging.info("%s has %d keys", options.engine, sum(tally[0] for tally in data.records.tallied()))
     gc.freeze()
-    gc.set_threshold(1_000_000)  # a checkpoint makes many objects, and no circle
+    gc.set_threshold(1_000_000)  # a checkpoint creates many objects, but no reference cycles
     server.run()
 
 
@@ -61,7 +63,7 @@ def main() -> None:
     setproctitle(f"{options.title} ({options.engine})")
     sys.setswitchinterval(SWITCH_S)
     for option, value in MALLOC.items():
-        getattr(ctypes.CDLL(None), "mallopt", lambda *_: 0)(option, value)  # musl has none, and needs none
+        getattr(ctypes.CDLL(None), "mallopt", lambda *_: 0)(option, value)  # musl has no mallopt, and needs none
     log.setup("datastore")
     code = 1
     try:
@@ -71,7 +73,7 @@ def main() -> None:
         logging.critical("%s", problem)
     except Exception:  # each engine has errors of its own
         logging.critical("the store ends", exc_info=True)
-    os._exit(code)  # no thread is waited for
+    os._exit(code)  # does not wait for other threads
 
 
 if __name__ == "__main__":

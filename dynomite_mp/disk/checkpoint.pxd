@@ -6,11 +6,11 @@ from dynomite_mp.proto.buffer cimport Buf
 
 
 cdef enum:
-    LISTED_BYTES = 29               # of a row in the list of expiries
+    LISTED_BYTES = 29               # size of a row in the expiry index
 
 
 cdef struct Change:
-    uint8_t[LISTED_BYTES] row       # zeros behind its end
+    uint8_t[LISTED_BYTES] row       # padded with zeros
     uint8_t row_size
     uint8_t is_removal
     uint32_t size

@@ -7,7 +7,7 @@ class Checkpoint:
 
     @property
     def first_expiry_ms(self) -> int:
-        """Of those that it lists; 0: none."""
+        """The earliest expiry that this checkpoint adds to the expiry index, or 0."""
     def remove(self, rows: Iterable[bytes]) -> None:
-        """Unless it has a value for them."""
+        """Delete these rows, except those for which the checkpoint has a value."""
     def __iter__(self) -> Iterator[tuple[bytes, bytes | None]]: ...

@@ -14,7 +14,7 @@ from dynomite_mp.proto.buffer cimport buf_append, buf_free, buf_len, buf_ptr
 
 
 cdef int by_row(const void* left, const void* right) noexcept nogil:
-    """Of two for one row the value comes first."""
+    """Order changes by row. For the same row, a value sorts before a removal."""
     return memcmp(left, right, LISTED_BYTES + 2)
 
 
@@ -25,7 +25,7 @@ cdef class Checkpoint:
         buf_free(&self.values)
 
     cdef int add(self, const char* row, size_t row_size, const char* value, size_t size) except -1:
-        """NULL removes it."""
+        """Add a change. A NULL value deletes the row."""
         cdef Change change
         assert row_size <= LISTED_BYTES
         memset(&change, 0, sizeof(Change))

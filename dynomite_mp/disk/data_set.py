@@ -59,7 +59,7 @@ class DataSet:
         self.state.boot = boot if options.sync_ms else ""
         self.records.now_ms = int(time.time() * 1000)
         self.settle()
-        self.journal = Journal(options.directory, number, end, options.sync_ms)  # until here all damage stays in sight
+        self.journal = Journal(options.directory, number, end, options.sync_ms)  # only now is damage cut off
         if not self.journal.write(self.records.take_notes()) and self._has_new_identity:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self.journal.sync()
@@ -68,17 +68,17 @@ class DataSet:
         (stored,) = self.engine.get([layout.STATE_ROW])
         if stored is not None:
             return State.of(stored)
-        state = State(secrets.token_bytes(16), secrets.token_hex(20), segment=0)  # no journal has this one
+        state = State(secrets.token_bytes(16), secrets.token_hex(20), segment=0)  # no journal has segment 0
         self.engine.write([(layout.STATE_ROW, state.packed())])
         return state
 
     def _is_another(self, why: str) -> None:
-        free_space.wait_for_margin(self.options.directory, why)  # once the damage is removed, this must be written
+        free_space.wait_for_margin(self.options.directory, why)  # the new identity must be writable after the repair
         self.state.identity, self._has_new_identity = secrets.token_hex(20), True
         log.warning("%s; the data set gets another identity", why)
 
     def _replay(self, replay: Replay) -> tuple[int, int]:
-        """The segment with which the journal goes on, and behind which byte."""
+        """Replay the journal. Return the segment and the offset at which writing continues."""
         directory, number = self.options.directory, self.state.segment
         if not (end := self._replay_segment(number, replay, is_first=True)):
             return self._begin_journal()
@@ -126,7 +126,10 @@ class DataSet:
         records.take_notes()
 
     def _begin_journal(self) -> tuple[int, int]:
-        """For an engine without its own. That is told last: ended before, the next start comes here again."""
+        """Start a new journal for an engine that has none.
+
+        The engine's state is written last, so that a start after a crash repeats this step.
+        """
         directory, state = self.options.directory, self.state
         if state.segment:
             self._is_another(f"the journal of the engine's records is not in {directory}")
@@ -156,7 +159,7 @@ class DataSet:
     # ---- while it serves
 
     def settle(self) -> bytes:
-        """No command of the journal is needed behind this point. Returns the state that says so."""
+        """Write all changes back to the records, so that no earlier journal command is needed. Return the new state."""
         self.loans.settle()
         if self.loans.has_new_functions:
             listed, dump = self.bench.must([request("FUNCTION", "LIST"), request("FUNCTION", "DUMP")])
@@ -167,7 +170,7 @@ class DataSet:
         return state
 
     def rearrange(self, places: list[int | None]) -> None:
-        """Each database gets the keys of the one that is named for it, or none."""
+        """Give database i the keys of database `places[i]`, or empty it if that is None."""
         self.loans.take_all_back()
         self.settle()
         state, fresh = self.state, iter(range(max(self.state.spaces) + 1, 1 << 31))
@@ -176,7 +179,7 @@ class DataSet:
         self.settle()
 
     def close(self) -> None:
-        """In order: nothing is lost when the machine goes down after this."""
+        """Shut down cleanly, so that a later machine failure loses nothing."""
         self.journal.sync()
         self.state.boot = ""
         self.settle()
@@ -187,7 +190,7 @@ class DataSet:
 
 
 def _workbench(options: DiskOptions, first: list[bytes], replay: Replay) -> tuple[Workbench, Versions]:
-    """Which values it takes it says only when it runs; where it has to begin with some, it is started twice."""
+    """Start the helper Valkey. It starts twice if there is a replay, which needs its DUMP version first."""
     bench = Workbench(options, first)
     dump = bench.must([request("FUNCTION", "DUMP")])[0]
     versions = Versions(int.from_bytes(text_of(dump)[-10:-8], "little"))

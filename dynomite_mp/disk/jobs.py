@@ -40,7 +40,7 @@ class Order(NamedTuple):
     job: Job
     finish: Callable[[bytes], bytes] | None = None
     may_block: bool = False
-    """It has to run inside MULTI, where no command blocks."""
+    """The job must run inside MULTI, where no command blocks."""
     is_script: bool = False
 
 
@@ -51,7 +51,7 @@ class Jobs:
         self._limit = limit
 
     def of_known(self, row: Command, database: int, words: Sequence[bytes], frame: bytes) -> Order | None:
-        """None: nobody can say which keys it reads."""
+        """Return the order for a command in the table, or None if the keys that it reads cannot be determined."""
         is_write, grown = row.access == "write", grown_key(row.name, database, words)
         if row.key_spec == "1:1:1" and row.name not in ("dump", "restore", "move"):
             return Order(Job((frame,), 0, ((database, words[1]),), is_write, row.name in OF_CONSUMERS, grown))
@@ -75,13 +75,13 @@ class Jobs:
         return Order(Job((frame,), 0, names, is_write, grown=grown), _plain if row.name == "dump" else None)
 
     def unknown(self, words: Sequence[bytes], frame: bytes) -> bytes | None:
-        """Of a command that is not in the table: the error, unless the workbench is newer and has it."""
+        """Return the error for a command that is not in the table, or None if the helper Valkey knows it."""
         name = b"|".join(words[: 1 + (words[0].lower().decode("latin-1") in CONTAINERS)])
         (known,) = elements_of(self._bench.must([request(b"COMMAND", b"INFO", name)])[0])
         return self._bench.ask([frame])[0] if known in NULLS else None
 
     def of_newer(self, database: int, words: Sequence[bytes], frame: bytes) -> Order | None:
-        """None: it names no keys."""
+        """Return the order for a command that only the helper Valkey knows, or None if it names no keys."""
         (said,) = self._bench.ask([request(b"COMMAND", b"GETKEYS", *words)])
         if is_error(said):
             return None
@@ -106,7 +106,7 @@ def keys_elsewhere(name: str, words: Sequence[bytes]) -> list[Name]:
 
 
 def _log_if_unreadable(key: bytes, reply: bytes) -> bytes:
-    """Log a RESTORE whose payload the workbench cannot read. During a full sync no client sees that error."""
+    """Log a RESTORE whose payload the helper Valkey cannot read. During a full sync no client sees that error."""
     if reply.startswith(UNREADABLE):
         log.error("%r is not stored: its value is damaged, or of a type that the workbench does not have", key[:60])
     return reply

@@ -55,8 +55,10 @@ def head_of(size: int, checksum: int) -> bytes:
 
 
 def frames_of(path: Path) -> Iterator[tuple[bytes, int]]:
-    """Each whole one, and where it ends. The last one may be cut off: it was being written when its process was killed,
-    so none of it was acknowledged. Damaged: all that are before that have been given."""
+    """Yield each complete frame and its end offset. Raise Damaged at the first corrupt frame.
+
+    A truncated last frame is ignored. The process was killed while writing it, so none of it was acknowledged.
+    """
     with path.open("rb") as file:
         while len(head := file.read(HEAD_BYTES)) == HEAD_BYTES:
             at, (size, checksum) = file.tell() - HEAD_BYTES, SIZE_AND_SUM.unpack_from(head)
@@ -89,7 +91,7 @@ class Journal:
         self.number = number
         self.size_bytes = size_bytes
         self.synced = (0, 0)
-        """All before this place of this segment is on the disk."""
+        """The segment and the offset up to which the journal is on disk."""
         self.failure: OSError | None = None
         self.backlog: deque[bytes | None] = deque()
         """Frames that a full disk has not taken yet. None stands for the start of the next segment."""
@@ -152,7 +154,7 @@ class Journal:
     def _open_next(self) -> None:
         self._trim()
         fd = self._open(self.number + 1)
-        # A thread that syncs meanwhile must never take the old size for one of the new segment.
+        # The order matters: a concurrent sync must never see the old size with the new segment's number.
         self._sealed.append(self._fd)
         self.size_bytes = 0
         self._fd = fd
@@ -167,7 +169,7 @@ class Journal:
                 if place > self.synced:
                     self._sync_files(is_new=place[0] != self.synced[0])
                     self.synced = place
-            except OSError as problem:  # the system has given these pages up: no later sync brings them back
+            except OSError as problem:  # the kernel has dropped these pages, so no later sync can save them
                 self.failure = problem
                 raise
 
@@ -182,7 +184,7 @@ class Journal:
             sync_directory(self._directory)
 
     def keep_syncing(self) -> None:
-        """For a thread. Twice in the time that may be lost, as a sync takes its own."""
+        """Sync in a loop, for a background thread. The interval is half of `sync_ms`, because a sync takes time too."""
         took_s, said_s, half_s = 0.0, 0.0, self._sync_ms / 2000
         while self._sync_ms:
             time.sleep(max(0.0, half_s - took_s))

@@ -30,9 +30,9 @@ RECORD_BYTES_MOST: Final = 0x7FFFFF00
 HEAD: Final = struct.Struct("<BqI")
 NOTE_HEAD: Final = struct.Struct("<BI")
 
-NOTE_RECORD: Final = 1  # a row, and its record unless it is gone
+NOTE_RECORD: Final = 1  # a row, then its record unless the key was deleted
 NOTE_COMMANDS: Final = 2  # [database, [[database, key]..], what the workbench wrote to its log]
-NOTE_STATE: Final = 3  # and all commands before it have become records
+NOTE_STATE: Final = 3  # the state; all earlier commands have been applied to records
 
 STRING, LIST, SET, ZSET, HASH, STREAM, TIMED_HASH = range(7)
 TYPE_NAMES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream", b"hash")
@@ -44,7 +44,7 @@ KIND_OF_DUMP: Final = {
     **dict.fromkeys((4, 9, 13, 16), HASH),
     **dict.fromkeys((15, 19, 21, 26, 27), STREAM),
 }
-"""By its first byte; the others are hashes whose fields expire."""
+"""The kind of a DUMP payload by its first byte. All other types are hashes with expiring fields."""
 
 
 class Record(NamedTuple):
@@ -67,16 +67,16 @@ class State:
     """The metadata of a data set: everything except its keys."""
 
     seed: bytes
-    """Of the hash; it tells one data set from another."""
+    """The seed of the key hash. It also distinguishes data sets."""
     identity: str
-    """Its `run_id`: another one when acknowledged writes may be gone."""
+    """The data set's `run_id`. It changes when acknowledged writes may have been lost."""
     segment: int = 1
-    """Of the journal, the one that this stands in."""
+    """The number of the journal segment that this state belongs to."""
     boot: str = ""
-    """Of the machine, while the journal has parts that are not synced."""
+    """The machine's boot id while the journal may have unsynced parts, and otherwise empty."""
     spaces: list[int] = field(default_factory=lambda: list(range(1, DATABASES + 1)))
     tallies: list[list[int]] = field(default_factory=lambda: [[0] * 4 for _ in range(DATABASES)])
-    """By database: keys, those that expire, the sum of their expiries in seconds, hashes whose fields expire."""
+    """Per database: keys, expiring keys, the sum of their expiries in seconds, and hashes with expiring fields."""
     functions: bytes = b""
     format: int = FORMAT
 
@@ -92,7 +92,7 @@ class State:
 
 
 def space_row(space: int, position: int = 0) -> bytes:
-    """Before all rows of a space whose hash begins with at least these 64 bits."""
+    """Return the lowest row of a space whose hash begins with the 64 bits of `position`."""
     return struct.pack(">IQ8x", space, position)
 
 

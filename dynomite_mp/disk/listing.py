@@ -60,7 +60,7 @@ class Listing:
         return None
 
     def _page(self, database: int, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
-        """Keys and their types."""
+        """Return the next cursor, and one page of keys with their types."""
         if not cursor:
             self._data.loans.settle_new(are_all=True)
         records, space = self._data.records, self._data.state.spaces[database]
@@ -81,7 +81,7 @@ class Listing:
         return end % END >> SHIFT, found
 
     def _stored(self, first: bytes, count: int) -> tuple[list[tuple[bytes, bytes]], int]:
-        """And the position before which these are all."""
+        """Read rows from the engine. Also return the hash position up to which they are complete."""
         while True:
             rows = self._data.engine.after(first, count + 1)
             self._mean_bytes = sum(len(value) for _, value in rows) // (len(rows) or 1)
@@ -89,7 +89,7 @@ class Listing:
             end = layout.position_of(own[-1][0]) >> SHIFT << SHIFT if len(own) > count else END
             if end > layout.position_of(first):
                 return own, end
-            count *= 2  # they all have this cursor
+            count *= 2  # all of these rows have the same cursor
 
 
 def _matching(found: Sequence[tuple[bytes, bytes]], pattern: bytes) -> list[bytes]:

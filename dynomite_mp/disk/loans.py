@@ -30,12 +30,12 @@ from dynomite_mp.proto.redis.plain_values import plain_value
 from dynomite_mp.proto.redis.replies import NULLS, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
 
-LOAN_COST: Final = 400  # bytes of this process
+LOAN_COST: Final = 400  # bytes that a checked-out key uses in this process
 SETTLED_AT_ONCE: Final = 256
-SOME: Final = 500  # keys: for so many clients may wait
+SOME: Final = 500  # keys handled in one step, while clients wait
 SIZES: Final = re.compile(rb"db(\d+):keys=(\d+),expires=(\d+)(?:.*(?:subexpiry|volatile_items)=(\d+))?")
 UNLOGGED: Final = b"DYNOMITE.UNLOGGED"  # see workbench_module.c
-COMMON_VERSION: Final = 11  # of DUMP: behind it Redis and Valkey have gone different ways
+COMMON_VERSION: Final = 11  # the last DUMP version that Redis and Valkey share
 
 
 class Job(NamedTuple):
@@ -46,7 +46,7 @@ class Job(NamedTuple):
     names: Sequence[Name]
     is_write: bool
     may_be_unlogged: bool = False
-    """Redis logs neither a consumer that has claimed nothing, nor that it was given its entries once more."""
+    """Redis logs neither a consumer that claimed nothing, nor the redelivery of a consumer's entries."""
     grown: Name | None = None
     """The collection to which the command adds."""
 
@@ -55,9 +55,9 @@ class Job(NamedTuple):
 class Loan:
     database: int
     key: bytes
-    is_counted: bool = False  # by its record, in the tallies
+    is_counted: bool = False  # its record is included in the key counts
     is_expiring: bool = False
-    is_string: bool = True  # or nothing
+    is_string: bool = True  # also True for a missing key
 
 
 class Versions:
@@ -67,7 +67,7 @@ class Versions:
         self._own = own
 
     def fitted(self, dump: bytes) -> bytes:
-        """Return the payload in a format that the workbench reads, or unchanged if there is none."""
+        """Return the payload in a format that the helper Valkey reads, or unchanged if there is none."""
         version = int.from_bytes(dump[-10:-8], "little")
         if version == self._own or version <= min(self._own, COMMON_VERSION):
             return dump
@@ -79,7 +79,7 @@ class Versions:
         return self._own >= field_expiry.REDIS_VERSION
 
     def placing(self, record: Record) -> tuple[bytes | int, ...]:
-        """Return the words of the command that puts this record into the workbench."""
+        """Return the words of the command that loads this record into the helper Valkey."""
         if record.kind != layout.STRING:
             return b"RESTORE", record.key, record.expires_ms, self.fitted(record.value), b"ABSTTL"
         return b"SET", record.key, record.value, *((b"PXAT", record.expires_ms) if record.expires_ms else ())
@@ -126,18 +126,18 @@ class Loans:
         self._records = records
         self._bench = bench
         self._versions = versions
-        self._lent: dict[bytes, Loan] = records.lent  # the one that was used last is last
+        self._lent: dict[bytes, Loan] = records.lent  # least recently used first
         self._lent |= found
         self._changed = dict.fromkeys(found)
-        self._unrecorded: set[bytes] = set()  # of these, the ones without a record
-        self._left = 0  # by `settle_some`
+        self._unrecorded: set[bytes] = set()  # changed keys that have no record yet
+        self._left = 0  # changed keys that the last `settle_some` left
         self._new: list[bytes] = []
         self._jobs: list[Job] = []
-        self._undeclared: dict[Name, bytes] = {}  # keys, with their rows, that the batch's scripts were lent later
+        self._undeclared: dict[Name, bytes] = {}  # keys checked out while a script ran, with their rows
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
         self._is_measured = False
         self._used_bytes = 0
-        self.has_new_functions = True  # commands of the journal may have loaded some
+        self.has_new_functions = True  # the journal's commands may have loaded functions
         self.limit = limit
 
     @property
@@ -182,7 +182,7 @@ class Loans:
         return replies
 
     def lend_to_script(self, names: Sequence[Name]) -> bytes | None:
-        """Lend keys to the paused script. Return an error for its command if the workbench rejects a stored value."""
+        """Check out keys for the paused script. Return an error if the helper Valkey rejects a stored value."""
         self._undeclared.update((name, self._use(name)) for name in names)
         refusals = self._lend() if self._new else {}
         for name in refusals:
@@ -190,7 +190,7 @@ class Loans:
         return next(iter(refusals.values()), None)
 
     def _lend(self) -> dict[Name, bytes]:
-        """Load the new keys into the workbench. Return an error for each value that it rejects; that stays stored."""
+        """Load the new keys into the helper Valkey. Return an error for each rejected value, which stays stored."""
         rows, self._new = self._new, []
         found = [(row, Record.of(data)) for row, data in zip(rows, self._records.get(rows), strict=True) if data]
         if not found:
@@ -205,7 +205,7 @@ class Loans:
             if is_error(reply):
                 self._changed.pop(row, None)
                 refusals[self._lent.pop(row).database, record.key] = b"-ERR the stored value is not taken: " + reply[1:]
-            elif 0 < record.expires_ms <= now_ms:  # it may never have been there, and then no log says that it went
+            elif 0 < record.expires_ms <= now_ms:  # it may not have been loaded, so no deletion would be logged
                 late += [self._select(row), request(UNLOGGED, b"DEL", record.key)]
                 self._records.set(row, b"")
             else:
@@ -228,7 +228,10 @@ class Loans:
         loan.is_string = record is None or record.kind == layout.STRING
 
     def _note(self, database: int, jobs: Sequence[Job], commands: bytes) -> None:
-        """A read writes too, where it finds something expired. Who watches is told only of keys that the log names."""
+        """Journal the logged commands, and mark their keys as changed.
+
+        A read also writes if it finds an expired key. Watchers are told only about keys that the log names.
+        """
         records = self._records
         has_removed = b"DEL\r\n" in commands or b"UNLINK\r\n" in commands
         names = dict.fromkeys(name for job in jobs if job.is_write or has_removed for name in job.names)
@@ -252,16 +255,16 @@ class Loans:
     # ---- back to the records
 
     def doubt(self, row: bytes) -> None:
-        """By its record it has expired."""
+        """Mark a checked-out key as changed, because its record says that it has expired."""
         self._changed[row] = None
 
     def settle(self) -> None:
-        """The records have all that the workbench has done."""
+        """Write every changed key back from the helper Valkey to its record."""
         self._settle(list(self._changed))
         self._left = 0
 
     def settle_some(self) -> bool:
-        """More than have changed since the last call; whether only a few are left."""
+        """Write back more keys than have changed since the last call. Return whether only a few are left."""
         if len(self._changed) > SOME:
             more = max(0, len(self._changed) - self._left) if self._left else 0
             self._settle(list(itertools.islice(self._changed, SOME + more)))
@@ -274,7 +277,7 @@ class Loans:
             self._settle(list(self._unrecorded))
 
     def unrecorded(self) -> dict[bytes, bytes]:
-        """While a script is paused, return the lent keys, by row, that may exist although they have no record."""
+        """While a script is paused, return the checked-out keys, by row, that may exist without a record."""
         if not self._bench.is_paused:
             return {}
         declared = (self._records.row(*name) for job in self._jobs for name in job.names)
@@ -283,7 +286,7 @@ class Loans:
 
     def _settle(self, rows: Sequence[bytes]) -> None:
         records = self._records
-        told, records.written = records.written, None  # nothing changes by this
+        told, records.written = records.written, None  # a write-back is no change for watchers
         for first in range(0, len(rows), SETTLED_AT_ONCE):
             part = rows[first : first + SETTLED_AT_ONCE]
             records.get(part, as_stored=True)
@@ -329,7 +332,7 @@ class Loans:
             self._is_measured = False
 
     def strings(self) -> list[bytes]:
-        """Some of them."""
+        """Return the rows of up to SOME checked-out strings."""
         return list(itertools.islice((row for row, loan in self._lent.items() if loan.is_string), SOME))
 
     def oldest(self, *, only_unchanged: bool) -> list[bytes]:
@@ -339,7 +342,7 @@ class Loans:
         return list(itertools.islice(rows, min(len(self._lent) // 4 + 1, SOME)))
 
     def kinds(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
-        """Return what TYPE says of these lent keys."""
+        """Return the TYPE of each of these checked-out keys."""
         if self._bench.is_paused:
             self.lend_to_script([(database, key) for key in keys])  # TYPE removes a key that has expired
             said = self._bench.must([SELECT[database], *(request(b"TYPE", key) for key in keys)])
@@ -348,7 +351,7 @@ class Loans:
             self.add(Job((request(b"TYPE", key),), 0, ((database, key),), False))
         return [reply[1:-2] for reply in self.finish(database, 2)] if keys else []
 
-    # ---- figures
+    # ---- metrics
 
     def used_bytes(self) -> int:
         if self._lent and not self._is_measured:
@@ -357,7 +360,7 @@ class Loans:
         return self._used_bytes + LOAN_COST * len(self._lent) if self._lent else 0
 
     def tallied(self) -> list[list[int]]:
-        """As those of the records, with lent keys as they are there."""
+        """Return the key counts of the records, with checked-out keys counted as the helper Valkey has them."""
         tallies = self._records.tallied()
         for tally, (keys, expiring) in zip(tallies, self._counted, strict=True):
             tally[2] = tally[2] // tally[1] if tally[1] else 0

@@ -53,9 +53,9 @@ class Dealings:
     """The MULTI and WATCH state of one connection."""
 
     queued: list[bytes] = field(default_factory=list)
-    is_spoilt: bool = False  # a command was refused while it was to be queued
+    is_spoilt: bool = False  # a command was refused during MULTI, so EXEC aborts
     has_write: bool = False
-    watched: dict[bytes, int] = field(default_factory=dict)  # by row: when it expires
+    watched: dict[bytes, int] = field(default_factory=dict)  # the expiry of each watched key, by row
     has_seen_change: bool = False
 
 
@@ -69,14 +69,14 @@ class OtherCommands:
         self._jobs = Jobs(data.bench, data.versions, data.loans.limit)
         self._finishes: list[Callable[[bytes], bytes] | None] = []
         self._gathered_for = (0, 2)
-        self._is_executing = False  # the commands of a transaction
-        self._needs_multi = False  # for the gathered jobs
+        self._is_executing = False  # EXEC is running its queued commands
+        self._needs_multi = False  # the batched jobs must run inside MULTI
         self._dealings: dict[Session, Dealings] = {}
         self._watchers: dict[bytes, set[Session]] = {}
         self._trackers: set[Session] = set()
         self.queued_bytes = 0
         """The size of all commands that wait for an EXEC."""
-        self._tracked: list[bytes] | None = []  # None: all keys
+        self._tracked: list[bytes] | None = []  # keys to invalidate; None: all keys
         listing = Listing(data)
         queries: dict[str, Query] = {
             "dbsize": lambda database, _: data.loans.tallied()[database][0],
@@ -94,7 +94,7 @@ class OtherCommands:
     # ---- for a session
 
     def serve(self, session: Session, words: list[bytes], frame: bytes) -> bytes | None:
-        """None: `finish` has its reply."""
+        """Return the reply to a command, or None if it was batched and `finish` will return its reply."""
         row = command_of(words)
         refusal = self._refusal(row, words, frame)
         if session.is_queueing and not (row and row.name in AT_ONCE and not refusal):
@@ -153,7 +153,7 @@ class OtherCommands:
     # ---- for the server
 
     def tell_changes(self) -> Sequence[Session]:
-        """After a turn: those that have news to send."""
+        """Queue the invalidations of the last turn. Return the sessions that have some to send."""
         self._see_changes()
         if self._tracked == []:
             return ()
@@ -264,7 +264,7 @@ class OtherCommands:
         return OK_LINE
 
     def _track(self, session: Session, words: Sequence[bytes]) -> bytes:
-        """As a node asks for it."""
+        """Handle CLIENT TRACKING ON BCAST, the only form that a node uses."""
         if [word.lower() for word in words[2:]] != [b"on", b"bcast"] or session.protocol != 3:
             return self._unserved("tracking of some keys")
         self._see_changes()
@@ -300,7 +300,7 @@ class OtherCommands:
         return OK_LINE
 
     def _rearrange(self, places: list[int | None], changed: set[int]) -> None:
-        """Who watches a key of these databases has seen a change, whether it was there or not."""
+        """Flush or swap databases. Every watched key of the `changed` ones counts as changed, even if it is missing."""
         spaces = {self._data.state.spaces[database] for database in changed}
         for row, sessions in self._watchers.items():
             for session in sessions if layout.space_of(row) in spaces else ():
@@ -324,7 +324,7 @@ class OtherCommands:
         return array_of([module for module in listed if b"\r\ndynomite\r\n" not in module])
 
     def _info(self, session: Session, words: Sequence[bytes]) -> bytes:
-        """That of the workbench, with what is different of the store."""
+        """Answer INFO with the helper Valkey's text, in which the store's own fields are replaced or added."""
         text = OF_WORKBENCH.sub(b"", self._data.bench.info(*words[1:]))
         for name, value in ((b"run_id", self._data.state.identity), (b"process_id", str(os.getpid()))):
             text = re.sub(rb"(?m)^%b:\w*" % name, b"%b:%b" % (name, value.encode()), text)

@@ -8,7 +8,7 @@ without a hard stop at which requests would time out. Reads add no waiting.
 import math
 from typing import Final
 
-PAUSE_MOST_S: Final = 0.1  # a node takes a store that is silent for long for dead
+PAUSE_MOST_S: Final = 0.1  # a node treats a store that is unresponsive for long as dead
 OWED_MOST_S: Final = 1.0
 
 
@@ -26,11 +26,11 @@ class Pace:
         self._began_s, self._size_bytes, self._seen_bytes, self.owed_s = now_s, size_bytes, 0, 0.0
 
     def ended(self, now_s: float) -> None:
-        if self._size_bytes >= self._full_bytes:  # a small one says more of the disk's latency
+        if self._size_bytes >= self._full_bytes:  # a small checkpoint measures latency, not throughput
             self._rate = self._size_bytes / (now_s - self._began_s)
 
     def pause_s(self, changed_bytes: int, now_s: float) -> float:
-        """After a turn; with as many changes the next checkpoint would have begun, if it could."""
+        """Return the pause after a turn. `changed_bytes` is the size of the changes for the next checkpoint."""
         more_bytes, self._seen_bytes = changed_bytes - self._seen_bytes, changed_bytes
         if changed_bytes > self._full_bytes and more_bytes > 0:
             rate = min(self._rate, max(self._size_bytes, self._full_bytes) / (now_s - self._began_s))

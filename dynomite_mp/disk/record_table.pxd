@@ -5,9 +5,9 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 cdef enum:
     ROW_BYTES = 20
-    IS_CHANGED = 1              # the engine lacks it, and no checkpoint has taken it
-    IS_LEAVING = 2              # the checkpoint that is being written has it
-    IS_USED = 4                 # since the hand has passed it
+    IS_CHANGED = 1              # not in the engine, and not yet in a checkpoint
+    IS_LEAVING = 2              # in the checkpoint that is being written
+    IS_USED = 4                 # used since the clock hand last passed it
     IS_PINNED = 3
 
 
@@ -21,7 +21,7 @@ cdef struct Entry:
     Entry* next
     Row row
     char* record                # NULL: there is no such key
-    int64_t listed_ms           # the expiry under which the engine lists it; 0: none
+    int64_t listed_ms           # its expiry in the engine's expiry index; 0: none
     uint32_t size
     uint8_t flags
 

@@ -1,2 +1,2 @@
 def hashed(seed: bytes, key: bytes) -> bytes:
-    """The 16 bytes that stand for a key in its row."""
+    """Return the 16-byte hash that represents a key in its row."""

@@ -19,8 +19,8 @@ cdef extern from *:
 
 cdef enum:
     FIRST_BITS = 10
-    ENTRY_COST = 96             # with its bucket, and what the allocator adds to it and to its record
-    VISITS_MOST = 65536         # of one shrink: where all are pinned it would go round for ever
+    ENTRY_COST = 96             # bytes per entry, with its bucket and the allocator's overhead
+    VISITS_MOST = 65536         # per shrink, which would never end if all entries were pinned
 
 
 cdef inline uint64_t turned(uint64_t word, int bits) noexcept nogil:
@@ -108,7 +108,7 @@ cdef class RecordTable:
         return entry
 
     cdef Entry* add(self, const Row* row) except NULL:
-        """One that is not there, without a record."""
+        """Add an entry without a record. The row must not be in the table yet."""
         cdef Entry* entry = <Entry*>calloc(1, sizeof(Entry))
         cdef Entry** first
         if entry == NULL:
@@ -123,7 +123,7 @@ cdef class RecordTable:
         return entry
 
     cdef void fill(self, Entry* entry, char* record, uint32_t size) noexcept nogil:
-        """The record is of malloc, and the table's from here on."""
+        """Set the entry's record. The record must come from malloc, and the table takes ownership."""
         if record != entry.record:
             free(entry.record)
         self.used_bytes = self.used_bytes + size - entry.size
@@ -150,7 +150,7 @@ cdef class RecordTable:
                 free(entry)
 
     cdef void widen(self) noexcept nogil:
-        """Without memory for it the chains get longer."""
+        """Double the number of buckets. If memory is short, do nothing, so that the chains get longer."""
         cdef Entry** wider = <Entry**>calloc(<size_t>2 << self.bits, sizeof(Entry*))
         cdef Entry** first
         cdef Entry* entry

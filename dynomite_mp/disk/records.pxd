@@ -17,7 +17,7 @@ cdef enum:
 cdef struct Tally:
     int64_t keys
     int64_t expiring
-    int64_t expiries_s          # their sum
+    int64_t expiries_s          # sum of the expiry times
     int64_t timed_hashes
 
 

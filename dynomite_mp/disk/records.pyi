@@ -10,22 +10,22 @@ class Records:
 
     now_ms: int
     lent: dict[bytes, Any]
-    """By row: keys that only the workbench may read and write."""
+    """The checked-out keys, by row. Only the helper Valkey may read and write them."""
     written: list[bytes] | None
-    """Gets the row and, behind it, the key of each change, while somebody wants to know."""
+    """Unless None, each change appends its row followed by its key. Used for WATCH and tracking."""
     refusal: bytes | None
-    """The reply to all writes, while none can be kept."""
+    """The error reply to all writes while they cannot be stored."""
 
     def __init__(self, engine: Engine, seed: bytes) -> None: ...
     @property
     def changed_bytes(self) -> int:
-        """Of what the next checkpoint has to write."""
+        """The size of what the next checkpoint must write."""
     @property
     def removed(self) -> int:
-        """Rows that checkpoints have deleted."""
+        """The number of rows that checkpoints have deleted."""
     @property
     def mean_bytes(self) -> int:
-        """Of the records that were read last."""
+        """The mean size of the records in the last read from the engine."""
     @property
     def reads(self) -> int: ...
     @property
@@ -35,7 +35,7 @@ class Records:
     def row(self, database: int, key: bytes) -> bytes: ...
     def get(self, rows: Sequence[bytes], as_stored: bool = False) -> list[bytes | None]: ...
     def set(self, text: bytes, record: bytes) -> None:
-        """Of the row with this text; an empty record removes it."""
+        """Replace the record of the row `text`. An empty record deletes the key."""
     def current(self, rows: Iterable[tuple[bytes, bytes]]) -> list[bytes]: ...
     def unstored(self, first: bytes, end: int, most: int) -> tuple[list[bytes], int]: ...
     def note(self, tag: int, content: bytes) -> None: ...

@@ -23,7 +23,7 @@ from dynomite_mp.disk.layout import NOTE_RECORD
 from dynomite_mp.errors import StoreError
 
 cdef enum:
-    CHANGE_COST = 200           # of an entry, and of its place in a checkpoint
+    CHANGE_COST = 200           # bytes for an entry and its slot in a checkpoint
     WALK_MOST = 65536           # buckets
     RECORD_MOST = 0x7FFFFF00
 
@@ -81,7 +81,7 @@ cdef class Records:
         return len(self.lent) != 0 and row_text(row) in self.lent
 
     cdef int want(self, const Row* row) except -1:
-        """The next `fetch` reads it, with the others."""
+        """Add the row to the batch that the next `fetch` reads."""
         if self.table.find(row) == NULL:
             self.wanted.append(row_text(row))
         return 0
@@ -109,7 +109,7 @@ cdef class Records:
         return 0
 
     cdef Entry* stored(self, const Row* row) except NULL:
-        """Good until the next `shrink`."""
+        """Return the row's entry, even if it has expired. The pointer is valid until the next `shrink`."""
         cdef Entry* entry = self.table.find(row)
         if entry == NULL:
             self.want(row)
@@ -127,7 +127,7 @@ cdef class Records:
     # ---- writing
 
     cdef int put(self, Entry* entry, uint8_t kind, int64_t expires_ms, Piece key, Piece value) except -1:
-        """The pieces may be of its record."""
+        """Write the entry's record. `key` and `value` may point into its old record."""
         cdef size_t size = RECORD_HEAD + key.n + value.n
         cdef uint32_t key_size = key.n
         cdef char* record = entry.record if size == entry.size else <char*>malloc(size)
@@ -148,7 +148,7 @@ cdef class Records:
         return 0
 
     cdef int replace(self, Entry* entry, char* record, uint32_t size) except -1:
-        """The old one has left the tallies."""
+        """Install a new record. The caller must have removed the old one from the key counts."""
         cdef Piece key
         if self.written is not None and (record != NULL or entry.record != NULL):
             key = key_in(record if record != NULL else entry.record)
@@ -193,7 +193,7 @@ cdef class Records:
         return self.table.used_bytes
 
     def arrange(self, spaces, tallies):
-        """Which space each database is, and what it holds."""
+        """Set the space and the key counts of each database."""
         for database in range(DATABASES_MOST):
             self.spaces[database] = spaces[database]
             keys, expiring, expiries_s, timed_hashes = tallies[database]
@@ -210,7 +210,7 @@ cdef class Records:
         return row_text(&row)
 
     def get(self, rows, bint as_stored=False):
-        """`as_stored`: expired ones too."""
+        """Return the record of each row, or None. Expired records are deleted, unless `as_stored` is set."""
         cdef Row row
         cdef Entry* entry
         cdef list found = []
@@ -225,7 +225,7 @@ cdef class Records:
         return found
 
     def set(self, bytes text, bytes record):
-        """An empty one removes it."""
+        """Replace the record of the row `text`. An empty record deletes the key."""
         cdef Row row = row_named(text)
         cdef Entry* entry = self.stored(&row)
         cdef char* copy = record_copy(record) if record else NULL
@@ -233,7 +233,7 @@ cdef class Records:
         self.replace(entry, copy, len(record))
 
     def current(self, rows):
-        """Of rows and records that the engine has given: kind, expiry and key of those that are there."""
+        """Return row, kind, expiry and key for each of these engine rows that has no newer change in memory."""
         cdef Row row
         cdef Entry* entry
         cdef bytes text, record
@@ -242,14 +242,17 @@ cdef class Records:
             row = row_named(text)
             entry = self.table.find(&row)
             if entry != NULL and entry.flags & IS_PINNED:
-                continue                            # `unstored` has it
+                continue                            # `unstored` returns it
             if len(record) >= RECORD_HEAD:
                 found.append(text + record[:RECORD_HEAD + key_in(record).n])
         return found
 
     def unstored(self, bytes first, end, size_t most):
-        """The same of those that it may lack, from a row to before a value of the hash's first half; and how far that
-        has come, which is short of the end after `most` of them or a long way."""
+        """Return row, kind, expiry and key for the records that the engine may not have yet, and the position reached.
+
+        The range is from row `first` to just before `end`, a value of the hash's first half. The walk stops early after
+        `most` records or WALK_MOST buckets.
+        """
         cdef Row row = row_named(first)
         cdef int shift = 64 - self.table.bits
         cdef uint64_t last = end - 1
@@ -301,7 +304,7 @@ cdef class Records:
             expires_ms = 0 if entry.record == NULL else expiry_in(entry.record)
             if entry.listed_ms and entry.listed_ms != expires_ms:
                 taken.add_listed(row, entry.listed_ms, False)
-            if expires_ms:                          # also the same again: a checkpoint may have ended half-way
+            if expires_ms:                          # even if unchanged: a checkpoint may have ended half-way
                 taken.add_listed(row, expires_ms, True)
             entry.listed_ms = expires_ms
         self.changed, self.leaving = self.leaving, self.changed

@@ -22,7 +22,10 @@ Query = Callable[[int, Sequence[bytes]], Reply]
 
 
 class ScriptCalls:
-    """`queries`: by command name. `unserved` makes the error for something that a disk engine does not support."""
+    """Handles the calls of paused scripts.
+
+    `queries` is keyed by command name. `unserved` makes the error for something that a disk engine does not support.
+    """
 
     def __init__(self, loans: Loans, queries: dict[str, Query], unserved: Callable[[str], bytes]) -> None:
         self._loans = loans

@@ -24,7 +24,7 @@ log = logging.getLogger("dynomite_mp.disk")
 
 TICK_S, IDLE_S = 0.05, 0.25
 SLICE_MOST, SLICE_BYTES, SLICE_S = 1024, 4 << 20, 0.05
-UNSENT_MOST: Final = 512 << 20  # beyond that a connection waits until it has read
+UNSENT_MOST: Final = 512 << 20  # above this, a connection is not served until it reads
 ACCEPT_AGAIN_S: Final = 0.02
 KILLS: Final = (request("SCRIPT", "KILL"), request("FUNCTION", "KILL"))
 
@@ -36,10 +36,10 @@ class Server:
         self._upkeep = Upkeep(data)
         self._others = OtherCommands(data, self._upkeep)
         self._sessions: dict[int, Session] = {}
-        self._ready: dict[Session, None] = {}  # they have requests, or may have
-        self._blocked: set[Session] = set()  # their replies do not fit into the socket
+        self._ready: dict[Session, None] = {}  # sessions that may have requests
+        self._blocked: set[Session] = set()  # sessions whose replies do not fit into the socket
         self._serving: Session | None = None
-        self._slice = 16  # requests; fewer where they wait for the disk
+        self._slice = 16  # requests per connection and turn; shrinks when the disk is slow
         self._poll = select.epoll()
         Path(data.options.socket_path).unlink(missing_ok=True)
         self._listener = socket.create_server(data.options.socket_path, family=socket.AF_UNIX, backlog=1024)
@@ -49,7 +49,7 @@ class Server:
         self.is_ending = False
 
     def run(self) -> None:
-        """Until `is_ending`."""
+        """Serve until `is_ending` is set."""
         records, upkeep, tick_s = self._records, self._upkeep, 0.0
         while not self.is_ending:
             self._receive(0 if self._ready or upkeep.is_busy else TICK_S if records.changed_bytes else IDLE_S)
@@ -83,7 +83,7 @@ class Server:
     def _accept(self) -> None:
         try:
             connection, _ = self._listener.accept()
-        except OSError as problem:  # no file is left, mostly
+        except OSError as problem:  # usually no file descriptor is left
             log.warning("a connection is not accepted: %s", problem)
             time.sleep(ACCEPT_AGAIN_S)
             return
@@ -141,7 +141,7 @@ class Server:
         os.close(self._sessions.pop(session.fd).fd)
 
     def _pace(self, took_s: float) -> None:
-        """Something is answered several times a second, however slow the engine is."""
+        """Adapt the slice and apply backpressure, so that replies leave several times a second with any engine."""
         self._upkeep.after_turn()
         pace = self._upkeep.pace
         pause_s = pace.pause_s(self._records.changed_bytes, time.monotonic())
@@ -153,7 +153,7 @@ class Server:
             time.sleep(pause_s)
 
     def _hear_kills(self) -> None:
-        """While the workbench runs a long script, the other connections may ask to end it."""
+        """Serve SCRIPT KILL and FUNCTION KILL from other connections while the helper Valkey runs a long script."""
         if self._serving is None:
             return
         if any(fd == self._listener.fileno() for fd, _ in self._poll.poll(0)):

@@ -13,7 +13,7 @@ cdef class Session:
     cdef Buf asked
     cdef Buf answers
     cdef RequestScan scan       # of the first request in `asked`
-    cdef list gaps              # places in `answers`
+    cdef list gaps              # offsets in `answers` of replies that are still missing
     cdef readonly int fd
     cdef public int database
     cdef public int protocol

@@ -18,7 +18,7 @@ class Session:
     def fd(self) -> int: ...
     @property
     def has_more(self) -> bool:
-        """The last `serve` has left requests."""
+        """Whether the last `serve` left requests unserved."""
     @property
     def served(self) -> int: ...
     @property

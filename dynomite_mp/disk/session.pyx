@@ -70,7 +70,7 @@ cdef class Session:
             self.is_ending = True
 
     def serve(self, int most):
-        """At most so many requests."""
+        """Execute at most `most` requests."""
         cdef size_t enough = buf_len(&self.answers) + ANSWERED_AT_ONCE
         cdef int outcome = next_request(buf_ptr(&self.asked), buf_len(&self.asked), &self.scan)
         if outcome == FRAME_OK:
@@ -131,7 +131,7 @@ cdef class Session:
         return 0
 
     def run(self, bytes frame):
-        """A whole request in array form, as if it had just come."""
+        """Execute one complete request in array form, as if it had just arrived."""
         cdef RequestScan scan
         request_scan_reset(&scan)
         if next_request(frame, len(frame), &scan) == FRAME_OK:
@@ -157,7 +157,7 @@ cdef class Session:
         must_append(&self.answers, <char*>behind + done, len(behind) - done)
 
     def take_if(self, bytes frame):
-        """Whether this was the next request, in whatever case; it is gone then."""
+        """Consume the next request if it equals `frame`, ignoring case. Return whether it did."""
         if buf_len(&self.asked) < <size_t>len(frame) or buf_ptr(&self.asked)[:len(frame)].upper() != frame:
             return False
         buf_consume(&self.asked, len(frame))

@@ -12,12 +12,12 @@ cdef struct Call:
     Buf* out
     int database
     int protocol
-    int variant                 # of its row in the table
+    int variant                 # Plain.variant of the command
 
 
-# True: it is executed and answered. False: nothing has happened, the workbench has to do it.
+# Returns True if it executed and answered the call. False: nothing changed, and the helper Valkey must execute it.
 cdef bint execute_plain(Records records, Call* call) except -1
-# False: execute_plain would leave it to the workbench, because of its name or because a key is lent.
+# Returns False if execute_plain would decline the call because of its name or a checked-out key.
 cdef bint may_be_plain(Records records, Call* call) except -1
-# Its keys are fetched with those of the others.
+# Adds the request's keys to the batch that Records.fetch reads.
 cdef int want_keys(Records records, const char* p, RequestScan* scan, int database) except -1

@@ -1,2 +1,2 @@
 def string_in(dump: bytes) -> bytes | None:
-    """Of what DUMP gives; None: it is no string, or not in order."""
+    """Return the string in a DUMP payload, or None if the payload has another type or is invalid."""

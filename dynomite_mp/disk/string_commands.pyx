@@ -21,23 +21,23 @@ from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMAND_IDS
 from dynomite_mp.proto.redis.plain_values import plain_value
 
 cdef enum:
-    IN_SECONDS = 1              # variants of what has to do with a time
+    IN_SECONDS = 1              # variant bits of the commands that take or return a time
     FROM_NOW = 2
     DUMP_FOOTER = 10
-    DUMP_VERSION = 9            # all datastores take it
-    APPEND_MOST = 4096          # bytes; the journal has the command instead of a longer value
+    DUMP_VERSION = 9            # every datastore accepts this version
+    APPEND_MOST = 4096          # bytes; for a longer value, journalling the command is cheaper
     DIGITS_MOST = 24
 
 cdef int64_t TIME_MOST = <int64_t>1 << 52
 
-# The entry is that of the first key, where a command has no others.
+# Entry* is the key's entry for a single-key command, and NULL otherwise.
 ctypedef bint (*Executor)(Records, Call*, Entry*) except -1
 
 cdef struct Plain:
     Executor execute
-    int fewest                  # words
+    int fewest                  # fewest and most words of a request
     int most
-    int step                    # from key to key; 0: it has one
+    int step                    # words from key to key; 0: a single key
     int variant
     bint is_write
 
@@ -51,7 +51,7 @@ cdef inline Piece word(const Call* call, int index) noexcept nogil:
 
 
 cdef inline bint has_string(const Entry* entry) noexcept nogil:
-    """Or nothing."""
+    """Tell whether the key is a string or is missing."""
     return entry.record == NULL or entry.record[0] == KIND_STRING
 
 
@@ -109,7 +109,7 @@ cdef bint say_value(Call* call, const Entry* entry) except -1:
 
 
 cdef int64_t time_in(Records records, const Call* call, int index, int variant) noexcept:
-    """0: it is not a plain one."""
+    """Return an argument as Unix time in ms, or 0 if it is not a positive integer in range."""
     cdef int64_t number
     if not arg_integer(call.p, &call.scan.args[index], &number) or not 0 < number < TIME_MOST:
         return 0
@@ -197,7 +197,7 @@ cdef bint do_setnx(Records records, Call* call, Entry* entry) except -1:
 
 
 cdef bint do_incr(Records records, Call* call, Entry* entry) except -1:
-    """The variant is the sign."""
+    """Execute INCR, INCRBY, DECR or DECRBY. The variant is the sign."""
     cdef int64_t number = 0, by = 1
     cdef Piece old
     cdef Span whole
@@ -287,12 +287,12 @@ cdef bytes undumped(Piece dump):
     memcpy(&sum, dump.p + dump.n - 8, 8)
     if sum != checksum(dump.p, dump.n - 8) or take_text(<const uint8_t*>dump.p, end, &at, &text) != 1 or at != end:
         return None
-    if text.form == 3 and text.size > 264 * dump.n:  # more than compression can stand for
+    if text.form == 3 and text.size > 264 * dump.n:  # more than LZF can expand to
         return None
     try:
         return text_of(dump.p, &text)
     except StoreError:
-        return None                                 # the workbench says what is wrong with it
+        return None                                 # the helper Valkey reports the error
 
 
 cdef bint do_restore(Records records, Call* call, Entry* entry) except -1:
@@ -357,7 +357,7 @@ cdef bint do_mset(Records records, Call* call, Entry* entry) except -1:
 
 
 cdef bint do_exists(Records records, Call* call, Entry* entry) except -1:
-    """With a variant they are removed."""
+    """Count the keys that exist. If the variant is set (DEL, UNLINK), also remove them."""
     cdef ArgWalk walk
     cdef Span key
     cdef int64_t found = 0

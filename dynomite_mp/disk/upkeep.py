@@ -23,14 +23,14 @@ from dynomite_mp.errors import StoreError
 log = logging.getLogger("dynomite_mp.disk")
 
 CHECKPOINT_S: Final = 10.0
-SETTLE_SHARE: Final = 20  # of the time, at most one part goes into checkpoints that nothing but the clock asks for
-CHANGES_MOST: Final = 32 << 20  # taking them keeps clients waiting
-JOURNAL_MOST: Final = 128 << 20  # a start reads it
+SETTLE_SHARE: Final = 20  # timed checkpoints take at most 1/SETTLE_SHARE of the time
+CHANGES_MOST: Final = 32 << 20  # clients wait while the changes are copied
+JOURNAL_MOST: Final = 128 << 20  # a restart must replay it
 SWEPT_AT_ONCE: Final = 256
-SWEEP_S: Final = 0.01  # of a tick
+SWEEP_S: Final = 0.01  # per tick
 SWEPT_MOST: Final = 100_000  # between two checkpoints
 DROPPED_AT_ONCE: Final = 1000
-COMPACT_FROM: Final = 10_000  # removed rows; and as many as there are keys
+COMPACT_FROM: Final = 10_000  # compact after this many deleted rows, and at least as many as there are keys
 DISK_LOOK_S: Final = 1.0
 RESERVED_LEAST: Final = 2 << 20  # for the journal, beyond the size of a turn's requests
 NEVER: Final = 1 << 63
@@ -52,18 +52,18 @@ class Upkeep:
         self._unwritten_bytes = 0
         self._dropping: Future[int] | None = None
         self._compacting: Future[None] | None = None
-        self._due_s = time.monotonic()  # of a checkpoint
+        self._due_s = time.monotonic()  # when the next timed checkpoint is due
         self._looked_s = 0.0
-        self._swept: list[bytes] = []  # rows of the list of expiries
+        self._swept: list[bytes] = []  # expiry index rows for the next checkpoint to delete
         self._sweep_at, self._sweep_ms = layout.EXPIRIES, 0
-        self._spaces: list[int] = []  # when no row was in any other
+        self._spaces: list[int] = []  # the spaces at the last time that no other space had rows
         self._stored_spaces = self._written_spaces = self._dropped_from = self._spaces
         self._removed = self._compacted = 0
         self._failure = self._lack = ""
         self._checkpoints = 0
-        self._is_settling = False  # for a checkpoint
+        self._is_settling = False  # keys are being written back for a checkpoint
         self.is_hurried = False
-        """Somebody wants a checkpoint."""
+        """BGSAVE has requested a checkpoint."""
 
     @property
     def is_busy(self) -> bool:
@@ -104,7 +104,7 @@ class Upkeep:
         self._drop()
 
     def figures(self) -> dict[str, object]:
-        """For INFO."""
+        """Return the statistics for INFO."""
         data, records = self._data, self._records
         return {
             "engine": data.options.engine,
@@ -119,7 +119,7 @@ class Upkeep:
         }
 
     def close(self) -> None:
-        """The engine is closed too, unless it is compacting: it survives that as it does a kill."""
+        """Stop the writer and close the engine. A compacting engine stays open: it survives that like a kill."""
         self._writer.shutdown()
         if self._compacting is None or self._compacting.done():
             self._data.engine.close()
@@ -227,7 +227,7 @@ class Upkeep:
     def _make_room(self) -> None:
         loans = self._data.loans
         while (lent_bytes := loans.used_bytes()) > self._cache_bytes // 2 and len(self._records.lent) > 1:
-            if not (rows := loans.oldest(only_unchanged=bool(self._lack))):  # a changed one would go to the journal
+            if not (rows := loans.oldest(only_unchanged=bool(self._lack))):  # a changed key needs journal space
                 break
             loans.take_back(rows)
         self._room_bytes = self._cache_bytes - min(lent_bytes, self._cache_bytes // 2)
@@ -239,7 +239,7 @@ class Upkeep:
         return has_room and self._records.refusal is None and self._sweep_ms < self._records.now_ms
 
     def _sweep(self, until_s: float) -> None:
-        """To read an expired key removes it."""
+        """Remove the keys that are due in the expiry index. Reading an expired key removes it."""
         records = self._records
         while self._has_expired() and time.monotonic() < until_s:
             count = max(1, min(SWEPT_AT_ONCE, (4 << 20) // (records.mean_bytes + 1)))
@@ -256,7 +256,7 @@ class Upkeep:
                 self._sweep_ms = layout.expiry_of(listed[len(due)]) if len(due) < len(listed) else NEVER
 
     def _drop(self) -> None:
-        """Rows of spaces that no database is any more, a few at a time between checkpoints."""
+        """Delete the rows of flushed databases, a few at a time between checkpoints."""
         if self._dropping is not None and self._dropping.done():
             done, self._dropping = self._dropping, None
             if isinstance(problem := done.exception(), ConnectionError):

@@ -45,14 +45,14 @@ class ValueLimit:
     def __init__(self, bench: Workbench, most_bytes: int) -> None:
         self._bench = bench
         self._most_bytes = most_bytes
-        self._unmeasured: set[Name] = set()  # lent keys that were written since they were last measured
+        self._unmeasured: set[Name] = set()  # checked-out keys that were written since they were last measured
         self._checked_s = 0.0
         self._used_bytes = self._grown_bytes = 0
         self.full: set[Name] = set()
         """Keys that were over the limit when they were last measured. They may have shrunk since."""
 
     def lent(self, name: Name, size_bytes: int) -> None:
-        """Note the size of a record that was lent."""
+        """Note the size of a record that was checked out."""
         if size_bytes > self._most_bytes:
             self.full.add(name)
 
@@ -72,7 +72,7 @@ class ValueLimit:
             self._measure(list(self._unmeasured))
 
     def refusal(self, name: Name | None) -> bytes | None:
-        """Return the error for a command that adds to this lent key, or None if the command may run."""
+        """Return the error for a command that adds to this checked-out key, or None if the command may run."""
         if name is None or name not in self.full:
             return None
         self._measure([name])

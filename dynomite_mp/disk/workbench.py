@@ -59,7 +59,7 @@ ScriptCall = Callable[[int, list[bytes], list[bytes]], bytes | None]
 
 
 class Line:
-    """A connection to the workbench. While `ask` waits, it serves the requests of a paused script."""
+    """A connection to the helper Valkey. While `ask` waits, it serves the requests of a paused script."""
 
     def __init__(self, connected: socket.socket, bench: "Workbench | None") -> None:
         connected.setblocking(False)
@@ -107,7 +107,7 @@ class Line:
 
 
 class Workbench:
-    """Starts the process. It first executes the commands of `beginning`, during which no key expires."""
+    """Runs the helper Valkey. It first executes the commands of `beginning`, during which no key expires."""
 
     def __init__(self, options: DiskOptions, beginning: Sequence[bytes]) -> None:
         self.meanwhile: Callable[[], None] | None = None

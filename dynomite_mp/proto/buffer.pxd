@@ -5,7 +5,7 @@
 #       +--------------------+-----------------+-----------------+
 #
 # Invariants: head <= tail <= cap; data is NULL exactly when cap is 0; head == tail implies both are 0.
-# Pointers from buf_ptr and buf_tail die at the next buf_reserve, buf_append or buf_shrink_idle: keep offsets.
+# buf_reserve, buf_append and buf_shrink_idle invalidate pointers from buf_ptr and buf_tail, so keep offsets.
 from libc.stdlib cimport free, realloc
 from libc.string cimport memcpy, memmove
 
@@ -53,14 +53,14 @@ cdef inline size_t buf_room(const Buf* b) noexcept nogil:
 
 
 cdef inline int buf_reserve(Buf* b, size_t n) noexcept nogil:
-    # Makes room for n bytes behind the tail. 0, or -1 when memory is short (the buffer is unchanged then).
+    # Makes room for n bytes after the tail. Returns 0, or -1 if memory is short (the buffer is then unchanged).
     cdef size_t live, cap
     cdef char* data
     if b.cap - b.tail >= n:
         return 0
     live = b.tail - b.head
     if n > (<size_t>-1) // 4 - b.tail:
-        return -1                   # doubling would wrap around; more than any machine has, too
+        return -1                   # doubling would overflow, and no machine has that much
     # Moving is cheap when it moves no more bytes than were consumed since the last move.
     if b.head >= live and b.cap - live >= n:
         memmove(b.data, b.data + b.head, live)
@@ -94,7 +94,7 @@ cdef inline int buf_append(Buf* b, const char* p, size_t n) noexcept nogil:
 
 
 cdef inline void buf_consume(Buf* b, size_t n) noexcept nogil:
-    # n <= buf_len unread bytes are done with.
+    # Discards the first n unread bytes; n <= buf_len.
     b.head += n
     if b.head == b.tail:
         b.head = 0
@@ -121,7 +121,7 @@ cdef inline void buf_shrink_idle(Buf* b, size_t keep_bytes) noexcept nogil:
 
 
 cdef inline void buf_forget(Buf* b) noexcept nogil:
-    # Empties one that is used again and again, without keeping the room of a huge value.
+    # Empties a buffer that is reused, and frees its memory if a huge value made it grow.
     buf_clear(b)
     if b.cap > BUF_KEPT:
         buf_free(b)

@@ -4,8 +4,8 @@ from libc.stdint cimport int16_t, int64_t, uint8_t, uint16_t, uint32_t
 
 
 cdef enum:
-    ROWS = 512                  # room in what is indexed by a command's id
-    OF_MEMCACHE = 65535         # as a container, for subcommand_lookup: memcached's rows
+    ROWS = 512                  # size of arrays that are indexed by command id
+    OF_MEMCACHE = 65535         # the container id under which subcommand_lookup finds memcached's rows
 
     # CommandRow.access
     ACCESS_NONE = 0
@@ -26,7 +26,7 @@ cdef enum:
     CONFLICT_COMMUTE = 2
     CONFLICT_ORDERED = 3
     CONFLICT_LEAD = 4
-    CONFLICT_WHOLE = 5              # of no row: what publishes a key (workers.io.path.publishing)
+    CONFLICT_WHOLE = 5              # no row has it: a key resync (workers.io.path.publishing)
 
     # CommandRow.klass: access and conflict in one; also the label of the latency histograms
     CLASS_NONE = 0
@@ -41,7 +41,7 @@ cdef enum:
     SESSION_NONE = 0
     SESSION_LEASE = 1           # needs a datastore connection of its own while it runs
     SESSION_PIN = 2             # changes the state of the client's connection
-    SESSION_DISPATCHER = 3            # the desk says what becomes of it (workers.io.path.conversations)
+    SESSION_DISPATCHER = 3            # handled by the dispatcher (workers.io.path.conversations)
 
     # CommandRow.split
     SPLIT_NONE = 0
@@ -110,8 +110,8 @@ cdef enum:
     LOCAL_CLIENT_SETINFO = 48
     LOCAL_CLIENT_SETNAME = 49
     LOCAL_CLIENT_CAPA = 50
-    LOCAL_DISPATCHER = 59             # by its name, at the desk
-    LOCAL_ALL_NODES = 60        # the same; and of another node's, this node's datastore is asked
+    LOCAL_DISPATCHER = 59             # answered by the dispatcher, by name
+    LOCAL_ALL_NODES = 60        # the same; if another node sent it, the local datastore answers
 
 
 cdef struct CommandRow:
@@ -137,12 +137,12 @@ cdef struct CommandRow:
     uint8_t is_unordered        # equal replies may list their elements in any order: members of sets
     uint8_t effect              # EFFECT_*
     uint8_t lead_at             # first argument that may be one of lead_words
-    uint8_t lead_unless         # it is the lack of the word that makes it so
+    uint8_t lead_unless         # the absence of the word makes the class CONFLICT_LEAD
     const char* lead_words      # with one of these the class is CONFLICT_LEAD: words of lower case, each ended by a
     #                             NUL, one more at the end; NULL: the class does not depend on options
     uint8_t is_planned          # commands.PLANNED
     uint8_t has_ids             # proto.memcache.commands.WITH_IDS
-    uint8_t is_plain            # it goes its way as it is: not refused, not answered here, not for the desk
+    uint8_t is_plain            # forwarded unchanged: not refused, answered here or sent to the dispatcher
     uint8_t is_container        # the second argument names a subcommand: subcommand_lookup
 
 
@@ -162,5 +162,5 @@ cdef inline bint arity_fits(const CommandRow* row, int64_t argc) noexcept nogil:
 
 
 cdef inline bint is_of_unit(const CommandRow* row) noexcept nogil:
-    # What a transaction or a script has written, for the other replicas.
+    # Whether the row carries the writes of a transaction or script to the followers.
     return row.is_planned and row.conflict == CONFLICT_ORDERED

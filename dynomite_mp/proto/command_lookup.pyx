@@ -46,7 +46,7 @@ _NAMES = []                     # keeps the bytes alive that the rows point to
 
 
 cdef inline void _words(const char* p, size_t n, uint64_t* low, uint64_t* high) noexcept nogil:
-    # The two words of a name: equal names have equal words, and below 17 bytes the words and n say everything.
+    # Loads the two words of a name. Up to 16 bytes, the words and n identify the name completely.
     cdef uint32_t a, b
     if n >= 8:
         memcpy(low, p, 8)
@@ -300,7 +300,7 @@ def row_fields(id):
 
 
 def longest_probe():
-    """Slots that the worst placed name needs: a measure of the hash for its test."""
+    """Return the longest probe sequence of any name. A test uses it to check the hash."""
     cdef uint32_t at, home
     worst = 0
     for at in range(<uint32_t>SLOTS):

@@ -8,7 +8,7 @@ cdef enum:
     FRAME_OK = 1                # pos is the length of the frame
     FRAME_ERROR = -1            # error_code says why; nothing behind this point can be framed
 
-    SCAN_ARGS = 8               # as many arguments have their place remembered
+    SCAN_ARGS = 8               # the positions of this many arguments are recorded
 
 
 cdef struct Span:
@@ -30,8 +30,8 @@ cdef struct RequestScan:
     uint8_t phase
     uint8_t digits              # of `number`, so far
     uint8_t negative
-    uint8_t manner              # what the client is to hear of the reply, where the protocol rewords them
-    uint8_t is_verbatim         # the datastore takes it as the client has written it, where nodes speak otherwise
+    uint8_t manner              # how to format the reply, if the protocol translates replies
+    uint8_t is_verbatim         # the datastore can take the client's bytes, although nodes use another form
     Span args[8]                # args[0] is the command name; argc may be smaller or larger
 
 

@@ -28,11 +28,11 @@ cdef inline void write_name_head(char* head, int database) noexcept nogil:
 
 
 cdef inline uint32_t database_token(int database) noexcept nogil:
-    # The bits of the number in reverse: 1, 2, 3 ... halve the gaps on the circle. 0 is where requests without a key go.
+    # Reversing the number's bits spreads 1, 2, 3 ... evenly on the token ring. Requests without a key go to token 0.
     cdef uint32_t place = (database & 1) << 3 | (database & 2) << 1 | (database & 4) >> 1 | (database & 8) >> 3
     return place << 28 | DATABASE_MARK if database else 0
 
 
 cdef inline bint may_name_database(uint32_t token) noexcept nogil:
-    # False: no key with this token is of another database than 0.
+    # False means that every key with this token belongs to database 0.
     return token & 0xFFFFFF == DATABASE_MARK

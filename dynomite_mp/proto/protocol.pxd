@@ -7,33 +7,34 @@ from dynomite_mp.proto.frames cimport KeyWalk, ReplyScan, RequestScan, Span
 
 
 cdef struct Protocol:
-    # Where a request or reply ends, FRAME_*; `line`: one typed by hand, as a request like others; 0: no memory.
-    # It frames that in `whole`, or leaves this as it is
+    # next_request and next_reply find the end of a frame and return FRAME_*. `line` converts an inline request to array
+    # form and returns 0 if memory is short. It either fills `whole` with the result's scan or leaves it alone.
     int (*next_request)(const char* p, size_t n, RequestScan* s) noexcept nogil
     int (*next_reply)(const char* p, size_t n, ReplyScan* s) noexcept nogil
     size_t (*line)(const char* p, const RequestScan* s, Buf* out, RequestScan* whole) noexcept nogil
     bint (*peek_key)(const char* p, size_t n, Span* key) noexcept nogil
 
-    # Where clients and datastores speak otherwise than nodes: a client's request, which `line` makes one of nodes; what
-    # is kept of it behind the `notes` of earlier ones; what the client hears of the reply, by the first of these; what
-    # the datastore gets. The last three are NULL where all speak alike
+    # For clients and datastores that use another format than nodes. next_of_client frames a client's request, which
+    # `line` then converts. `note` appends its state to `notes`. for_client formats a reply by the oldest note.
+    # for_store writes the request for the datastore. The last three are NULL if all use the same format.
     int (*next_of_client)(const char* p, size_t n, RequestScan* s) noexcept nogil
     int (*note)(const char* p, const RequestScan* s, Buf* notes) noexcept nogil
     int (*for_client)(Buf* notes, const char* p, size_t n, Buf* out) except -1
     int (*for_store)(const char* p, const RequestScan* s, Buf* out) except -1
-    # A datastore may refuse a value before it has all of it, and then passes over the rest
+    # The datastore may refuse a value before it has received all of it, and then skips the rest
     bint refuses_early
-    # It sends the replies to a batch of requests a few at a time
+    # The datastore sends the replies to a batch of requests a few at a time
     bint answers_in_pieces
-    # Requests for it that may leave as one; one is joined to that which ends where it begins. The reply to any but the
-    # last of them is cut out of that to all, FRAME_*, in place; mend_share undoes that, and says how many bytes were
-    # its own. NULL where each leaves by itself
+    # Joining requests to the datastore; NULL if unsupported. `join` merges a request with the one just before it.
+    # cut_share cuts the reply to any but the last request out of the joint reply, in place, and returns FRAME_*.
+    # mend_share undoes that, and returns how many bytes belonged to that request.
     bint (*may_join)(const char* p, size_t n) noexcept nogil
     void (*join)(char* second) noexcept nogil
     int (*cut_share)(const char* asked, size_t asked_len, char* p, size_t n, ReplyScan* s) noexcept nogil
     size_t (*mend_share)(char* p, const ReplyScan* s) noexcept nogil
 
-    # Of a whole request: its row, or NULL and the error in `out`; what its arguments ask for in vain, a code; its keys
+    # For a complete request: its row (or NULL, with the error in `out`), the error code for unsupported arguments, its
+    # keys, and its conflict class
     CommandRow* (*row_of)(const char* p, const RequestScan* s, Buf* out) noexcept nogil
     uint16_t (*refusal)(const char* p, const RequestScan* s, const CommandRow* row) noexcept nogil
     int (*first_key)(const char* p, RequestScan* s, const CommandRow* row, Span* key) noexcept nogil
@@ -42,13 +43,13 @@ cdef struct Protocol:
     int (*conflict_of)(const CommandRow* row, const char* p, const RequestScan* s) noexcept nogil
     int (*conflict_asked)(const CommandRow* row, const char* p, const RequestScan* s, bint is_exact) noexcept nogil
 
-    # Larger values are refused before they have come; of the process
+    # Sets this process's size limit; larger values are refused before they have arrived
     void (*limit_values)(int64_t size_bytes) noexcept nogil
 
-    # Several owners: a new SplitRequest
+    # Returns a new SplitRequest, for a request with several owners
     object (*split)()
 
-    # Errors: a row of errors.WIRE_ERRORS as a reply; of bytes that are no request; what a reply says of the request
+    # Errors: write a row of errors.WIRE_ERRORS or the reply to malformed input, and classify error replies
     int (*append_error)(Buf* out, uint16_t code) noexcept nogil
     int (*append_broken)(Buf* out, uint16_t code, const RequestScan* s) noexcept nogil
     int (*append_unknown)(Buf* out, const char* p, const RequestScan* s) noexcept nogil
@@ -57,18 +58,18 @@ cdef struct Protocol:
     bint (*is_error)(const char* p, size_t n) noexcept nogil
     int (*fate_of)(const char* p, size_t n) noexcept nogil
     bint (*says)(const char* p, size_t n, uint16_t code) noexcept nogil
-    # Of a reply that begins with "-": so many bytes of it are for nodes only
+    # For a reply that begins with "-": the size of the prefix that is only for nodes
     size_t (*quote_of)(const char* p, size_t n) noexcept nogil
-    # A reply as clients get it with `distinct_errors`, where they speak as nodes do
+    # Appends a reply as clients get it with `distinct_errors`, if clients use the same format as nodes
     int (*append_distinct)(Buf* out, const char* p, size_t n) except -1
 
-    # Other replies: when two are equal; one of an older protocol as the client's; a number, and back
+    # Other replies: the digest for comparison, conversion from an older protocol version, and integer replies
     uint64_t (*digest_of)(const CommandRow* row, const char* p, size_t n) noexcept nogil
     object (*reshape)(uint16_t command, bytes request, bytes reply)
     bint (*read_number)(const char* p, size_t n, int64_t* number) noexcept nogil
     int (*append_number)(Buf* out, int64_t number) noexcept nogil
 
-    # What the replicas are sent, EFFECT_*, and what has to be asked for that
+    # Effects for the followers (EFFECT_*), and the probes that are needed to compute them
     int (*absolute_expiry)(const CommandRow* row, const char* p, const RequestScan* s, int64_t now_ms,
                            Buf* out) noexcept nogil
     bint (*effect_is_same)(const CommandRow* row) noexcept nogil
@@ -81,7 +82,7 @@ cdef struct Protocol:
     int (*moves_apart)(const CommandRow* row, const char* p, const RequestScan* s, const char* reply, size_t n,
                        Buf* out) noexcept nogil
 
-    # What a write that is skipped answers, STAND_IN_*
+    # The synthesised reply to a skipped write, STAND_IN_*
     uint8_t (*stand_in)(uint16_t command, const char* p, RequestScan* s, Buf* out) noexcept nogil
     int (*stand_in_reply)(uint8_t kind, const char* p, size_t n, Buf* out) noexcept nogil
 
@@ -92,24 +93,24 @@ cdef struct Protocol:
     size_t pong_len
     object (*arguments)(const char* p, const RequestScan* s)
 
-    # Values that a datastore of another version refuses: which version it was; the request as it takes it. And whether
-    # a request brings one larger than that
+    # Values that a datastore of another version refuses: the refused version, and the request in a form that it
+    # accepts. has_larger tells whether a request has an argument above the datastore's size limit.
     int (*unfit_version)(const char* p, size_t n, const char* reply, size_t reply_len) except -1
     int (*fit_value)(const char* p, size_t n, int refused, Buf* out) except -1
     bint (*has_larger)(const char* p, size_t n, size_t largest) noexcept nogil
 
-    # Databases: a request whose keys name one (proto.key_names); the same for the datastore; how that is told which
+    # Databases: add the key prefix (proto.key_names), remove it for the datastore, and write SELECT
     int (*in_database)(const char* p, RequestScan* s, const CommandRow* row, int database, Buf* out) except -1
     int (*without_database)(const char* p, size_t n, Buf* out) except -1
     int (*put_select)(Buf* out, int database) except -1
     # Whether a reply says that nothing was found
     bint (*is_nothing)(const char* p, size_t n) noexcept nogil
-    # Commands that nodes use among themselves: "publish this key", "for me alone"; what writes a value
+    # Internal commands: resync a key, resync it only to the requesting node, and write a whole value
     uint16_t publish
     uint16_t publish_here
     uint16_t restore
     int (*put_key_request)(Buf* out, uint16_t command, const char* key, size_t n) noexcept nogil
 
 
-# By enums.DataStore.
+# Returns the protocol for a value of enums.DataStore.
 cdef const Protocol* protocol_of(int data_store) except NULL

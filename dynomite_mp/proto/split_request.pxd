@@ -10,7 +10,7 @@ cdef enum:
     # What build returns.
     SPLIT_BUILT = 0
     SPLIT_NO_MEMORY = -1
-    SPLIT_UNFIT = -2            # a key without its value, or no request of `keys` keys: an error of its arity
+    SPLIT_UNFIT = -2            # wrong arity: a key without its value, or not `keys` keys
 
 
 cdef class SplitRequest:
@@ -18,12 +18,12 @@ cdef class SplitRequest:
     cdef readonly int waiting   # parts that have not replied
     cdef readonly size_t held_bytes     # frames and replies kept here, for the memory budget
 
-    # Cuts a complete request, no line typed by hand, whose row has a split. groups[i] is the group of its i-th key;
-    # equal groups go together, parts stand in the order of their first keys. SPLIT_*; nothing of p is kept.
+    # Splits a complete request in array form whose row has a split. groups[i] is the group of its i-th key. Keys of one
+    # group form a part, and parts are ordered by their first keys. Returns SPLIT_*, and keeps no pointer into p.
     cdef int build(
         self, const char* p, const RequestScan* s, const CommandRow* row, const uint64_t* groups, size_t keys
     ) noexcept nogil
-    # The whole frame of part i; valid while this object lives and is not built anew. The same as often as asked for.
+    # Returns the frame of part i, which is valid until this object is freed or built again. May be called repeatedly.
     cdef void part(self, int i, const char** p, size_t* n) noexcept nogil
     cdef uint64_t group(self, int i) noexcept nogil
     # Copies the reply of part i, one whole frame; a second reply of a part changes nothing.

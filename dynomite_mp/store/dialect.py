@@ -22,19 +22,19 @@ class Replies(Protocol):
 
     def feed(self, data: bytes, /) -> object: ...
     def gets(self) -> Any:
-        """The next one; False when there is none yet."""
+        """Return the next reply, or False if none is complete yet."""
 
 
 class Follower(Protocol):
     """Handles what a datastore sends to its replication source, while this node proxies between the two."""
 
     is_known: bool
-    """It has logged in."""
+    """The connecting datastore has authenticated."""
     is_stranger: bool
-    """It is another one, and gets nothing."""
+    """The connection is not from the expected datastore, and gets nothing."""
 
     def feed(self, data: bytes) -> tuple[bytes, bytes]:
-        """(what it is answered, what the other one is to hear)."""
+        """Return the bytes to answer the datastore with, and the bytes to forward to the source."""
 
 
 class Snapshot(Protocol):
@@ -44,59 +44,59 @@ class Snapshot(Protocol):
     wish: bytes
     refusal: bytes
     offset: int | None
-    """How far its stream of writes was when the snapshot was taken; None: it has not said so yet."""
+    """The replication offset of the snapshot, or None until the datastore has sent it."""
 
     @property
     def is_over(self) -> bool: ...
 
     def feed(self, piece: bytes) -> tuple[list[bytes], bytes]:
-        """The keys that are complete by now and wanted, and a command for each of them."""
+        """Return the wanted keys that this piece completes, and one command for each."""
 
 
 class Replication(Protocol):
     """The datastore's native replication, which a node uses for a full sync."""
 
-    # ---- the one that is copied
+    # ---- the source
 
     def offset(self) -> Question[int]:
-        """How far its stream of writes is; -1: it has none, and gives no copy."""
+        """Return the replication offset, or -1 if the datastore has none and cannot be a source."""
 
     def hurry(self) -> Question[bytes]:
-        """Copies begin at once, without waiting for more of them; for `unhurry`."""
+        """Make syncs start at once, without waiting for more replicas. Return the old setting for `unhurry`."""
 
     def unhurry(self, before: bytes) -> Question[None]:
-        """They begin as they did before."""
+        """Restore the setting that `hurry` changed."""
 
     def snapshot(self, is_wanted: Callable[[bytes], bool]) -> Snapshot: ...
 
-    # ---- the one that becomes a copy
+    # ---- the destination
 
     def settings(self) -> Question[Mapping[str, bytes]]:
-        """What `follow` changes, as it is; for `restore`."""
+        """Return the current values of the settings that `follow` changes, for `restore`."""
 
     def follow(self, host: str, port: int, password: str, before: Mapping[str, bytes]) -> Question[None]:
-        """Give up all keys for those of the datastore there."""
+        """Replicate from the datastore at this address. Its keys replace all local keys."""
 
     def follower(self, password: str) -> Follower: ...
     def progress(self) -> Question[Progress]: ...
     def unfollow(self) -> Question[None]:
-        """Keep what has come, and follow nobody."""
+        """Stop replicating, and keep the keys."""
 
     def restore(self, before: Mapping[str, bytes]) -> Question[None]: ...
 
-    # ---- keys that gather aside, unseen, until they take the place of all others
+    # ---- a staging area, whose keys stay invisible until they replace all others
 
     def open_aside(self) -> Question[int]:
-        """A free place for them. StoreError: there is none."""
+        """Reserve a staging area. Raise StoreError if none is free."""
 
     def put_aside(self, place: int, keys: Sequence[bytes], commands: bytes) -> Question[None]:
-        """What a Snapshot gave. StoreError: the datastore refuses one of them."""
+        """Write the output of a Snapshot to the staging area. Raise StoreError if the datastore refuses a key."""
 
     def swap_aside(self, place: int) -> Question[None]:
-        """They are all that it has, at once; what it had is aside."""
+        """Swap the staging area and the live keys atomically."""
 
     def clear_aside(self) -> Question[None]:
-        """Whatever this interface has left there, and nothing of anybody else's."""
+        """Delete the staging areas that this interface has left, and nothing else."""
 
 
 class Dialect(Protocol):
@@ -104,21 +104,21 @@ class Dialect(Protocol):
 
     @property
     def replication(self) -> Replication | None:
-        """None: datastores of this kind do not copy each other."""
+        """None if this kind of datastore has no native replication."""
 
     @property
     def log_files(self) -> Sequence[str]:
-        """Patterns, in its directory: where a managed one writes what it is told as it goes."""
+        """Glob patterns for the append-only files of a managed datastore, relative to its directory."""
 
     @property
     def lists_keys_directly(self) -> bool:
-        """`page` needs a connection to the datastore itself: another node is called for it."""
+        """Whether `page` needs a direct connection to the datastore. If so, a peer must run it on request."""
 
     def serving(self, databases: int, /) -> "Dialect":
-        """The same, for so many databases; their keys are called as in proto.key_names."""
+        """Return the dialect for this many databases. Their keys are named as in proto.key_names."""
 
     def directly(self, asked: Requests) -> Question[list[Any]]:
-        """What another node would be asked, on a connection to the datastore itself."""
+        """Run requests in the form that nodes use on a direct connection to the datastore."""
 
     # ---- a connection begins
 
@@ -130,40 +130,40 @@ class Dialect(Protocol):
         """
 
     def login(self, user: str | None, password: str | None, /) -> bytes:
-        """Empty where none is needed."""
+        """Return the authentication request, or b"" if none is needed."""
 
     @property
     def upgrade(self) -> bytes:
-        """Asks for the newer protocol, which clients may want; empty: there is none."""
+        """The request that switches to the newer protocol version, or b"" if there is none."""
 
     @property
     def ping(self) -> bytes:
-        """Refused by one that is still loading its data."""
+        """A ping request. A datastore that is still loading its data refuses it."""
 
     @property
     def limits(self) -> bytes:
-        """Asks how large a value it takes."""
+        """The request for the datastore's limit on value size."""
 
     def largest_value(self, reply: bytes, /) -> int:
-        """Of the reply to that, in bytes; 0: it does not say."""
+        """Return the limit in bytes from the reply to `limits`, or 0 if it is unknown."""
 
     def refusal(self, reply: bytes) -> str:
-        """Of a reply to one of these three: what the datastore says against it, or nothing."""
+        """Return the error text of a reply to `login`, `upgrade` or `ping`, or "" for a success."""
 
     def backup_filter(self) -> Callable[[bytes], bytes]:
         """Return a filter for the requests of one backup connection. It raises backup_filters.Forbidden."""
 
     def replies(self) -> Replies: ...
     def fate(self, reply: bytes) -> int:
-        """What it says of the request that it answers: bits of errors.Fate."""
+        """Return the bits of errors.Fate for a reply."""
 
     # ---- the whole data set
 
     def identity(self) -> Question[bytes]:
-        """Another one whenever it may hold less than before; for most that is after every start."""
+        """Return an id that changes whenever the datastore may have lost data. For most, that is at every start."""
 
     def shortcoming(self) -> Question[str]:
-        """What this datastore lacks for a node of ours, in words; mostly nothing."""
+        """Describe what makes this datastore unsuitable for a node, or return ""."""
 
     def ignores_databases(self) -> Question[bool]:
         """Whether the datastore accepts the choice of any database and stays in database 0, as Kvrocks does."""
@@ -175,27 +175,27 @@ class Dialect(Protocol):
         """Whether it drops keys to make room for others."""
 
     def page(self, cursor: int, keys: int) -> Question[tuple[int, list[bytes]]]:
-        """About so many keys, from 0 until the cursor is 0 again. A key may come twice."""
+        """Return the next cursor and about `keys` keys. A scan starts and ends at cursor 0, and may repeat keys."""
 
     def told(self, answer: Any, protocol: int) -> bytes:
-        """To a client: numbers or keys."""
+        """Encode numbers or keys as a reply for a client."""
 
     def refused(self, why: str) -> bytes:
-        """The same of an error."""
+        """Encode an error as a reply for a client."""
 
     def sizes(self) -> Question[dict[int, int]]:
-        """Keys by database; empty ones may be left out."""
+        """Return the number of keys in each database. Empty databases may be omitted."""
 
     def tallies(self) -> Question[dict[int, tuple[int, int, int]]]:
-        """By database: its keys, those of them that expire, and the milliseconds that these have left together."""
+        """Return for each database: its keys, its expiring keys, and the sum of their TTLs in ms."""
 
     def matching(self, database: int, options: Sequence[bytes], /) -> Question[list[bytes]]:
-        """Keys, by a client's pattern. Refused."""
+        """Return the keys that match a client's pattern. May raise Refused."""
 
     def page_as_asked(
         self, database: int, cursor: int, options: Sequence[bytes], /
     ) -> Question[tuple[int, list[bytes]]]:
-        """As `page`, with a client's options. Refused."""
+        """Like `page`, with a client's options. May raise Refused."""
 
     def element_page(self, options: Sequence[bytes], /, *, restarts: bool) -> Question[ElementPage]:
         """Read the next page of a client's scan of one key, or the first page if it `restarts`. May raise Refused."""
@@ -203,29 +203,28 @@ class Dialect(Protocol):
     def any_key(self, database: int, /) -> Question[bytes | None]: ...
 
     def end_script(self, is_function: bool = False, /) -> Question[tuple[int, bytes]]:
-        """What runs there, as a client wants it ended: the reply that says how that went, and of several the higher
-        number counts."""
+        """Kill the running script or function. Return a rank and the reply; among nodes, the highest rank wins."""
 
     # ---- keys
 
     def exist(self, keys: Sequence[bytes]) -> Question[list[bool | None]]:
-        """None: it does not say."""
+        """Tell whether each key exists. None means that the datastore did not say."""
 
     def states(self, keys: Sequence[bytes]) -> Question[dict[bytes, Held]]:
-        """Without keys that do not exist, or are being written."""
+        """Return the digest and expiry of each key. Keys that are missing or being written are omitted."""
 
     def value(self, key: bytes) -> Question[Value | None]:
-        """None: it does not give it."""
+        """Read a key for copying. Return None if the datastore refuses."""
 
     def elements(self, key: bytes) -> Question[Value | None]:
-        """The same, element by element where that says all of it."""
+        """Like `value`, but as a list of elements if those describe the value completely."""
 
     def put(self, key: bytes, value: Value) -> list[bytes]:
-        """The commands that make a datastore hold just this."""
+        """Return the commands that replace the key by this value."""
 
 
 def reply_of(dialect: Dialect, reply: bytes) -> Any:
-    """One that came whole, by way of another node."""
+    """Parse one complete reply that came through another node."""
     replies = dialect.replies()
     replies.feed(reply)
     return replies.gets()

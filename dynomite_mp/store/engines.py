@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 class EngineRow(NamedTuple):
     package: str
-    """As it is imported; the extra that installs it has the engine's name."""
+    """The package's import name. The extra that installs it has the engine's name."""
     module: str
 
 
@@ -27,12 +27,12 @@ class DiskOptions:
     directory: Path
     socket_path: str
     workbench: str
-    """Path of a Valkey or Redis."""
+    """The path of the helper Valkey or Redis binary."""
     title: str
     cache_bytes: int
     sync_ms: int
     server: str = ""
-    """Of MySQL: a path, or host and port."""
+    """The MySQL server: a socket path, or host and port."""
     user: str | None = None
     password: str | None = field(default=None, repr=False)
     database: str = ""

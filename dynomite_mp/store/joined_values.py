@@ -14,7 +14,7 @@ JOINED: Final[dict[bytes, tuple[bytes, bytes, int]]] = {
     b"zset": (b"ZADD", b"ZCARD", 2),
     b"hash": (b"HSET", b"HLEN", 2),
 }
-"""What adds to a value, what counts its elements, and how many words one of them has."""
+"""For each type: the command that adds elements, the command that counts them, and the words per element."""
 PART_BYTES: Final = 1 << 19
 GATHERING: Final = b"dynomite-mp: on its way: "
 GATHERING_MS: Final = 60_000
@@ -27,7 +27,7 @@ return redis.call('PEXPIREAT', KEYS[2], ARGV[3])"""
 
 
 def joined(key: bytes, value: Value) -> list[bytes]:
-    """The value gathers beside the key, out of sight of those who read that, and takes its place when it is whole."""
+    """Return commands that build the value under a temporary key, and rename it to `key` when it is complete."""
     add, count, words = JOINED[value.kind]
     aside = GATHERING + key
     commands = [request("DEL", aside)]
@@ -35,7 +35,7 @@ def joined(key: bytes, value: Value) -> list[bytes]:
     size = 0
     for start in range(0, len(value.elements), words):
         element = value.elements[start : start + words]
-        part += element if value.kind != b"zset" else element[::-1]  # read with its score behind it
+        part += element if value.kind != b"zset" else element[::-1]  # ZADD takes the score first
         size += sum(map(len, element))
         if size >= PART_BYTES or start + words >= len(value.elements):
             commands += [request(add, aside, *part), request("PEXPIRE", aside, GATHERING_MS)]

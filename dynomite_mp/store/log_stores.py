@@ -15,7 +15,7 @@ from dynomite_mp.proto.redis.log.writes import RedisCommands
 class LogStore(NamedTuple):
     commands: Commands
     datastore: Callable[[str, Callable[[bytes], bool], StoreOptions], Datastore]
-    """Of a shard's name, and of the test whether a key is the shard's."""
+    """Creates the Datastore from a shard's name, a test for the shard's keys, and the options."""
     await_id: int
     """The command by which a blocked client asks a replica to report the next write of a key; 0: none."""
 

@@ -26,12 +26,12 @@ from dynomite_mp.store.backup_filters import MemcachedFilter
 from dynomite_mp.store.question import DatastoreUnreachable, Held, Question, Refused, Requests, Value
 
 OLDEST: Final = (1, 6, 10)
-"""Whose meta commands have the form that they have kept."""
-SOME_TIME_MS: Final = 1 << 52  # for any expiry: datastores tell it in seconds from now, each by a clock of its own
+"""The first version whose meta commands have their final form."""
+SOME_TIME_MS: Final = 1 << 52  # stands for any expiry: datastores report it in seconds, each by its own clock
 LISTED: Final = re.compile(rb"key=(\S+) [^\n]*\n")
-LISTED_PER_S: Final = 20_000  # at least
+LISTED_PER_S: Final = 20_000  # the lowest expected rate of a key listing
 LISTS_MOST: Final = 8
-BUSY_S, BUSY_TIMES = 0.25, 240  # it walks over its items for somebody else, or for itself
+BUSY_S, BUSY_TIMES = 0.25, 240  # retries while the LRU crawler is busy
 OFFSET_BITS, LIST_NUMBERS = 40, 1 << 14
 PAGE_KEYS: Final = 500
 
@@ -91,7 +91,7 @@ class Memcache:
         return b""
 
     def largest_value(self, _reply: bytes) -> int:
-        return 0  # it refuses a larger one itself, and goes on
+        return 0  # memcached refuses a larger value itself, and keeps the connection
 
     def refusal(self, reply: bytes) -> str:
         return "" if reply.startswith(b"VERSION") else reply.split(b"\r\n", 1)[0].decode(errors="replace")
@@ -103,7 +103,7 @@ class Memcache:
         return MemcacheReplies()
 
     def fate(self, reply: bytes) -> int:
-        return fate(reply)  # of nodes' errors; an item that it could not store is gone, which is what a cache may do
+        return fate(reply)  # only errors of nodes matter: a cache may lose an item that it could not store
 
     # ---- the whole data set
 
@@ -126,7 +126,7 @@ class Memcache:
 
     def page(self, cursor: int, keys: int) -> Question[tuple[int, list[bytes]]]:
         number, at = divmod(cursor, 1 << OFFSET_BITS)
-        if number not in self._lists:  # the first page, or it has made room for others: keys may come twice
+        if number not in self._lists:  # the first page, or the listing was evicted: keys may come twice
             number, at = next(self._numbers) % LIST_NUMBERS + 1, 0
             self._lists[number] = yield from self._listing()
             if len(self._lists) > LISTS_MOST:

@@ -22,7 +22,7 @@ class StoreProbe:
         self._asked: socket.socket | None = None
 
     def answers(self, socket_path: str, dialect: "Dialect") -> bool:
-        """Whether the server serves."""
+        """Return whether the server is ready."""
         try:
             sock = self._asked or _ask(socket_path, dialect)
             self._asked = sock

@@ -22,11 +22,11 @@ class Requests(NamedTuple):
 
     payloads: Sequence[bytes]
     replies: int
-    """As many as payloads, but where one of them holds several commands."""
+    """The number of replies. It equals the number of payloads, unless a payload holds several commands."""
     pause_s: float = 0.0
-    """Before they leave for the own datastore."""
+    """The delay before the requests are sent to the local datastore."""
     patience_s: float = 0.0
-    """Its replies may take so much longer than others."""
+    """Extra time that is allowed for the replies."""
 
 
 class ElementPage(NamedTuple):
@@ -42,9 +42,9 @@ class Held(NamedTuple):
     """A compact summary of a key as clients see it: its digest and expiry."""
 
     digest: int
-    """Of its value: equal wherever clients see the same, however it is kept. Never 0."""
+    """The value's digest, independent of its encoding. It is never 0."""
     expires_ms: int
-    """Since 1970; negative: never."""
+    """Unix time; negative means never."""
 
 
 class Value(NamedTuple):
@@ -53,24 +53,24 @@ class Value(NamedTuple):
     content: bytes | None
     """None: there is no such key."""
     expires_ms: int
-    """Since 1970; negative: never."""
+    """Unix time; negative means never."""
     kind: bytes = b""
-    """Its type; of memcached its flags."""
+    """The key's type, or the flags of a memcached item."""
     elements: Sequence[bytes] = ()
-    """Instead of the content: for a datastore that does not take that in one piece."""
+    """Replaces `content` for a datastore that does not accept the value in one piece."""
 
 
 class Progress(NamedTuple):
     """The progress of a datastore that replicates from another one."""
 
     is_following: bool
-    """It has what the other one had when the copy began, and takes what is written there."""
+    """The initial sync is complete, and the datastore is receiving the source's writes."""
     offset: int
-    """How far it is in the other one's stream of writes."""
+    """Its replication offset."""
 
 
 Question = Generator[Requests, list[Any], T]
-"""Replies are those that the dialect's parser makes of the bytes; refusals are among them, as values."""
+"""The generator receives replies as the dialect's parser returns them. Errors are among them as values."""
 Exchange = Callable[[Requests], Awaitable[list[Any]]]
 
 
@@ -87,7 +87,7 @@ class DatastoreLoading(DatastoreUnreachable):
 
 
 async def answer(question: Question[T], exchange: Exchange) -> T:
-    """What the question comes to, after as many exchanges as it takes."""
+    """Run the question to completion through `exchange`, and return its result."""
     try:
         asked = next(question)
         while True:

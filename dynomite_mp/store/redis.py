@@ -49,13 +49,13 @@ from dynomite_mp.store.redis_asking import (
 from dynomite_mp.store.redis_replication import RedisReplication
 
 OLDEST: Final = (6, 2)
-"""Whose SET takes a point in time for its expiry."""
-CURSOR_BITS: Final = 64  # of a datastore's own; above them stands the database
+"""The first version whose SET accepts an absolute expiry."""
+CURSOR_BITS: Final = 64  # bits of the datastore's own cursor; the database number is above them
 CHUNK: Final = 5000
 GONE_MS: Final = -2
-ASSENTS: Final = (b"+", b"*", b"%")  # OK and PONG; what HELLO says, by protocol
+ASSENTS: Final = (b"+", b"*", b"%")  # first bytes of OK, PONG, and the reply to HELLO in RESP2 and RESP3
 LACKS_COMMAND: Final = ("ERR unknown command", "NOPERM")
-"""An older one, or the user may not use it."""
+"""The errors of a datastore that is too old for a command, or whose user may not run it."""
 NO_SUCH_DATABASE: Final = 2**31 - 1
 LARGEST: Final = "proto-max-bulk-len"
 SAMPLED_KEYS: Final = 4000
@@ -262,7 +262,7 @@ def _expiries(keys: Sequence[bytes]) -> Asked:
 
 
 def _expiries_of_old(keys: Sequence[bytes]) -> Asked:
-    """As PEXPIRETIME would say."""
+    """Compute the results of PEXPIRETIME from TIME and PTTL, for a datastore without that command."""
     now, *left = yield from ask_all([(b"TIME",), *((b"PTTL", key) for key in keys)])
     if isinstance(now, hiredis.ReplyError):
         return [now] * len(keys)
@@ -290,7 +290,7 @@ READ_WHOLE: Final[dict[bytes, tuple[bytes, ...]]] = {
 
 
 def _values(wanted: Sequence[tuple[bytes, bytes]]) -> Question[list[Any]]:
-    """Of keys and their types; None where there is none any more."""
+    """Read the complete value of each (key, type), or None if the key is gone or has changed its type."""
     sized = [place for place, (_, kind) in enumerate(wanted) if kind in SIZES]
     sizes = yield from ask_all([(SIZES[wanted[place][1]], wanted[place][0]) for place in sized])
     large = {place: size for place, size in zip(sized, sizes, strict=True) if isinstance(size, int) and size > CHUNK}
@@ -378,7 +378,7 @@ IN_PARTS: Final[dict[bytes, Callable[[bytes, int], Question[Any]]]] = {
 
 
 def _beside(held: Sequence[tuple[bytes, bytes, Any]]) -> Question[dict[bytes, Sequence[bytes]]]:
-    """Of keys, their types and values: groups of a stream, expiries of a hash's fields."""
+    """Read the consumer groups of streams and the field expiries of hashes. `held` has (key, type, value) tuples."""
     streams = [key for key, kind, value in held if kind == b"stream" and value is not None]
     hashes = {key: value[::2] for key, kind, value in held if kind == b"hash" and value}
     groups = yield from ask_all([(b"XINFO", b"GROUPS", key) for key in streams])
@@ -399,12 +399,12 @@ def _group(row: Sequence[Any]) -> tuple[bytes, bytes, bytes]:
 
 
 def _fields_expire() -> Question[bool]:
-    """Whether any do; Redis and Valkey have a name of their own for how many."""
+    """Tell whether any hash has expiring fields. Redis and Valkey report that under different names."""
     return bool(re.search(rb"(subexpiry|keys_with_volatile_items)=[1-9]", (yield from ask_one("INFO", "keyspace"))))
 
 
 def _field_expiries(key: bytes, fields: Sequence[bytes]) -> Question[Sequence[bytes]]:
-    """Those that expire, and when."""
+    """Return the fields that expire, each followed by its expiry."""
     found: list[bytes] = []
     for start in range(0, len(fields), CHUNK):
         part = fields[start : start + CHUNK]

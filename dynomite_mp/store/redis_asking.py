@@ -18,7 +18,7 @@ from dynomite_mp.store.question import (
 )
 
 MARK: Final = b"dynomite-mp: keys on their way"
-"""Tells a database in which keys gather from a user's, should the process that filled it have been killed."""
+"""This key marks a staging database, so that it is not mistaken for a user's if the full sync was killed."""
 DATABASE: Final = re.compile(rb"^db(\d+):keys=(\d+)", re.MULTILINE)
 
 Words = Sequence[bytes | str | int]
@@ -26,14 +26,14 @@ Asked = Question[list[Any]]
 
 
 def ask_all(commands: Sequence[Words]) -> Asked:
-    """The replies to commands that leave together, refusals among them."""
+    """Send the commands as one pipeline and return their replies, with errors as values."""
     if not commands:
         return []
     return (yield Requests([request(*words) for words in commands], len(commands)))
 
 
 def ask_one(*words: bytes | str | int) -> Question[Any]:
-    """The reply to one that must not be refused."""
+    """Send one command and return its reply. Raise DatastoreUnreachable if it is refused."""
     (reply,) = yield from ask_all([words])
     if isinstance(reply, hiredis.ReplyError):
         problem = DatastoreLoading if str(reply).startswith("LOADING") else DatastoreUnreachable
@@ -42,7 +42,7 @@ def ask_one(*words: bytes | str | int) -> Question[Any]:
 
 
 def told_of(replies: Sequence[Any]) -> Any:
-    """The reply to what a client has asked in its own words."""
+    """Return the first reply to a command with a client's arguments. Raise Refused if it is an error."""
     if isinstance(replies[0], hiredis.ReplyError):
         raise Refused(str(replies[0]))
     return replies[0]
@@ -54,17 +54,17 @@ def ask_info(section: str) -> Question[dict[bytes, bytes]]:
 
 
 def ask_at(place: int, commands: bytes, count: int) -> Asked:
-    """Replies of another database, between those to the two SELECT."""
+    """Run commands in another database. The result begins and ends with the replies to the two SELECTs."""
     return (yield Requests((request("SELECT", place), commands, request("SELECT", 0)), count + 2))
 
 
 def within(database: int, *words: bytes | str | int) -> Words:
-    """A command without a key, for one database."""
+    """Address a command without keys to one database."""
     return ("DYNO:IN", anchor(database), *words) if database else words
 
 
 def other_sizes(databases: int) -> Question[dict[int, int]]:
-    """Of those from 1 on that are served and have keys."""
+    """Return the key counts of the served, non-empty databases from 1 on, without staging databases."""
     text = (yield from ask_one("INFO", "keyspace")) if databases > 1 else b""
     sizes = {int(number): int(keys) for number, keys in DATABASE.findall(text) if 0 < int(number) < databases}
     marks = yield from ask_all([("EXISTS", named(number, MARK)) for number in sizes])
@@ -72,7 +72,7 @@ def other_sizes(databases: int) -> Question[dict[int, int]]:
 
 
 def directly(asked: Requests) -> Asked:
-    """The replies to what is asked as nodes ask each other, on a connection to the datastore itself."""
+    """Run requests with prefixed keys on a direct connection to the datastore, selecting each database as needed."""
     if asked.replies != len(asked.payloads) or NAME_MARK not in b"".join(asked.payloads):
         return (yield asked)
     replies: list[Any] = []

@@ -8,20 +8,20 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 Changes = Iterable[tuple[bytes, bytes | None]]
-"""Rows and their values; None removes one. No row comes twice."""
+"""Rows and their values. None deletes a row. No row occurs twice."""
 
 
 class Engine(Protocol):
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]: ...
 
     def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
-        """Rows and their values from a position on, itself included; fewer only at the end."""
+        """Return `count` rows with their values, from `position` inclusive. Return fewer only at the end."""
 
     def write(self, changes: Changes) -> None:
-        """They are on the disk afterwards, and none of a later call is there without them."""
+        """Write the changes durably. The changes of a later call never reach the disk without them."""
 
     def compact(self) -> None:
-        """Gives back the room of removed rows; it may take long, and goes on beside all other calls."""
+        """Reclaim the space of deleted rows. This may take long, and runs concurrently with all other calls."""
 
     def check(self) -> None:
         """Raise ConnectionError if this node may no longer use the engine. Called often; it does not block."""

@@ -37,7 +37,7 @@ class Opened:
         self._db.open("records.db", dbtype=db.DB_BTREE, flags=db.DB_CREATE | db.DB_AUTO_COMMIT | db.DB_THREAD)
 
     def __enter__(self) -> None:
-        with self._door:  # who leaves and comes again stands behind who has waited
+        with self._door:  # for fairness: a thread that returns queues behind one that is waiting
             self._turn.acquire()
 
     def __exit__(self, *_: object) -> None:

@@ -38,7 +38,7 @@ class Opened:
 
     def write(self, changes: Changes) -> None:
         for part in batches(changes):
-            with self._db.write_batch(sync=True) as batch:  # each: a log that is full is closed without a sync
+            with self._db.write_batch(sync=True) as batch:  # a full log is closed without a sync, so sync each
                 for row, value in part:
                     if value is None:
                         batch.delete(row)

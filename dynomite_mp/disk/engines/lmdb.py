@@ -53,7 +53,7 @@ class Opened:
         pass
 
     def reopen(self) -> None:
-        """The size of the map follows that of the disk, which may have been enlarged."""
+        """Open the database again, so that its map grows if the disk has been enlarged."""
         self.close()
         self._open()
 

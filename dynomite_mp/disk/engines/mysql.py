@@ -31,7 +31,7 @@ log = logging.getLogger("dynomite_mp.disk")
 PART_BYTES: Final = 512 << 10
 ASKED_AT_ONCE: Final = 2000
 PACKET_LEAST: Final = 16 << 10
-STATEMENT_OVERHEAD: Final = 512  # all of a statement but its list of values
+STATEMENT_OVERHEAD: Final = 512  # bytes of a statement outside its list of values
 LEASE_S: Final = 10
 RENEW_S, AGAIN_S, SILENT_S, IDLE_S = 1.0, 0.5, 60, 365 * 86400
 TABLES: Final = (
@@ -211,7 +211,7 @@ class Opened:
     # ---- reading
 
     def _read(self, statement: str) -> list[tuple[bytes, Any]]:
-        """A server that was down may have lost data, so the store must restart when the connection is lost."""
+        """Run a query. A lost connection restarts the store, because a server that was down may have lost data."""
         if time.monotonic() > self._renewed_s + LEASE_S:  # this process was paused: another node may have the lease
             self._renew()
         self.check()

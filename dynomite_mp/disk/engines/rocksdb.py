@@ -36,7 +36,7 @@ class Opened:
         how.set_write_buffer_size(max(min(options.cache_bytes, margin_bytes) // 16, 1 << 20))
         how.set_max_bytes_for_level_base(margin_bytes // 2)
         how.set_target_file_size_base(margin_bytes // 8)
-        how.set_compaction_readahead_size(256 << 10)  # for each of its files
+        how.set_compaction_readahead_size(256 << 10)  # per input file
         how.set_compression_type(rocksdict.DBCompressionType.lz4())
         how.set_keep_log_file_num(2)
         how.set_max_log_file_size(1 << 20)
@@ -55,7 +55,7 @@ class Opened:
         while len(found) < count and rows.valid():
             found.append((rows.key(), rows.value()))
             rows.next()
-        rows.status()  # an error looks like the end
+        rows.status()  # raises the error, which otherwise looks like the end
         return found
 
     def write(self, changes: Changes) -> None:
@@ -73,7 +73,7 @@ class Opened:
                 batch.put(row, value)
         try:
             self._db.write(batch, self._writing)
-        except Exception as problem:  # rocksdict has no class of its own for it
+        except Exception as problem:  # rocksdict has no exception class for a write stall
             if STALLED not in str(problem):
                 raise
             return False

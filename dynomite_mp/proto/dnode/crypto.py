@@ -36,17 +36,17 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.modes import CBC
 
 SESSION_KEY_BYTES = 32
-C_MODULUS_BYTES = 128  # a C node has room for no other
+C_MODULUS_BYTES = 128  # Netflix Dynomite supports no other size
 BLOCK_BYTES = 16
 LEAST_MBUF_BYTES = 512
-MBUF_HEADROOM_BYTES = 64  # what a C node leaves free of a buffer that it encrypts
-MOST_ATTEMPTS = 100  # ways of cutting a payload that are tried in each order, before it counts as broken
-MOST_ATTEMPTED_BYTES = 16 << 20  # fewer, so that a large one does not keep the process for seconds
-MOST_STEPS = 1000  # choices of an end on the way to them
-MOST_ENDS = 4096  # places where a piece may end, beyond which a payload is not searched
+MBUF_HEADROOM_BYTES = 64  # bytes that Netflix Dynomite leaves free in a buffer that it encrypts
+MOST_ATTEMPTS = 100  # splits tried in each search order before a payload counts as broken
+MOST_ATTEMPTED_BYTES = 16 << 20  # limits the attempts, so that a large payload cannot stall the process
+MOST_STEPS = 1000  # piece ends tried in one search
+MOST_ENDS = 4096  # a payload with more candidate piece ends is not searched
 
 Check = Callable[[bytes], bool]
-Choice = tuple[int, int]  # an end, and 1 if it is an odd one
+Choice = tuple[int, int]  # a piece end, and 1 if that end is unexpected (odd)
 
 
 def _missing(error: ImportError) -> ConfigError:
@@ -84,16 +84,16 @@ class ClusterKey:
 
     @property
     def fits_c_nodes(self) -> bool:
-        """Whether a C node can be spoken to with this key; a longer one would overrun its memory."""
+        """Whether this key works with Netflix Dynomite nodes. A longer one would overrun their memory."""
         return self.modulus_bytes == C_MODULUS_BYTES
 
     def wrap(self, session_key: bytes) -> bytes:
-        """The data field that brings the key of a connection; differs each time."""
+        """Encrypt a connection's key for the data field. The result differs each time."""
         _check_session_key(session_key)
         return self._key.public_key().encrypt(session_key, _oaep())
 
     def unwrap(self, data: bytes) -> bytes:
-        """The key of a connection from the data field of its first encrypted frame."""
+        """Decrypt a connection's key from the data field of its first encrypted frame."""
         try:
             session_key = self._key.decrypt(data, _oaep())
         except ValueError as error:
@@ -132,7 +132,7 @@ class PeerCipher:
         self._cipher: Cipher[CBC] | None = None
 
     def seal(self, plain: bytes) -> bytes:
-        """The payload as it goes out; its length is the payload length of the frame."""
+        """Encrypt a payload. The result's length is the frame's payload length."""
         cipher = self._ready_cipher()
         out = []
         for start in range(0, len(plain), self._plain_bytes) or (0,):
@@ -143,9 +143,9 @@ class PeerCipher:
         return b"".join(out)
 
     def open(self, sealed: bytes, is_whole: Check | None = None) -> bytes:
-        """The plaintext of a payload; `is_whole` says of a candidate whether it is one whole message.
+        """Decrypt a payload. `is_whole` tells whether a candidate plaintext is exactly one message.
 
-        Without a check the pieces are those that a C node would take, and their padding has to be sound.
+        Without `is_whole`, the pieces must have the size that Netflix Dynomite reads, and valid padding.
         """
         if not sealed or len(sealed) % BLOCK_BYTES:
             raise ProtocolError(f"an encrypted payload of {len(sealed)} bytes is not whole cipher blocks")
@@ -174,10 +174,10 @@ class PeerCipher:
 
 
 def _search(pieces: _Pieces, step: int, is_whole: Check) -> bytes | None:
-    """The message, if one way of cutting gives one, and no other way that is as plain does.
+    """Return the message if one split gives a message and no equally likely split does. Otherwise return None.
 
-    A value may hold what looks like padding, and then a wrong cut can have the right length. Guessing would store a
-    broken value.
+    A value may contain bytes that look like padding, so a wrong split can have the right length. Guessing would store a
+    corrupt value.
     """
     attempts = min(MOST_ATTEMPTS, 1 + MOST_ATTEMPTED_BYTES // (pieces.blocks * BLOCK_BYTES))
     for choose in (partial(pieces.surest_first, step), pieces.shortest_first):
@@ -239,17 +239,17 @@ class _Pieces:
 
     @cached_property
     def far_ends(self) -> list[int]:
-        """Where a piece of two blocks or more may end, ascending; one block in 256 of random bytes is among them."""
+        """The possible ends of pieces of two or more blocks, ascending. One in 256 random blocks is among them."""
         last_bytes = self._joined[BLOCK_BYTES - 1 :: BLOCK_BYTES]
         candidates = (found.end() for found in re.finditer(rb"[\x01-\x10]", last_bytes))
         ends = (end for end in candidates if end > 1 and self.is_piece(end - 2, end))
         return list(islice(ends, MOST_ENDS + 1))
 
     def surest_first(self, most: int, start: int, nth: int) -> Choice | None:
-        """Number `nth` of the ends of a piece that starts at `start`, for a writer whose full buffer has `most` blocks.
+        """Return the `nth` likeliest end of the piece at `start`, if the writer's full buffer has `most` blocks.
 
-        Full buffers and the end of the payload are plain, any other end is odd; there, a long padding does not come
-        about by chance.
+        The end of a full buffer or of the payload is expected, and any other end is odd. Among odd ends, longer padding
+        comes first, because it is less likely to occur by chance.
         """
         choices = self._choices.get(start)
         if choices is None:
@@ -263,7 +263,7 @@ class _Pieces:
         return choices[nth] if nth < len(choices) else None
 
     def shortest_first(self, start: int, nth: int) -> Choice | None:
-        """As surest_first, for a writer of whom nothing is known: passing over what looks like padding is odd."""
+        """Like surest_first, for an unknown writer: an end is odd if it skips something that looks like padding."""
         alone = self.is_piece(start, start + 1)
         if alone and nth == 0:
             return start + 1, 0
@@ -271,14 +271,14 @@ class _Pieces:
         return (self.far_ends[place], int(nth > 0)) if place < len(self.far_ends) else None
 
     def ways(self, choose: Callable[[int, int], Choice | None]) -> Iterator[tuple[int, list[int]]]:
-        """Oddity and ends of the ways to cut, those of the least oddity first, and of these the first choices first."""
+        """Yield each split as its number of odd ends and its ends. Fewer odd ends come first, then earlier choices."""
         if len(self.far_ends) > MOST_ENDS:
             return
         order = count()
         waiting: list[tuple[int, int, int, _Step]] = []
 
         def push(oddity: int, group: int, start: int, nth: int, way: tuple[int, ...]) -> None:
-            # What follows without a new oddity is of the same group: one way is finished before the next begins.
+            # Steps that add no odd end stay in the same group, so one split is finished before the next begins.
             choice = choose(start, nth)
             if choice is not None:
                 end, odd = choice

@@ -9,7 +9,7 @@ class DnodeFrame(NamedTuple):
     same_dc: bool
     data: bytes
     payload: bytes
-    """As it came: ciphertext if flags has DNODE_ENCRYPTED."""
+    """The payload as received: ciphertext if flags has DNODE_ENCRYPTED."""
     skipped: int
 
 class ExtensionFields(NamedTuple):
@@ -30,7 +30,7 @@ class ExtensionFields(NamedTuple):
     contained: int = 0
 
 class DnodeFramer:
-    """Takes the bytes of one peer connection in pieces and gives back whole frames; stops for good at an error."""
+    """Splits the byte stream of one peer connection into frames. It stops permanently at the first error."""
 
     @property
     def error(self) -> str | None: ...

@@ -52,7 +52,7 @@ cdef dict ERROR_NAMES = {
 
 
 cdef class DnodeFramer:
-    """Takes the bytes of one peer connection in pieces and gives back whole frames; stops for good at an error."""
+    """Splits the byte stream of one peer connection into frames. It stops permanently at the first error."""
 
     def __cinit__(self):
         buf_init(&self.buf)
@@ -117,7 +117,7 @@ cdef class DnodeFramer:
 
 
 def frame_dnode(data):
-    """All frames of `data`, the bytes they take, and what ends them or None."""
+    """Return the frames in `data`, the number of bytes that they use, and the error after them or None."""
     framer = DnodeFramer()
     frames = framer.feed(data)
     return frames, framer.consumed, framer.error
@@ -138,7 +138,7 @@ def encode_frame(uint64_t id, int type, bytes payload, *, int flags=0, int versi
 
 
 def pack_extension(fields) -> bytes:
-    """The bytes of an ExtensionFields; its version is the encoder's own."""
+    """Encode an ExtensionFields. Its `version` is ignored: the encoder writes its own."""
     cdef char out[EXTENSION_MOST]
     cdef Extension e
     e.writes_len = 0

@@ -10,9 +10,9 @@ cpdef enum:                     # DnodeScan.type
     DNODE_REQ = 3               # execute at your datastore and answer
     DNODE_REQ_FORWARD = 4       # copy to the owners in all racks of your datacenter and answer
     DNODE_RES = 5               # the answer; id is the request's
-    DNODE_CRYPTO_HANDSHAKE = 6  # a C node drops it
+    DNODE_CRYPTO_HANDSHAKE = 6  # Netflix Dynomite drops it
     DNODE_GOSSIP_SYN = 7        # gossip text, no answer
-    DNODE_GOSSIP_SYN_REPLY = 8  # a C node drops it; types above this one stall a C node's connection: never send them
+    DNODE_GOSSIP_SYN_REPLY = 8  # Netflix Dynomite drops it; higher types stall its connection: never send them
     DNODE_GOSSIP_ACK = 9
     DNODE_GOSSIP_DIGEST_SYN = 10
     DNODE_GOSSIP_DIGEST_ACK = 11
@@ -22,15 +22,15 @@ cpdef enum:                     # DnodeScan.type
 cpdef enum:                     # DnodeScan.flags
     DNODE_ENCRYPTED = 1
     DNODE_COMPRESSED = 2        # no node sets it
-    DNODE_BATCH = 4             # request: several stamped writes share this header (docs/internals/formats.md)
+    DNODE_BATCH = 4             # request: several timestamped writes share this header (docs/internals/formats.md)
 
 cpdef enum:                     # DnodeScan.version
-    DNODE_VERSION_C = 1         # C Dynomite, and whatever is written to it
+    DNODE_VERSION_C = 1         # Netflix Dynomite, and all frames sent to it
     DNODE_VERSION_OURS = 2      # payload_len is exact, data may be an extension
     DNODE_VERSION_BATCHES = 3   # the same, and it reads batches of writes and runs of replies
-    DNODE_VERSION_ORDERS = 4    # the same, and as a key's lead it executes every write whose order or reply matters
-    DNODE_VERSION_PLACES = 5    # the same, and it knows nodes by their places in the ring (cluster.places), and errands
-    DNODE_VERSION_UNITS = 6     # the same, and it takes units, databases and DYNO HEAR
+    DNODE_VERSION_ORDERS = 4    # the same, and a key's leader executes every write whose order or reply matters
+    DNODE_VERSION_PLACES = 5    # the same, and token ring positions (cluster.places) and cross-datacenter failover
+    DNODE_VERSION_UNITS = 6     # the same, and it accepts transactions, databases and DYNO HEAR
     DNODE_VERSION_NEWEST = 6    # what this version writes
 
 cdef enum:
@@ -40,9 +40,9 @@ cdef enum:
     EXTENSION_MOST = 112        # bytes that encode_extension writes at most
     EXTENSION_RUN_MOST = 65536  # replies in a run at most
     BATCH_STEP = 6              # bytes in front of each write of a batch
-    BATCH_ORIGIN = 24           # and behind them, where another node has begun the write: its identity
+    BATCH_ORIGIN = 24           # bytes after those with the write's identity, if another node originated it
     STEP_HAS_ORIGIN = 0x80      # in the byte of the conflict class
-    BATCH_DIGITS = 7            # of a batch's payload length, which is told when the batch is whole
+    BATCH_DIGITS = 7            # of a batch's payload length, which is filled in when the batch is complete
 
 cpdef enum:                     # DnodeScan.error on FRAME_ERROR
     DNODE_FINE = 0
@@ -59,8 +59,9 @@ cdef struct DnodeScan:
     uint64_t id
     size_t data_off             # the data field, from p[0]
     size_t data_len
-    # As written. Exact from our nodes (version >= DNODE_VERSION_OURS), for encrypted payloads and for gossip text.
-    # May be wrong on a plaintext request or reply of a C node: there resp.next_request and next_reply find the end.
+    # As written in the header. It is exact from dynomite-mp nodes (version >= DNODE_VERSION_OURS), for encrypted
+    # payloads and for gossip text. It may be wrong for a plaintext request or reply of a Netflix Dynomite node;
+    # resp.next_request and next_reply then find the end.
     size_t payload_len
     uint64_t number             # a number being read
     uint8_t type                # DNODE_REQ ...; values that have no name are possible
@@ -89,8 +90,8 @@ cdef int next_dnode(const char* p, size_t n, DnodeScan* s) noexcept nogil
 cdef inline bint dnode_payload_is_exact(const DnodeScan* s) noexcept nogil:
     return s.version >= DNODE_VERSION_OURS or s.flags & DNODE_ENCRYPTED or s.type < DNODE_REQ or s.type > DNODE_RES
 
-# Writes a header, to be followed by payload_len bytes; `out` has room for DNODE_HEADER_MOST + data_len. Bytes written.
-# data is "d" (1 byte, never 0) to a C node, or an extension to one of ours.
+# Writes a header for a payload of payload_len bytes, and returns its size. `out` has room for DNODE_HEADER_MOST +
+# data_len. data is "d" (1 byte, never 0) for a Netflix Dynomite node, or an extension for a dynomite-mp node.
 cdef size_t encode_dnode(
     char* out, uint64_t id, int type, int flags, int version, int same_dc,
     const char* data, size_t data_len, size_t payload_len) noexcept nogil
@@ -100,21 +101,21 @@ cdef size_t encode_dnode(
 
 cpdef enum:                     # Extension.flags
     EXTENSION_LOCAL_ONLY = 1    # request: answer from your own datastore, no fail-over, no fan-out
-    EXTENSION_LEAD = 2          # request: you are the key's lead; execute, then replicate the effect
+    EXTENSION_LEAD = 2          # request: you are the key's leader; execute, then replicate the effect
     EXTENSION_RESENT = 4        # request: sent before, perhaps executed
-    EXTENSION_LACKED = 4        # reply of a lead: racks have missed the effect, and may not know; stamp: a bit each
+    EXTENSION_LACKED = 4        # leader's reply: racks missed the effect and may not know; stamp has a bit per rack
     EXTENSION_NOT_EXECUTED = 8  # reply: the request never reached the datastore; it counts as missed
-    EXTENSION_FIRST = 8         # request: the first effect of its key since another node led it; contained says what
-    #                             this one had before
-    EXTENSION_STALE = 16        # reply: skipped, a newer write is there; stamp is that write's, if known
-    EXTENSION_NO_RELAY = 16     # request with EXTENSION_LEAD: not for another lead, which may lack the sender's writes
-    EXTENSION_CATCHING_UP = 32  # reply to a write: counted from a value that may lack earlier writes, or all of them;
-    #                             with FORCE_READ some at most, as in the reply to a read that was put off
-    EXTENSION_FORCE_READ = 64   # request: read although you are catching up, and with CATCHING_UP although you may have
-    #                             nothing; reply: I lack little, you may ask so
-    EXTENSION_LATER = 128       # request: the reply may leave its order; reply: the place of one that comes by itself
-    EXTENSION_ERRAND = 256      # request: for a client of another datacenter that cannot ask its own nodes; carry it
-    #                             out as one of yours, from version 5 on
+    EXTENSION_FIRST = 8         # request: the key's first effect since another node was its leader; `contained` is
+    #                             the newest write that this leader had before
+    EXTENSION_STALE = 16        # reply: skipped, a newer write exists; stamp is its timestamp, if known
+    EXTENSION_NO_RELAY = 16     # request with EXTENSION_LEAD: do not relay; another leader may miss sender's writes
+    EXTENSION_CATCHING_UP = 32  # reply to a write: computed from a value that may be missing some or all earlier
+    #                             writes; with FORCE_READ only some, as in the reply to a declined read
+    EXTENSION_FORCE_READ = 64   # request: read even during catch-up, and with CATCHING_UP even if you may have
+    #                             no data; reply: I am missing little, so you may force the read
+    EXTENSION_LATER = 128       # request: may be answered out of order; reply: placeholder for such an answer
+    EXTENSION_ERRAND = 256      # request: failover from another datacenter whose own nodes are unavailable; execute
+    #                             it as a request of your own client (from version 5 on)
 
     EXTENSION_LEVEL_SHIFT = 16  # request with EXTENSION_LEAD: two bits, the consistency that the client asks for
     EXTENSION_LEVEL_MASK = 3
@@ -130,11 +131,11 @@ cpdef enum:                     # Extension.fields; a group is present as a whol
 
 cdef struct Extension:
     uint32_t fields             # which groups hold something
-    uint32_t version            # of the map; decided by the encoder, told by the decoder
+    uint32_t version            # of the map; set by the encoder, reported by the decoder
     uint64_t clock              # the sender's hybrid logical clock
     uint32_t flags              # EXTENSION_LOCAL_ONLY ...; bits without a name are ignored
     uint32_t protocol           # 2 or 3: the RESP version of the client, or of the reply
-    uint64_t stamp              # of the write
+    uint64_t stamp              # the write's timestamp
     uint64_t origin_node        # of the write: (node, boot, worker) and its sequence number there
     uint32_t origin_boot
     uint32_t origin_worker
@@ -142,11 +143,11 @@ cdef struct Extension:
     uint32_t conflict_class     # CLASS_* of the command table
     uint64_t epoch              # of the connection
     uint64_t data_set           # id of the data set that the write is meant for
-    uint32_t run                # of a reply: how many requests in a row it answers, its id is that of the last
-    uint64_t contained          # of a published value: the newest write of another datacenter that it has; of a key's
-    #                             first effect from a new lead: the newest write that this had before
-    const char* writes          # and the latest of all writes that it has; part of the data field
-    uint32_t writes_len         # 0: it does not say
+    uint32_t run                # of a reply: how many consecutive requests it answers; its id is that of the last
+    uint64_t contained          # of a resynced value: the newest write from a remote datacenter that it includes; of
+    #                             a key's first effect from a new leader: the newest write that the leader had before
+    const char* writes          # the latest writes that the value includes; points into the data field
+    uint32_t writes_len         # 0: not given
 
 
 # Writes the extension, at most EXTENSION_MOST bytes and those of `writes`. Bytes written.
@@ -174,7 +175,7 @@ cdef inline void put_step(char* out, uint32_t stamp, uint8_t sequence, uint8_t c
 
 
 cdef inline size_t step_len(const char* p) noexcept nogil:
-    """Of the BATCH_STEP bytes at p and what belongs to them."""
+    """Return the size of the step at p, including its origin if it has one."""
     return BATCH_STEP + (BATCH_ORIGIN if p[5] & STEP_HAS_ORIGIN else 0)
 
 
@@ -187,7 +188,7 @@ cdef inline void take_step(const char* p, Extension* e) noexcept nogil:
         take_origin(p + BATCH_STEP, e)
 
 
-# The payload length of a frame, told afterwards; `end` is behind its header, which was written for BATCH_DIGITS digits.
+# Fills in a batch's payload length. `end` is the end of its header, which has room for BATCH_DIGITS digits.
 cdef void put_batch_length(char* end, size_t payload_len) noexcept nogil
 
 

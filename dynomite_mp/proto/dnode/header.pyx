@@ -110,7 +110,7 @@ cdef int give_up(DnodeScan* s, uint8_t error) noexcept nogil:
 
 
 cdef int seek_magic(const char* p, size_t n, DnodeScan* s) noexcept nogil:
-    """Goes behind the next magic and says what was skipped; its '$' lies within DNODE_JUNK_MOST bytes or nowhere."""
+    """Advance past the next magic and set s.skipped. Fail unless its '$' is within DNODE_JUNK_MOST bytes."""
     cdef size_t at = s.pos
     cdef size_t matched = s.digits
     cdef size_t start
@@ -158,7 +158,7 @@ cdef int seek_magic(const char* p, size_t n, DnodeScan* s) noexcept nogil:
 
 
 cdef inline int read_number(const char* p, size_t n, DnodeScan* s, char end, uint64_t most) noexcept nogil:
-    """A number and the byte behind it: FRAME_OK with s.number; FRAME_MORE; FRAME_ERROR with s.pos at what is wrong."""
+    """Read a number and its terminator. FRAME_OK sets s.number. FRAME_ERROR leaves s.pos at the bad byte."""
     cdef size_t at = s.pos
     cdef uint64_t number = s.number
     cdef uint8_t digits = s.digits
@@ -195,7 +195,7 @@ cdef inline int read_byte(const char* p, size_t n, DnodeScan* s, char wanted) no
 
 
 cdef inline int read_fields(const char* p, size_t n, DnodeScan* s) noexcept nogil:
-    """From behind the magic to the data length; phases in their order, each left only when it is complete."""
+    """Read the fields between the magic and the data length. A phase ends only when its field is complete."""
     cdef int got
     cdef uint64_t x
     if s.phase == IN_ID:
@@ -229,7 +229,7 @@ cdef inline int read_fields(const char* p, size_t n, DnodeScan* s) noexcept nogi
         got = read_number(p, n, s, SPACE, MOST_SMALL)
         if got != FRAME_OK:
             return got
-        s.flags = s.number & 15         # as many as a C node looks at
+        s.flags = s.number & 15         # the bits that Netflix Dynomite reads
         s.number = 0
         s.phase = IN_VERSION
     if s.phase == IN_VERSION:
@@ -250,7 +250,7 @@ cdef inline int read_fields(const char* p, size_t n, DnodeScan* s) noexcept nogi
 
 
 cdef inline int read_lengths(const char* p, size_t n, DnodeScan* s) noexcept nogil:
-    """From the data length to the payload; as read_fields."""
+    """Read from the data length to the start of the payload, in phases like read_fields."""
     cdef int got
     if s.phase == AT_DATA_STAR:
         got = read_byte(p, n, s, STAR)
@@ -500,7 +500,7 @@ cdef inline uint64_t big_endian(const unsigned char* p, int width) noexcept nogi
 
 
 cdef inline int int_width(unsigned char marker) noexcept nogil:
-    """Bytes behind the marker of an unsigned integer; -1 for anything else."""
+    """Return the number of bytes after a msgpack unsigned integer marker, or -1 for another marker."""
     if marker == UINT64:
         return 8
     if marker == UINT32:
@@ -513,7 +513,7 @@ cdef inline int int_width(unsigned char marker) noexcept nogil:
 
 
 cdef size_t skip_value(const unsigned char* p, size_t n, size_t at) noexcept nogil:
-    """Where the msgpack value at `at` ends; 0 if it does not. Nesting is a counter of values still to pass."""
+    """Return the end of the msgpack value at `at`, or 0 if it is invalid or truncated. A counter tracks nesting."""
     cdef uint64_t left = 1
     cdef uint64_t size
     cdef unsigned char marker
@@ -601,7 +601,7 @@ cdef inline bint keep_field(Extension* e, int key, uint64_t value) noexcept nogi
 
 cdef inline size_t read_fixed(
         const unsigned char* u, size_t n, uint64_t* left, Extension* e, uint32_t* seen) noexcept nogil:
-    """Takes the fields that lie as encode_extension writes them, all others stay in `left`; where those begin."""
+    """Read the fields that have encode_extension's layout. Return where the others begin; `left` counts them."""
     cdef size_t at = 1
     if not (n >= 21 and left[0] >= 4 and u[1] == KEY_VERSION and u[2] < FIXMAP and u[3] == KEY_CLOCK and u[4] == UINT64
             and u[13] == KEY_FLAGS and u[14] == UINT32 and u[19] == KEY_PROTOCOL and u[20] < FIXMAP):
@@ -635,7 +635,7 @@ cdef inline size_t read_fixed(
 
 cdef int read_map(
         const unsigned char* u, size_t n, size_t at, uint64_t left, Extension* e, uint32_t* seen) noexcept nogil:
-    """`left` entries in any order, unknown ones passed over; whether they end with the data field."""
+    """Read `left` entries in any order, skipping unknown ones. Return whether they fill the data field exactly."""
     cdef int key, width
     cdef size_t value
     while left:

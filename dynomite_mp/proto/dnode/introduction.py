@@ -153,7 +153,7 @@ def _proof(key: str, side: bytes, challenge: bytes, nonce: bytes) -> bytes:
 
 
 def _read_hello(hello: bytes) -> tuple[list[str], list[bytes], bytes, tuple[str, str]]:
-    """Later releases may append fields."""
+    """Parse DYNO HELLO. Extra fields are ignored, because later releases may append some."""
     reader = hiredis.Reader()
     reader.feed(hello)
     try:

@@ -18,20 +18,20 @@ ALL_NODES: Final = "*"
 ALL_NODES_LOCAL_ANSWERS: Final = "*+"  # only the nodes of this datacenter are waited for
 OWN_DATACENTER: Final = "+"
 OWN_NODE: Final = ""
-"""Whom news are for, if not for the node at one place of the ring."""
+"""The recipients of a broadcast that is not addressed to the node at one position of the token ring."""
 WITH_OWN_NODE: Final = (ALL_NODES, ALL_NODES_LOCAL_ANSWERS, OWN_DATACENTER, OWN_NODE)
 
 OURS_ONLY: Final = b"*3\r\n$4\r\nDYNO\r\n"
-"""A C node would close the connection."""
+"""The prefix of these requests. A Netflix Dynomite node would close the connection on it."""
 
 
 def call(question: bytes) -> bytes:
-    """To the replication process of a node."""
+    """Build a request for a node's replication process."""
     return request(b"DYNO", b"CALL", question)
 
 
 def hear(news: bytes) -> bytes:
-    """To the io workers of a node; answered as a call is."""
+    """Build a broadcast for a node's io workers. The reply has the same form as that to `call`."""
     return request(b"DYNO", b"HEAR", news)
 
 
@@ -41,29 +41,29 @@ def answer_of(answer: bytes) -> bytes:
 
 
 def call_answered(reply: bytes) -> bytes:
-    """ProtocolError: the reply is an error, whose text it has."""
+    """Return the answer in the reply to `call`. Raise ProtocolError with the reply's text if it is an error."""
     if reply[:1] != b"$":
         raise ProtocolError(reply.decode(errors="replace").strip())
     return reply[reply.index(b"\n") + 1 : -2]
 
 
 def about_place() -> bytes:
-    """Where is the node in the ring, by its own account? Answered as a call is."""
+    """Build the request for a node's position in the token ring. The reply has the same form as that to `call`."""
     return request(b"DYNO", b"PLACE", b"?")
 
 
 def about_state() -> bytes:
-    """Which enums.NodeState has it been told to be in? The same."""
+    """Build the request for the enums.NodeState that a node was set to. The reply is like that to `call`."""
     return request(b"DYNO", b"STATE", b"?")
 
 
 def about_key(key: bytes) -> bytes:
-    """What does the node know of it?"""
+    """Build the request for what a node knows about a key."""
     return request(b"DYNO", b"KEY", key)
 
 
 def key_answered(reply: bytes) -> Any:
-    """As plain values; None: an error."""
+    """Parse the reply to `about_key` into Python values. Return None for an error."""
     if reply[:1] != b"*":
         return None
     reader = hiredis.Reader()

@@ -19,7 +19,7 @@ from dynomite_mp.proto.redis.requests import request
 
 HEADER: Final = struct.Struct(">BBHBBHI4sQ")
 REPLY_MAGIC: Final = 0x81
-NEVER_MADE: Final = 2**32 - 1  # as the expiry of a counter
+NEVER_MADE: Final = 2**32 - 1  # as a counter's expiry: do not create a missing counter
 FIT_FOR_TEXT: Final = re.compile(rb"[^ \r\n\0]+")
 FLUSH_OFF: Final = b"CLIENT_ERROR flush_all not allowed"
 
@@ -50,7 +50,7 @@ TEXTS: Final = {
     Status.NO_MEMORY: b"Out of memory",
 }
 FAILURES: Final = (
-    # how a reply begins; the first that fits
+    # prefixes of a reply; the first match wins
     ((b"EN", b"NF", b"ERROR"), Status.NOT_FOUND),
     ((b"EX",), Status.EXISTS),
     ((b"CLIENT_ERROR cannot increment",), Status.NO_NUMBER),
@@ -69,7 +69,7 @@ class Packet(NamedTuple):
     extras: bytes
     key: bytes
     value_bytes: int
-    """Below 0: the lengths in its header do not add up."""
+    """Negative if the lengths in the packet's header are inconsistent."""
 
     def reply(self, value: bytes = b"", cas: int = 0, extras: bytes = b"", key: bytes = b"", status: int = 0) -> bytes:
         body = extras + key + value
@@ -83,20 +83,20 @@ class Packet(NamedTuple):
 class Operation(NamedTuple):
     line: Callable[[Packet], bytes]
     answer: Callable[[Packet, bytes], bytes]
-    """Of a reply that is no failure."""
+    """Builds the reply packet from a successful text reply."""
     extras: tuple[int, ...] = (0,)
-    """The lengths that they may have."""
+    """The allowed lengths of the extras."""
     has_key: bool | None = True
-    """None: it may."""
+    """None means that the key is optional."""
     has_value: bool = False
     not_stored: Status = Status.NOT_STORED
     hushed: Status | None = None
-    """Of which a quiet one says nothing."""
+    """The status for which the quiet form sends no reply."""
     echoes_key: bool = False
 
 
 def request_of(whole: bytes) -> bytes:
-    """As it travels. Of a packet that is too large `whole` is the header."""
+    """Convert a packet to the array form that nodes use. For an oversized packet, `whole` is only the header."""
     packet = _packet(whole)
     operation = OPERATIONS.get(packet.opcode)
     if _is_misshapen(packet) or len(whole) != HEADER.size + HEADER.unpack_from(whole)[6]:
@@ -109,7 +109,7 @@ def request_of(whole: bytes) -> bytes:
 
 
 def reply_to(head: bytes, reply: bytes, is_too_large: bool) -> bytes:
-    """`head`: the packet up to its value; empty: the client hears nothing."""
+    """Return the reply packet, or b"" if the client gets none. `head` is the request packet up to its value."""
     packet = _packet(head)
     operation = OPERATIONS.get(packet.opcode)
     if is_too_large or _is_misshapen(packet):
@@ -119,9 +119,9 @@ def reply_to(head: bytes, reply: bytes, is_too_large: bool) -> bytes:
     status = next((status for begins, status in FAILURES if reply.startswith(begins)), Status.DONE)
     if reply.startswith(b"NS"):
         status = operation.not_stored
-    elif operation.line is _getting and status is Status.FAILED_FOR_NOW:  # as in text: nobody answers, a miss
+    elif operation.line is _getting and status is Status.FAILED_FOR_NOW:  # no replica answered: a miss
         status = Status.NOT_FOUND
-    elif operation.line is _statistics and reply.startswith(b"END"):  # none at all
+    elif operation.line is _statistics and reply.startswith(b"END"):  # no statistics at all
         status = Status.DONE
     if status is operation.hushed:
         return b""
@@ -140,7 +140,7 @@ def _packet(p: bytes) -> Packet:
 
 
 def _is_misshapen(packet: Packet) -> bool:
-    """memcached ends the connection then."""
+    """Tell whether the packet is malformed in a way that makes memcached close the connection."""
     one = OPERATIONS.get(packet.opcode)
     if one is None or packet.value_bytes < 0:
         return packet.value_bytes < 0
@@ -167,7 +167,7 @@ def _compared(packet: Packet) -> list[bytes]:
 
 
 def _getting(packet: Packet) -> bytes:
-    """gets can be asked again when its lead is lost."""
+    """Build the line for a get. Prefer `gets`, because it can be retried if the leader fails."""
     return b"gets " + packet.key if FIT_FOR_TEXT.fullmatch(packet.key) else _meta(b"mg", packet, b"v f c")
 
 
@@ -176,7 +176,7 @@ def _touching(wanted: bytes, packet: Packet) -> bytes:
 
 
 def _storing(mode: bytes, packet: Packet) -> bytes:
-    """With an id it is cas, whatever it is called."""
+    """Build the line for set, add or replace. With a cas id, each of them is a cas."""
     flags = [b"F%d T%d" % (int.from_bytes(packet.extras[:4]), _expiry(packet.extras))]
     flags += _compared(packet) or [mode] * bool(mode)
     has_id = OPERATIONS[packet.opcode].hushed is None
@@ -205,7 +205,7 @@ def _statistics(packet: Packet) -> bytes:
 
 
 def _told(reply: bytes) -> tuple[int, int, bytes]:
-    """Flags, cas id and value."""
+    """Return the flags, cas id and value of a text reply."""
     line, _, data = reply.partition(b"\r\n")
     code, *words = line.split(b" ")
     if code == b"VALUE":

@@ -24,7 +24,7 @@ class CasIds:
         self.mark = mark
 
     def asked(self, text: bytes) -> bytes:
-        """A request for the datastore."""
+        """Replace the client's cas ids in a request by the datastore's."""
         if text.startswith(b"g"):
             return text
         line, end, data = text.partition(b"\r\n")
@@ -33,11 +33,11 @@ class CasIds:
             return b"%b %b%b%b" % (head, self._own(number), end, data)
         name, key, *flags = line.split(b" ", 2)
         rest = b"".join(b" " + one for one in flags)
-        may_be_old = b" I" in rest  # then a low one means "before all"
+        may_be_old = b" I" in rest  # with I, a low id means "older than all"
         return b"%b %b%b%b%b" % (name, key, ASKED.sub(lambda found: self._own(found[0], may_be_old), rest), end, data)
 
     def answered(self, reply: bytes) -> bytes:
-        """Its reply for the client."""
+        """Add the mark to the cas ids in the datastore's reply."""
         if not reply.startswith(b"VALUE "):
             line, end, data = reply.partition(b"\r\n")
             return TOLD.sub(lambda found: self._marked(found[0]), line) + end + data

@@ -25,7 +25,7 @@ cdef int note_request(const char* p, const RequestScan* s, Buf* notes) noexcept 
 
 
 cdef int as_noted(Buf* notes, const char* p, size_t n, Buf* out) except -1:
-    cdef uint8_t manner = STORING                   # of what could not be framed
+    cdef uint8_t manner = STORING                   # for a request that could not be parsed
     cdef bytes head, packet
     if buf_len(notes):
         manner = buf_ptr(notes)[0]

@@ -32,7 +32,7 @@ cdef enum:
     KEY_MOST = 250
     USUAL_MOST = 1024               # bytes of a line with one key
     FLAGS_MOST = 15
-    LINE_MOST = 2048                # of one that has not ended yet, as in memcached
+    LINE_MOST = 2048                # bytes of an unfinished line, as in memcached
     KEYS_LINE_MOST = 16777216       # of a retrieval
     BINARY_MAGIC = 0x80
 
@@ -84,10 +84,10 @@ cdef void limit_data(int64_t size_bytes) noexcept nogil:
     set_max_bulk(data_most)
 
 
-# ---- the usual forms; each says whether the line is of it
+# ---- the common forms; each function returns whether the line matches
 
 cdef inline uint8_t blanks_of_32(const char* p, uint8_t first) noexcept nogil:
-    """From the first on. Of this form compilers make a few vector instructions."""
+    """Count the spaces in 32 bytes, from index `first` on. Compilers vectorise this loop."""
     cdef uint8_t count = 0, i
     for i in range(32):
         count += (p[i] == c" ") & (i >= first)
@@ -106,7 +106,7 @@ cdef inline size_t count_blanks(const char* p, size_t n) noexcept nogil:
 
 
 cdef inline size_t count_even_keys(const char* p, size_t n, size_t size) noexcept nogil:
-    """Where these bytes are only keys of that size, as numbered or hashed ones are, each behind one blank; else 0."""
+    """Count the keys if all have this size and follow one space, as is usual for hashed keys. Otherwise return 0."""
     cdef size_t at = 0, keys = 0
     while at < n and p[at] == c" ":
         at, keys = at + 1 + size, keys + 1
@@ -114,7 +114,7 @@ cdef inline size_t count_even_keys(const char* p, size_t n, size_t size) noexcep
 
 
 cdef bint read_keys(const char* p, size_t at, RequestScan* s) noexcept nogil:
-    """Their number goes to s.argi; s.digits says that all have the size of the first."""
+    """Count the keys into s.argi. Set s.digits if all have the size of the first."""
     cdef Span key
     cdef size_t end = s.args[AT_LINE].len
     cdef int64_t keys = 1 + count_even_keys(p + at, end - at, s.args[AT_KEY].len)
@@ -214,7 +214,7 @@ cdef int without_end(const char* p, size_t n, RequestScan* s) noexcept nogil:
 
 
 cdef int next_packet(const char* p, size_t n, RequestScan* s) noexcept nogil:
-    """One that is too large ends with its header, and so does its connection."""
+    """Frame a binary packet. An oversized packet ends after its header, and its connection is closed."""
     if n < PACKET_HEADER:
         return FRAME_MORE
     s.manner = BINARY if packet_body(p) <= <size_t>data_most + USUAL_MOST else BINARY_TOO_LARGE
@@ -249,7 +249,7 @@ cdef int next_text(const char* p, size_t n, RequestScan* s) noexcept nogil:
 # ---- as an array
 
 cdef inline char* note_word(RequestScan* whole, const char* array, char* behind, size_t size) noexcept nogil:
-    """One of this size has been written; as next_request would find it."""
+    """Record in `whole` the argument that was just written, as next_request would."""
     if whole.argc < SCAN_ARGS:
         whole.args[whole.argc] = Span(behind - 2 - size - array, size)
     whole.argc += 1
@@ -257,7 +257,7 @@ cdef inline char* note_word(RequestScan* whole, const char* array, char* behind,
 
 
 cdef inline char* write_even_keys(RequestScan* whole, char* to, const char* p, size_t count) noexcept nogil:
-    """Behind the first, and of its size; at p each has a blank before it. There is room for some bytes more."""
+    """Write `count` more keys of the first key's size. At p, each follows a space. `to` needs a few spare bytes."""
     cdef uint64_t between = 0
     cdef size_t size = whole.args[1].len, i, _
     cdef size_t gap = write_count(<char*>&between + 2, c"$", size) - <char*>&between

@@ -19,14 +19,14 @@ from dynomite_mp.proto.memcache.commands import Manner
 KEY_MOST: Final = 250
 VALUE_MOST: Final = 2**31 - 3
 META_WORDS_MOST: Final = 19
-LINE_MOST: Final = 2000  # memcached closes a connection on which a longer one comes in two pieces, unless it is a get
+LINE_MOST: Final = 2000  # memcached closes the connection if a longer line, except a get, arrives in two pieces
 NUMBER: Final = re.compile(rb"\s*([+-]?)0*(\d{1,20})(\s.*)?", re.DOTALL)
 NOT_BASE64: Final = re.compile(rb"[^A-Za-z0-9+/=]")
 SAY: Final = b"mc:say"
 ERROR, BAD_LINE = b"ERROR", b"CLIENT_ERROR bad command line format"
 BAD_EXPIRY: Final = b"CLIENT_ERROR invalid exptime argument"
 PLAIN_FLAGS: Final = {b"mg": b"vftslhukOqPLb", b"ms": b"TFqOkPLb", b"md": b"qOkPLb"}
-"""With no other flag it needs no lead."""
+"""A meta command that has only these flags does not need the leader."""
 ADMINISTRATION: Final = (b"shutdown", b"slabs", b"lru", b"lru_crawler", b"watch", b"extstore", b"refresh_certs")
 
 Words = list[bytes]
@@ -34,14 +34,14 @@ Words = list[bytes]
 
 class Reading(NamedTuple):
     words: tuple[bytes, ...]
-    """Of the request as it travels, but for the value."""
+    """The words of the request in array form, without the value."""
     manner: Manner = Manner.STORING
     data_bytes: int = 0
-    """That follow the line, their own line end included."""
+    """The number of bytes that follow the line, including their own CRLF."""
 
 
 def read(line: bytes) -> Reading:
-    """Without its line end."""
+    """Parse one line, which is given without its line end."""
     words = [word for word in line.partition(b"\0")[0].split(b" ") if word]
     least, most, reader = READERS.get(words[0] if words else b"", (0, 0, _unknown))
     return reader(words) if least <= len(words) <= (most or len(words)) else _said(ERROR)
@@ -56,7 +56,7 @@ def _unsigned(word: bytes) -> int | None:
 
 
 def _signed(word: bytes) -> int | None:
-    """Cut to 32 bits, as memcached does."""
+    """Parse a signed number, truncated to 32 bits as in memcached."""
     found = NUMBER.fullmatch(word)
     if found is None or not -(2**63) <= (number := int(found[1] + found[2])) < 2**63:
         return None
@@ -164,7 +164,7 @@ def _meta(words: Words) -> Reading:
 def _flagged(head: Words, flags: Words, data_bytes: int) -> Reading:
     name, letters = head[0], bytes(flag[0] for flag in flags)
     key = _decoded(head[1]) if b"b" in letters else head[1]
-    # memcached may echo a key as it is, though it came in base64: one with a line end would look like two replies.
+    # memcached may echo a base64 key in decoded form. A key with a line end would then look like two replies.
     left_out = b"qk" if b"\n" in key and b"k" in letters else b"q"
     line = b" ".join([*head, *(_as_number(flag) for flag in flags if flag[0] not in left_out)]) + b"\r\n"
     if len(line) > LINE_MOST:
@@ -182,14 +182,14 @@ def _flagged(head: Words, flags: Words, data_bytes: int) -> Reading:
 
 
 def _as_number(flag: bytes) -> bytes:
-    """Those that nodes look at, in digits alone."""
+    """Normalise the number in a flag that nodes interpret (C, F, T, N)."""
     number_of = {b"C": _unsigned, b"F": _unsigned, b"T": _signed, b"N": _signed}.get(flag[:1])
     number = number_of(flag[1:]) if number_of else None
     return flag if number is None else b"%b%d" % (flag[:1], number)
 
 
 def _decoded(word: bytes) -> bytes:
-    """Empty: it is no base64. Other characters are passed over, and it ends behind the first padding."""
+    """Decode base64, skipping other characters and stopping after the first padding. Return b"" if it is invalid."""
     text = NOT_BASE64.sub(b"", word)
     if len(text) % 4:
         return b""
@@ -200,7 +200,7 @@ def _decoded(word: bytes) -> bytes:
 
 
 READERS: Final[dict[bytes, tuple[int, int, Callable[[Words], Reading]]]] = {
-    # the least and the most words (0: any number), and who reads them
+    # minimum and maximum number of words (0: no limit), and the parser
     **dict.fromkeys((b"get", b"gets", b"gat", b"gats"), (2, 0, _retrieval)),
     **dict.fromkeys((b"set", b"add", b"replace", b"append", b"prepend"), (5, 6, _storage)),
     b"cas": (6, 7, _storage),

@@ -26,7 +26,7 @@ _DISPATCHER: Final = "none", "answered", "none", "none"
 _ROWS: Final = (
     # names, arity, keys, (access, routing, conflict, replicate)
     ("get", -2, "1:-1:1", _READ),
-    ("gets", -2, "1:-1:1", ("write", "normal", "lead", "none")),  # only the lead's ids count
+    ("gets", -2, "1:-1:1", ("write", "normal", "lead", "none")),  # only the leader's cas ids are valid
     ("gat gats", -3, "1:-2:1", _LED),
     ("set ms", 4, "1:1:1", _OVERWRITE),
     ("add replace cas ms.led", 4, "1:1:1", _LED),
@@ -38,8 +38,8 @@ _ROWS: Final = (
     ("mg", 3, "1:1:1", _READ),
     ("me", 3, "1:1:1", _OWN_RACK),
     ("stats flush_all quit gat.long", -1, "none", _DISPATCHER),
-    # Of nodes: a reply that is known already, a request whose key is added to its reply here, a line for the own
-    # datastore, a value and its reading, "publish this key"
+    # Internal: a reply that is already known, a request whose key is added to its reply here, a line for the local
+    # datastore, writing and reading a whole item, and the resync of a key
     ("say echoing", -2, "none", _DISPATCHER),
     ("local", 2, "none", ("none", "local_node", "none", "none")),
     ("put", 4, "1:1:1", _REMOVAL),
@@ -58,7 +58,7 @@ COMMANDS: Final = tuple(
 WITH_IDS: Final = frozenset(
     f"mc:{name}" for name in ("gets", "gats", "cas", "ms.led", "ms.more", "ma", "mg.led", "md.led")
 )
-"""Their requests or replies may have cas ids (cas_ids)."""
+"""The commands whose requests or replies may have cas ids (cas_ids.py)."""
 
 
 class Manner(IntEnum):
@@ -77,5 +77,5 @@ class Manner(IntEnum):
 
 
 def word_of(row: Command) -> str:
-    """By which people know it."""
+    """Return the command's name as users know it."""
     return row.name.removeprefix("mc:").partition(".")[0]

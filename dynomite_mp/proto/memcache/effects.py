@@ -4,8 +4,8 @@ Each datastore evicts independently, so a follower and the leader may have diffe
 depends on the existing item: it is a whole item, a removal, or a new expiry.
 
     add, replace, cas, ms       the item of the request
-    append, incr, ma ..         the item as the lead has it afterwards (probes)
-    touch, gat, mg, md I        the same command, without ids and with what only the lead may decide left out
+    append, incr, ma ..         the item as the leader has it afterwards (probes)
+    touch, gat, mg, md I        the same command, without cas ids and without what only the leader may decide
 
 Expiries in the requests are already absolute.
 """
@@ -17,13 +17,13 @@ from dynomite_mp.proto.memcache.items import Item, item_in, line_of, peek, put
 from dynomite_mp.proto.redis.requests import request
 
 UNCHANGED: Final = (b"NOT_", b"EX", b"NS", b"NF", b"EN", b"CLIENT_ERROR", b"ERROR", b"-")
-FAILED: Final = b"SERVER_ERROR"  # it may have removed the item that it could not replace
+FAILED: Final = b"SERVER_ERROR"  # the datastore may have removed the item that it could not replace
 
 Words = Sequence[bytes]
 
 
 def effect_of(words: Words, reply: bytes) -> bytes:
-    """Empty: nothing has changed."""
+    """Return the effect of a request, given its reply. Return b"" if nothing changed."""
     return EFFECTS[words[0]](words, reply) if words[0] in EFFECTS else b""
 
 
@@ -32,7 +32,7 @@ def probe_of(words: Words) -> bytes:
 
 
 def effect_of_probe(words: Words, reply: bytes, probed: bytes, now_ms: int) -> bytes | None:
-    """None: the datastore does not say what it has."""
+    """Return the effect from the probe's reply: b"" if nothing changed, or None if the probe failed."""
     if reply.startswith(UNCHANGED):
         return b""
     if not probed.startswith((b"VA ", b"EN")):
@@ -56,7 +56,7 @@ def _meta_stored(words: Words, reply: bytes) -> bytes:
     flags = _flags(words[2], 3)
     if reply.startswith(UNCHANGED):
         return b""
-    if reply.startswith(FAILED) or (b"I" in flags and b"C" in flags):  # the lead may hold it as stale
+    if reply.startswith(FAILED) or (b"I" in flags and b"C" in flags):  # the leader may hold it as stale
         return put(words[1], None)
     item = Item(words[3][:-2], int(flags.get(b"F", 0)), int(flags.get(b"T", 0)))
     return put(words[1], item, is_binary=b"b" in flags)
@@ -72,7 +72,7 @@ def _meta_deleted(words: Words, reply: bytes) -> bytes:
 
 
 def _meta_got(words: Words, reply: bytes) -> bytes:
-    """Where it has won, others are to say that somebody has; an item is only made where the lead has made one."""
+    """Replicate an mg's new expiry and recache (W) flag. Followers create an item only if the leader did."""
     if not reply.startswith((b"VA", b"HD")):
         return b""
     flags, said = _flags(words[2]), reply.partition(b"\r\n")[0].split(b" ")
@@ -85,7 +85,7 @@ def _meta_got(words: Words, reply: bytes) -> bytes:
 
 
 def _kept(flags: dict[bytes, bytes], *letters: bytes) -> list[bytes]:
-    """In the order of the request, on which it depends which expiry holds."""
+    """Return the flags with these letters in request order, because the order decides which expiry applies."""
     return [letter + value for letter, value in flags.items() if letter in letters]
 
 

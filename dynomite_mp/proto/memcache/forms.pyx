@@ -24,10 +24,10 @@ from dynomite_mp.errors import WIRE_ERRORS, ProtocolError
 from dynomite_mp.proto.memcache.items import line_of
 
 cdef enum:
-    RELATIVE_MOST = 2592000         # seconds; what is more is a point in time
+    RELATIVE_MOST = 2592000         # seconds; a larger expiry is a Unix time
     LINE_ROOM = 2200
     DIGITS_ROOM = 20
-    NAME_AT = 3                     # of the command, behind "mc:"
+    NAME_AT = 3                     # offset of the command's name, after "mc:"
 
 cdef uint16_t E_OTHER_PROTOCOL = WIRE_ERRORS["memcache_not_spoken"].code
 
@@ -40,7 +40,7 @@ cdef uint16_t id_of(bytes name) except 0:
 
 
 cdef CommandRow* own_row(const char* p, const RequestScan* s, Buf* out) noexcept nogil:
-    """Nodes ask each other PING whatever their clients speak."""
+    """Return the request's row, or NULL. PING is accepted too, because nodes send it in every cluster."""
     cdef CommandRow* row = command_row(subcommand_lookup(OF_MEMCACHE, p + s.args[0].off, s.args[0].len))
     if row != NULL and arity_fits(row, s.argc):
         return row
@@ -73,7 +73,7 @@ cdef int put_about_key(Buf* out, uint16_t command, const char* key, size_t n) no
 # ---- expiries
 
 cdef size_t absolute_line(const char* p, const Span* line, int64_t now_s, char* room) noexcept nogil:
-    """The length of the new one; 0: it stays."""
+    """Write the line with absolute expiries to `room` and return its length. Return 0 if it needs no change."""
     cdef size_t at = line.off, copied = line.off, end = line.off + line.len - 2
     cdef bint is_meta = p[at] == c"m"
     cdef int place = 0, wanted = 2 if p[at] == c"t" else 3
@@ -172,7 +172,7 @@ cdef int write_text(const char* p, const RequestScan* s, Buf* out) except -1:
     elif row.conflict == CONFLICT_OVERWRITE:
         write_removal(p + s.args[1].off, s.args[1].len, out)
     else:
-        buf_append(out, b"mn\r\n", 4)               # a key is published by what is read behind this
+        buf_append(out, b"mn\r\n", 4)               # a key resync: the probe after this reads the item
     return 0
 
 

@@ -13,24 +13,27 @@ class Item(NamedTuple):
     value: bytes
     flags: int
     expiry: int
-    """As in a request: 0 is never, else seconds since 1970."""
+    """Unix time in seconds, or 0 for never, as in a request."""
 
 
 def line_of(name: bytes, key: bytes, *words: bytes, is_binary: bool = False) -> bytes:
-    """Of a meta command. A key that a client has given as text may be too long for base64, and needs none."""
+    """Build a meta command line. The key is base64 only if necessary, because a text key may be too long for that."""
     if is_binary or NOT_IN_A_LINE.search(key):
         return b" ".join((name, base64.b64encode(key), *words, b"b")) + b"\r\n"
     return b" ".join((name, key, *words)) + b"\r\n"
 
 
 def peek(key: bytes, *, with_value: bool = True) -> bytes:
-    """It does not count as a use of the item."""
+    """Build a request that reads an item without counting as a use of it."""
     return request(b"mc:peek", key, line_of(b"mg", key, b"v f t u" if with_value else b"u"))
 
 
 def item_in(reply: bytes, now_s: int) -> Item | None:
-    """Of a reply to that. A stale one, or the empty one that holds a place for a winner, would look like a value at a
-    datastore that is given it: it counts as none."""
+    """Parse the reply to `peek`.
+
+    A stale item, or the empty placeholder for a recache, counts as missing. Copied to another datastore, it would look
+    like an ordinary value.
+    """
     line, _, data = reply.partition(b"\r\n")
     code, *words = line.split()
     told = {word[:1]: word[1:] for word in words}
@@ -41,7 +44,7 @@ def item_in(reply: bytes, now_s: int) -> Item | None:
 
 
 def put(key: bytes, item: Item | None, *, is_binary: bool = False) -> bytes:
-    """The request after which a datastore holds just this."""
+    """Build the request that replaces the key by this item, or deletes it for None."""
     if item is None:
         return request(b"mc:delete", key)
     line = line_of(b"ms", key, b"%d F%d T%d" % (len(item.value), item.flags, item.expiry), is_binary=is_binary)

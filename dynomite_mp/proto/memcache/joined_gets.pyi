@@ -1,5 +1,5 @@
 def as_one_line(gets: list[bytes]) -> list[bytes]:
-    """Each as it stands in the one line that they become."""
+    """Join the gets, and return the part of the joined line that belongs to each."""
 
 def shares_of(gets: list[bytes], reply: bytes, step: int = 0) -> list[bytes]:
-    """What each of these is answered, as far as the reply to their line says; it comes `step` bytes at a time."""
+    """Split the reply to the joined line among the gets, as far as it reaches, feeding `step` bytes at a time."""

@@ -24,9 +24,9 @@ cdef enum:
     KEY_AT = 6                      # in a VALUE line
     VALUE_LINE_MOST = 300
 
-    # ReplyScan.kind of a share; .pos is behind its values so far, .bulk_left behind the last key that has one
-    ENDED_HERE = 1                  # .number has the bytes that its END covers
-    REFUSED_ALL = 2                 # .number is the size of its values; the error behind them is that of the others too
+    # ReplyScan.kind of one get's share; .pos is after its values so far, .bulk_left after the last key with a value
+    ENDED_HERE = 1                  # .number saves the bytes that the inserted END overwrote
+    REFUSED_ALL = 2                 # .number is the size of its values; the error after them is for the other gets too
 
 
 cdef bint is_plain_get(const char* p, size_t n) noexcept nogil:
@@ -46,8 +46,10 @@ cdef inline bint is_same_word(const char* p, const char* q, size_t n) noexcept n
 
 
 cdef inline size_t behind_key(const char* asked, size_t at, size_t end, const char* key, size_t n) noexcept nogil:
-    """Behind the first place of a key in asked[at:end]; 0: it has none. There are blanks at `at`, at `end` and behind
-    the key."""
+    """Return the offset after the key's first occurrence in asked[at:end], or 0.
+
+    There must be spaces at `at`, at `end` and after the key.
+    """
     cdef Span word
     if at + 1 + n <= end and is_same_word(asked + at + 1, key, n + 1):
         return at + 1 + n
@@ -59,10 +61,12 @@ cdef inline size_t behind_key(const char* asked, size_t at, size_t end, const ch
 
 cdef inline size_t count_alike(const char* asked, size_t room, const char* p, size_t n, size_t size,
                                size_t step) noexcept nogil:
-    """The value at p is of the key at `asked`, which has this size, and takes `step` bytes. How many behind it are each
-    of the next key, and like it in flags and sizes: no place has to be sought then, nor any number read.
+    """Count the following values that each belong to the next key and have the same flags and sizes as the one at p.
 
-    No blank can hide in such a key: a line has two behind its key, and they are among what is compared."""
+    The value at p takes `step` bytes and belongs to the key at `asked`, which has `size` bytes. Counting such values
+    needs no key search and no number parsing. A matched key cannot hide a space, because a VALUE line has two spaces
+    after its key and both are compared.
+    """
     cdef uint64_t rest, other, mask
     cdef const char* line_end = <const char*>memchr(p + KEY_AT + size, c"\n", 8) if KEY_AT + size + 8 <= n else NULL
     cdef size_t count = 0, most

@@ -29,5 +29,5 @@ cdef int next_answer(const char* p, size_t n, ReplyScan* s) noexcept nogil
 cdef bint is_refusal(const char* p, size_t n) noexcept nogil
 cdef uint64_t answer_digest(const CommandRow* row, const char* p, size_t n) noexcept nogil
 cdef int reword(uint8_t manner, const char* p, size_t n, Buf* out) noexcept nogil
-# Of the VALUE at p, within a whole reply: its size with its data, and its key; 0: there is none.
+# Returns the size, with data, of the VALUE at p in a complete reply, and sets its key. Returns 0 if there is none.
 cdef size_t value_at(const char* p, size_t n, Span* key) noexcept nogil

@@ -1,5 +1,5 @@
 def reply_size(data: bytearray) -> int:
-    """Of the one at its begin; 0: it is not whole yet. ProtocolError."""
+    """Return the size of the first reply in `data`, or 0 if it is incomplete. Raise ProtocolError."""
 
 STORING: int
 DELETING: int

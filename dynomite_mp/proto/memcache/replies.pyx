@@ -36,7 +36,7 @@ cdef inline int64_t number_at(const char* line, size_t size, int place) noexcept
 
 
 cdef inline size_t behind_values(const char* p, size_t at, size_t n) noexcept nogil:
-    """Behind those from here on whose lines have come, and are as `get` has them: key, flags, size."""
+    """Return the offset after the VALUE blocks from `at` whose lines are complete and have the form of `get`."""
     cdef int64_t behind
     while at + 6 < n and memcmp(p + at, b"VALUE ", 6) == 0:
         behind = behind_data(p, blank_behind(p, at + 6, min(n, at + 6 + KEY_ROOM)) + 1, n)
@@ -77,7 +77,7 @@ cdef int next_answer(const char* p, size_t n, ReplyScan* s) noexcept nogil:
 
 
 cdef bint is_refusal(const char* p, size_t n) noexcept nogil:
-    """ERROR, CLIENT_ERROR, SERVER_ERROR, or a node's."""
+    """Tell whether the reply is ERROR, CLIENT_ERROR, SERVER_ERROR, or an error of a node."""
     return n > 1 and (p[0] in b"-C" or (p[0] == c"E" and p[1] == c"R") or (p[0] == c"S" and p[1] == c"E"))
 
 
@@ -94,7 +94,7 @@ cdef size_t value_at(const char* p, size_t n, Span* key) noexcept nogil:
 
 
 cdef uint64_t answer_digest(const CommandRow* row, const char* p, size_t n) noexcept nogil:
-    """Value and flags; not what each datastore has of its own, as times and who has won."""
+    """Hash the reply's value and flags. Ignore what differs between datastores, such as times and recache flags."""
     cdef const char* found
     cdef size_t at = 0, size
     cdef uint64_t digest
@@ -127,7 +127,7 @@ cdef int reword(uint8_t manner, const char* p, size_t n, Buf* out) noexcept nogi
         return 0
     if p[0] != c"+":
         return buf_append(out, p, n)
-    if manner == STORING:                           # a write that a newer one has overtaken
+    if manner == STORING:                           # a write that a newer one has superseded
         said = b"STORED\r\n"
     elif manner == DELETING:
         said = b"DELETED\r\n"

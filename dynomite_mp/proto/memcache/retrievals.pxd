@@ -10,9 +10,9 @@ from dynomite_mp.proto.split_request cimport SplitRequest
 cdef struct Share:
     uint64_t group
     size_t keys
-    Span request                    # in Retrievals.texts, as the keys
+    Span request                    # in Retrievals.texts, like the keys
     Span reply                      # in Retrievals.replies
-    size_t merged                   # bytes of it
+    size_t merged                   # bytes of the reply already merged
     bint has_replied
 
 cdef struct Wanted:

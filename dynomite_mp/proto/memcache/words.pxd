@@ -9,12 +9,12 @@ cdef extern from *:
     int __builtin_ctzll(uint64_t) nogil
 
 cdef enum:
-    WORD_ROOM = 16                  # bytes around a word of an array, and for its head
+    WORD_ROOM = 16                  # bytes of RESP framing around one element, or of an array header
     SIZE_DIGITS_MOST = 10
 
 
 cdef inline size_t blank_behind(const char* p, size_t at, size_t end) noexcept nogil:
-    # The place of the next one, or the end. Eight bytes at a time: a key is too short for memchr to pay.
+    # Returns the offset of the next space, or `end`. It reads eight bytes at a time: keys are too short for memchr.
     cdef uint64_t some
     while at + 8 <= end:
         memcpy(&some, p + at, 8)
@@ -29,7 +29,7 @@ cdef inline size_t blank_behind(const char* p, size_t at, size_t end) noexcept n
 
 
 cdef inline bint next_word(const char* p, size_t end, size_t* at, Span* word) noexcept nogil:
-    # Of p[at:end]; False: there is none.
+    # Finds the next word in p[at:end]. Returns False if there is none.
     cdef size_t i = at[0]
     while i < end and p[i] == c" ":
         i += 1
@@ -39,7 +39,7 @@ cdef inline bint next_word(const char* p, size_t end, size_t* at, Span* word) no
 
 
 cdef inline int64_t number_in(const char* p, const Span* word) noexcept nogil:
-    # Of digits alone, at most 18; else -1.
+    # Parses a word of at most 18 digits. Returns -1 for anything else.
     cdef int64_t number = 0
     cdef size_t i
     if word.len == 0 or word.len > 18:
@@ -52,7 +52,7 @@ cdef inline int64_t number_in(const char* p, const Span* word) noexcept nogil:
 
 
 cdef inline int64_t behind_data(const char* p, size_t at, size_t n) noexcept nogil:
-    # From the flags of a VALUE line as `get` has it; 0: the line has not come whole, -1: it is none.
+    # Returns the end of a VALUE block of `get`, given the offset of its flags. 0: the line is incomplete; -1: invalid.
     cdef size_t first, size = 0
     while at < n and c"0" <= p[at] <= c"9":
         at += 1
@@ -71,7 +71,7 @@ cdef inline int64_t behind_data(const char* p, size_t at, size_t n) noexcept nog
     return at + 2 + size + 2
 
 
-# These write where there is room, and give the end.
+# These functions write into room that the caller has reserved, and return the end of what they wrote.
 
 cdef inline char* write_digits(char* to, size_t number) noexcept nogil:
     cdef size_t count = 1, rest = number, i

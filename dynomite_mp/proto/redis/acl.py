@@ -60,14 +60,14 @@ class User:
     writable: Patterns = field(default_factory=dict)
     channels: Patterns = field(default_factory=dict)
     may_all: bool = False
-    """Follows from the others; kept, as every request at the desk asks for it."""
+    """The user has no restrictions. This is cached, because the dispatcher checks it for every request."""
 
     def has_password(self, password: bytes) -> bool:
         given = _hash_of(password)
         return self.is_on and (not self.needs_password or any(hmac.compare_digest(given, one) for one in self.hashes))
 
     def denial(self, row: Command, words: Sequence[bytes]) -> str:
-        """Why it may not ask this; empty: it may."""
+        """Check the command, its keys and its channels. Return why the request is denied, or "" if it is allowed."""
         if row.name not in self.commands and row.name not in FOR_ALL:
             return f"this user has no permissions to run the '{row.name}' command"
         if row.name in CHANNELS:
@@ -87,7 +87,7 @@ class User:
         return "" if _all_match(allowed, found.keys) and not is_reserved else NO_KEY
 
     def denied_part(self, row: Command, words: Sequence[bytes]) -> tuple[str, bytes]:
-        """Of a request that is denied, return the reason as ACL LOG names it, and the command, key or channel."""
+        """For a denied request, return the reason as ACL LOG names it, and the command, key or channel."""
         if row.name not in self.commands:
             return "command", row.name.encode()
         if row.name in CHANNELS:
@@ -110,13 +110,13 @@ class User:
         return [b"&" + pattern for pattern in self.channels]
 
     def line(self) -> bytes:
-        """Of an ACL file."""
+        """Return the user as a line of an ACL file."""
         hashes = [b"#" + one for one in sorted(self.hashes)]
         rules = *self.flags, *hashes, *self.key_rules, *self.channel_rules, *self.command_rules
         return b" ".join((b"user", self.name, *rules))
 
     def follow(self, rule: bytes) -> bool:
-        """False: it is none."""
+        """Apply one ACL rule. Return False if it is not a known rule."""
         word = rule.lower()
         if word in STANDS_FOR:
             return all(map(self.follow, STANDS_FOR[word].split()))
@@ -172,7 +172,7 @@ class User:
 
 
 def default_user(password: str | None, name: bytes = DEFAULT) -> User:
-    """Who may do everything."""
+    """Return a user with all permissions."""
     user = User(name)
     for rule in (b"on", b">" + password.encode() if password else b"nopass", b"~*", b"&*", b"+@all"):
         user.follow(rule)
@@ -180,13 +180,13 @@ def default_user(password: str | None, name: bytes = DEFAULT) -> User:
 
 
 def guest_of(users: Mapping[bytes, User]) -> User | None:
-    """Who a client is before it says so."""
+    """Return the user of a client that has not authenticated, or None if clients must authenticate."""
     user = users.get(DEFAULT)
     return user if user and user.is_on and not user.needs_password else None
 
 
 def users_of(text: bytes, source: str) -> dict[bytes, User]:
-    """By name; ConfigError."""
+    """Parse an ACL file into users by name. Raise ConfigError."""
     users: dict[bytes, User] = {}
     for number, line in enumerate(text.removeprefix(b"\xef\xbb\xbf").splitlines(), 1):
         words = line.split()

@@ -26,7 +26,7 @@ LONGEST_MS: Final = 1 << 62
 SIDES: Final = {b"list": {b"left", b"right"}, b"zset": {b"min", b"max"}}
 STREAM_OPTIONS: Final = {b"block": 1, b"claim": 1, b"count": 1, b"group": 2, b"noack": 0}
 OF_LOST_GROUP: Final = (b"-NOGROUP", b"-WRONGTYPE")
-HAS_OWN_WORDS: Final = re.compile(rb"redis_version:(6|7\.0)\.")  # later ones execute a reader's command once more
+HAS_OWN_WORDS: Final = re.compile(rb"redis_version:(6|7\.0)\.")  # later versions rerun the reader's command
 
 
 @dataclass(slots=True)
@@ -34,10 +34,10 @@ class Blocking:
     """One blocking request. An attempt consists of `before`, a key, `after`, and for a stream the id to read from."""
 
     kind: bytes
-    """Of the value that it waits for, as TYPE says."""
+    """The TYPE of the value that the request waits for."""
     keys: Words
     timeout_s: float
-    """0: for ever."""
+    """0 means no timeout."""
     before: Words
     after: Words = ()
     ids: dict[bytes, bytes] = field(default_factory=dict)
@@ -45,11 +45,11 @@ class Blocking:
     """The value of the CLAIM option of XREADGROUP."""
 
     def attempt(self, *keys: bytes) -> tuple[bytes, ...]:
-        """Of several keys only where they are streams."""
+        """Return the non-blocking command for these keys. Only streams may have several keys."""
         return (*self.before, *keys, *self.after, *(self.ids[key] for key in keys if self.ids))
 
     def rivals(self, key: bytes) -> tuple[bytes, ...]:
-        """Equal for requests of which none finds anything at this key when one does not."""
+        """Return a grouping key: if one request of a group finds nothing at `key`, none of them does."""
         if self.is_of_group:
             return *self.before[:3], self.claims_after_ms
         return self.kind, self.ids.get(key, b"")
@@ -63,7 +63,7 @@ class Blocking:
         return self.before[0] == b"XREADGROUP"
 
     def answer(self, key: bytes, found: bytes) -> bytes:
-        """The reply, of an attempt that has found something."""
+        """Build the client's reply from the result of a successful attempt."""
         if self.before[0] in (b"LPOP", b"RPOP"):
             return array_of([encode_reply(key, 2), found])
         if self.before[0] in (b"ZPOPMIN", b"ZPOPMAX"):
@@ -71,14 +71,14 @@ class Blocking:
         return found
 
     def as_attempt(self, answer: bytes) -> tuple[Words, bytes]:
-        """The other way round: the attempt that a datastore's reply stands for, and what that has found."""
+        """Reverse `answer`: from a datastore's reply, return the equivalent attempt and its result."""
         if self.is_move:
             return self.attempt(self.keys[0]), answer
         key, *found = elements_of(answer)
         return self.attempt(text_of(key)), answer if self.after else array_of(found)
 
     def taking_back(self, answer: bytes) -> Words:
-        """For a client that has gone; empty where nothing is lost."""
+        """Return the command that undoes a pop for a client that has gone, or () if nothing would be lost."""
         if self.ids or self.is_move:
             return ()
         key, *found = _leaves(answer)
@@ -89,7 +89,7 @@ class Blocking:
 
 
 def told_of_loss(refusal: bytes, info: bytes, kind: bytes) -> bytes:
-    """What a datastore tells a blocked reader whose group is gone; by its replies to an attempt, INFO and TYPE."""
+    """Return the error for a blocked reader whose group is gone, given the replies to an attempt, INFO and TYPE."""
     if not HAS_OWN_WORDS.search(info):
         return refusal
     if kind == b"+stream\r\n":
@@ -179,4 +179,4 @@ POPS: Final[dict[str, Callable[[Words], Blocking]]] = {
     **dict.fromkeys(("blmpop", "bzmpop"), _pop_many),
 }
 FORMS: Final[dict[str, Callable[[Words], Blocking | None]]] = {**POPS, "xread": _read, "xreadgroup": _read}
-"""By command. None: this request does not block. ProtocolError: its detail is the error for the client."""
+"""The parser of each command. It returns None for a non-blocking request, or raises ProtocolError for the client."""

@@ -14,8 +14,10 @@ LEAD_IF: dict[str, tuple[int, str]] = {
     "restore": (4, "!replace"),
     "hsetex": (2, "nx xx fnx fxx"),
 }
-"""Rows whose conflict ends in `?`: class lead with one of these words from that argument on; `!`: without it. With
-KEEPTTL, SET depends on what was there before it."""
+"""The conditions of rows whose conflict ends in `?`: the first option's position, and the words that give class lead.
+
+`!` means that the absence of the word gives it. KEEPTTL is listed because it makes SET depend on the earlier value.
+"""
 
 
 SERVED = """\

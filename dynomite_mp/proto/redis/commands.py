@@ -15,7 +15,7 @@ Columns
                answered (here, without a datastore) | refused:<wire error>
   split        none | keys | pairs: a command over several owners may be cut by key, or by key and value
   merge        none | array | sum | ok: how the parts' replies become one
-  conflict     overwrite | commute | ordered | lead | none: what a replica may do with it; a class with `?` is lead
+  conflict     overwrite | commute | ordered | lead | none: what a replica may do with it; a class with `?` is `lead`
                with the options that LEAD_IF names
   replicate    as_is | effect:<function> | none: what the other replicas are sent (expire_at: expiry.pyx, the others
                effects.pyx)
@@ -60,7 +60,7 @@ SHAPES = frozenset(
     )
 )
 PLANNED = frozenset({"eval", "dyno:unit", "dyno:apply", "dyno:await", "dyno:in"})
-"""A datastore may get these in another form than nodes do (workers.io.path.store_forms)."""
+"""Commands that a datastore may get in another form than nodes do (workers.io.path.store_forms)."""
 WITH_SLOTS = frozenset(
     {
         *("asking", "readonly", "readwrite", "cluster|slots", "cluster|shards", "cluster|nodes", "cluster|info"),
@@ -115,7 +115,7 @@ class Command:
         return head if bar else None
 
     def takes(self, words: Sequence[bytes]) -> bool:
-        """By their number."""
+        """Tell whether the number of words fits the command's arity."""
         return len(words) == self.arity or 0 > self.arity >= -len(words)
 
 

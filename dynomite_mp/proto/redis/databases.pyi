@@ -1,14 +1,14 @@
 NAME_MARK: bytes
-"""What every key that names its database begins with."""
+"""The first bytes of every key that has a database prefix."""
 
 def named(database: int, key: bytes) -> bytes:
-    """What nodes call a key of a database."""
+    """Return the key with its database prefix, as nodes name it."""
 
 def anchor(database: int) -> bytes:
-    """A key by which a request that has none comes to the owner of a database."""
+    """Return a placeholder key that routes a request without keys to the owner of a database."""
 
 def addressed(request: bytes, database: int) -> bytes:
-    """The request with its keys as those of a database."""
+    """Return the request with the database's prefix on its keys."""
 
 def unaddressed(request: bytes) -> tuple[int, bytes]:
-    """Its database, and the request as a datastore takes it."""
+    """Return the request's database, and the request without key prefixes."""

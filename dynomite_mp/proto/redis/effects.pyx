@@ -51,7 +51,7 @@ from dynomite_mp.errors import InternalError
 from dynomite_mp.proto.redis.commands import COMMAND_IDS, COMMANDS
 
 cdef enum:
-    GONE_MS = -2                # what a datastore says of the expiry of a key that is not there
+    GONE_MS = -2                # the TTL that a datastore reports for a missing key
 
     # Rule.happened: which replies mean that something has changed
     ANY_REPLY = 0
@@ -101,7 +101,7 @@ _ALWAYS = (
 _IF_SOME = (
     "expire expireat pexpire pexpireat persist hdel linsert lpushx rpushx lrem sadd srem zrem zremrangebylex"
     " zremrangebyrank zremrangebyscore xack xdel xtrim xgroup|destroy")
-# No reply matters; publishes a key; led at quorum levels only.
+# Exceptions: the reply of PFADD does not matter; EXISTS resyncs a key; DEL and UNLINK use the leader only at quorum.
 _APART = {"pfadd", "exists", "del", "unlink"}
 
 _RULES = {
@@ -246,7 +246,7 @@ cdef bint is_line(const char* p, size_t n, const char* line, size_t len) noexcep
 
 
 cdef bint was_set(const char* p, const RequestScan* s, const char* reply, size_t n, bint is_null) noexcept nogil:
-    # SET with NX, XX, GET or a comparison: by its options, what the reply means.
+    # Whether a SET with NX, XX, GET or a comparison has written, judged from its options and its reply.
     cdef ArgWalk w
     cdef Span arg, compared, old
     cdef size_t pos = 0
@@ -392,13 +392,13 @@ cdef int expiry_alone(const CommandRow* row, const char* p, const RequestScan* s
 
 cdef int put_found(Buf* out, const Rule* rule, const char* p, const RequestScan* s, const char* key,
                    size_t n) noexcept nogil:
-    # A key that a reply has named is of the database of the request's first one.
+    # Appends the key. A key that came from the reply gets the database prefix of the request's first key.
     return put_key(out, database_named(p + s.args[2].off, s.args[2].len) if rule.names_key else NO_DATABASE, key, n)
 
 
 cdef int popped(const Rule* rule, const char* p, const RequestScan* s, const char* reply, size_t n,
                 Buf* out) noexcept nogil:
-    """LPOP and RPOP: as many as were popped, from the key that LMPOP names."""
+    """Write an LPOP or RPOP with the number of elements that were popped. For LMPOP, the reply names the key."""
     cdef int64_t count = count_leaves(reply, n)
     cdef size_t pos = 0
     cdef Span key, keys, side
@@ -417,7 +417,7 @@ cdef int popped(const Rule* rule, const char* p, const RequestScan* s, const cha
         count -= 1
     if count == 0:
         return EFFECT_NOTHING
-    # One element is popped without a count: a C node in another datacenter knows no other form.
+    # One element is popped without a count, because Netflix Dynomite in another datacenter knows no other form.
     if put_array(out, 2 + (count > 1)) < 0 or put_word(out, name) < 0 or put_found(
             out, rule, p, s, from_ + key.off, key.len) < 0 or (count > 1 and put_integer(out, count) < 0):
         return EFFECT_FAILED
@@ -536,7 +536,7 @@ cdef int effect_of_probes(const CommandRow* row, const char* p, RequestScan* s, 
             return EFFECT_FAILED
         if probed[dump.off - 1] == c"-" or probed[ttl.off - 1] == c"-":
             has_expiretime = has_expiretime and not is_line(probed + ttl.off, ttl.len, b"ERR unknown command", 19)
-            return EFFECT_FAILED                    # the next time it is asked otherwise
+            return EFFECT_FAILED                    # the next probe uses PTTL if PEXPIRETIME is unknown
         if is_absent or (arg_integer(probed, &ttl, &ttl_ms) and ttl_ms == GONE_MS):     # it expired in between
             if put_array(out, 2) < 0 or put_word(out, b"DEL") < 0 or put_arg(out, p, &keys[i]) < 0:
                 return EFFECT_FAILED
@@ -577,7 +577,7 @@ def conflict_of_effect(bytes request):
 
 
 def probes(bytes request):
-    """The requests that must follow it, joined."""
+    """Return the concatenated probes that must follow this request."""
     cdef RequestScan s
     cdef const CommandRow* row = framed(request, &s)
     cdef ByteBuffer out = ByteBuffer()

@@ -1,2 +1,2 @@
 def absolute(request: bytes, now_ms: int) -> bytes:
-    """The request with its expiry made absolute; the same bytes when there is nothing to make."""
+    """Return the request with its expiry made absolute, or unchanged if it has no relative expiry."""

@@ -114,7 +114,7 @@ cdef void skip_fields(const char* p, ArgWalk* w, int words_each) noexcept nogil:
 
 
 cdef int option_form(const Form* form, const char* p, const RequestScan* s, int64_t now_ms, Buf* out) noexcept nogil:
-    # The first EX or PX; what stands behind it is none of the options' business.
+    # Rewrites the first EX or PX, and copies the arguments after it unchanged.
     cdef ArgWalk w
     cdef Span arg
     cdef int64_t at = 0, at_ms = 0
@@ -188,10 +188,10 @@ cdef int absolute_expiry(
     return second_argument_form(form, p, s, now_ms, out)
 
 
-# ---- for the commands within a unit, and for tests
+# ---- for the commands of a transaction, and for tests
 
 def absolute(bytes request, int64_t now_ms):
-    """The request with its expiry made absolute; the same bytes when there is nothing to make."""
+    """Return the request with its expiry made absolute, or unchanged if it has no relative expiry."""
     cdef RequestScan scan
     cdef ByteBuffer out = ByteBuffer()
     cdef CommandRow* row

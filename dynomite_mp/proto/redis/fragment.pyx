@@ -65,12 +65,12 @@ cdef enum:
     HEAD_BYTES = 24             # more than "*18446744073709551615\r\n" and the NUL of snprintf
 
 cdef uint16_t E_PART_FAILED = WIRE_ERRORS["part_failed"].code
-# Of a sum; arg_integer gives less than 10 ** 18, so one step beyond this still fits.
+# The limit of a sum. arg_integer returns less than 10 ** 18, so one more addition cannot overflow.
 cdef int64_t FURTHEST_SUM = 8 * 10 ** 18
 cdef uint64_t MIX_1 = 0xBF58476D1CE4E5B9
 cdef uint64_t MIX_2 = 0x94D049BB133111EB
 
-# Of the table that finds the part of a group.
+# A slot of the hash table that maps a group to its part.
 cdef struct Slot:
     uint64_t group
     uint32_t part               # + 1, 0 = empty
@@ -100,8 +100,8 @@ cdef inline uint32_t part_of(Slot* slots, size_t mask, uint64_t group, int* part
 
 
 cdef size_t behind_attributes(const char* p, size_t n) noexcept nogil:
-    # Where the value of a reply starts; n if its attributes are cut off or broken. The framer counts attributes: shown
-    # just their head, it says how many values it waits for, the one behind them among these.
+    # Returns where the reply's value starts, or n if its attributes are truncated or invalid. Given only the header of
+    # an attribute map, the framer reports how many values remain, including the value after the attributes.
     cdef size_t pos = 0
     cdef size_t head
     cdef const char* end
@@ -133,7 +133,7 @@ cdef inline const char* part_value(const Part* part, size_t* n) noexcept nogil:
 
 
 cdef bint is_failed(const Part* part) noexcept nogil:
-    # One whole error; a piece of one would leave the client waiting for the rest.
+    # Whether the reply is one complete error. A partial one would leave the client waiting for the rest.
     cdef size_t n
     cdef const char* p = part_value(part, &n)
     cdef ReplyScan s
@@ -213,8 +213,8 @@ cdef class Fragments:
         return SPLIT_BUILT
 
     cdef int group_keys(self, const uint64_t* groups) noexcept nogil:
-        # Fills part_of_key and makes the table of parts. Half of the slots stay empty, so a search ends; those of few
-        # groups lie in few pages, and calloc costs no more than these.
+        # Fills part_of_key and creates the table of parts. Half of the slots stay empty, so every search ends. With few
+        # groups, only a few pages are touched, so the large calloc is cheap.
         cdef size_t size = 8
         cdef size_t i
         cdef Slot* slots
@@ -242,7 +242,7 @@ cdef class Fragments:
         return 0
 
     cdef int write_frames(self, const char* p, const RequestScan* s, int step) noexcept nogil:
-        # First how long each part gets, then their heads, then runs of neighbours that belong together.
+        # Computes the size of each part, writes their headers, and then copies runs of neighbouring keys.
         cdef ArgWalk w, names
         cdef Span arg
         cdef Part* part
@@ -298,7 +298,7 @@ cdef class Fragments:
     cdef int accept(self, int i, const char* p, size_t n) noexcept nogil:
         cdef Part* part = &self.part_table[i]
         if part.reply == NULL:
-            # An empty reply is a reply, too, if not a good one.
+            # An empty reply also counts as a reply, although an invalid one.
             part.reply = <char*>malloc(n if n else 1)
             if part.reply == NULL:
                 return -1
@@ -340,8 +340,8 @@ cdef class Fragments:
         return -1
 
     cdef bint merge_array(self, Buf* out) noexcept nogil:
-        # False: some reply has another shape. Bytes written until that is known lie behind the tail, where they are
-        # nobody's; merge has made the room.
+        # Returns False if a reply has the wrong shape. Bytes written until then are past the buffer's tail, so they are
+        # harmless. merge has reserved the room.
         cdef char* start = buf_tail(out)
         cdef char* to = start
         cdef Part* part
@@ -430,7 +430,7 @@ cdef class Fragments:
         return got == 1
 
     def reply(self, bytes before=b"", size_t consumed=0):
-        """The one reply, behind what is left unread in a buffer that held `before`."""
+        """Return the merged reply, appended to a buffer that held `before`, of which `consumed` bytes were read."""
         cdef Buf out
         buf_init(&out)
         try:

@@ -147,7 +147,7 @@ def frame_replies(data):
 
 
 def replies_from(bytes data, size_t at):
-    """The whole replies from that place on, each as it is."""
+    """Return the raw bytes of each complete reply from offset `at` on."""
     cdef const char* p = data
     cdef size_t n = len(data)
     cdef ReplyScan s
@@ -199,11 +199,12 @@ def frame_keys(bytes frame):
 
 
 def frame_blind(bytes data, cuts, bint replies):
-    """Frames the first request (in array form) or reply of `data`, handed over up to each cut in turn, each time in
-    memory of just that size in which the bytes that the scan has passed are overwritten, all but the last. A scan that
-    looks back is found out, and with the address sanitizer one that looks ahead.
+    """Frame the first request (in array form) or reply of `data`, to test that a scan reads only new bytes.
 
-    Returns the outcome, and the length unless that is an error.
+    For each cut, the scan gets a copy of exactly that size, in which all consumed bytes but the last are overwritten.
+    This detects a scan that looks back, and with the address sanitizer one that looks ahead.
+
+    Return the outcome, and the length unless the outcome is an error.
     """
     cdef const char* p = data
     cdef char* copy

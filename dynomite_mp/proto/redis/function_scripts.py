@@ -11,8 +11,8 @@ from typing import Final
 LUA: Final = re.compile(rb"#!lua\s", re.IGNORECASE)
 MARK: Final = b"\n-- dynomite-mp: function "
 READ_ONLY: Final = b"Attempt to modify a readonly table"
-# One line, so that those of the library keep their numbers. As in Redis, the library has another `redis` than its
-# functions, which is of no use to them.
+# This is one line, so that the library keeps its line numbers. As in Redis, the library's top level has a different
+# `redis` object, which its functions cannot use.
 BEFORE: Final = (
     b"local dyno_all, dyno_real, dyno_loaded = {}, redis local redis = setmetatable({}, {__index = setmetatable({"
     b"register_function = function(name, call) "
@@ -37,6 +37,6 @@ def script_of(code: bytes, name: bytes, flags: Sequence[bytes]) -> bytes:
 
 
 def function_of(text: bytes) -> bytes:
-    """The name of the function that a script stands for; empty: none."""
+    """Return the name of the function that a script was made from, or b"" for an ordinary script."""
     _, mark, name = text.rpartition(MARK)
     return name if mark and re.fullmatch(rb"\w+", name) else b""

@@ -13,10 +13,10 @@ from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.requests import integer_of, request
 
 BARRED: Final = frozenset({b"admin", b"blocking", b"pubsub", b"incomplete", b"not_key"})
-SPECS: Final = 8  # their place in a description, from Redis 7 on
+SPECS: Final = 8  # index of the key specs in a command's description, from Redis 7 on
 
 Spec = dict[bytes, Any]
-"""Where the search for keys begins, and how it goes on: the fields of both."""
+"""One key spec: the merged fields of its begin_search and find_keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,17 +26,17 @@ class Described(Command):
     specs: Sequence[Spec] = ()
 
     def keys_of(self, words: Sequence[bytes]) -> list[bytes]:
-        """Of a malformed request some or none: the datastore says what is wrong."""
+        """Return the keys. For a malformed request some may be missing; the datastore reports the error."""
         return [key for spec in self.specs for key in _keys(spec, words[_begin(spec, words) :])]
 
 
 def keys_in(row: Command, words: Sequence[bytes]) -> list[bytes]:
-    """By any row."""
+    """Return the keys of a request, for a row of the table or a Described one."""
     return row.keys_of(words) if isinstance(row, Described) else frame_keys(request(*words)).keys
 
 
 def described(reply: Sequence[Sequence[Any]]) -> dict[bytes, Described]:
-    """Of the reply to COMMAND in RESP2, by their names in lower case."""
+    """Return the rows for the unknown commands in a RESP2 reply to COMMAND, by lower-case name."""
     by_name = {one[0].lower(): one for one in reply}
     return {name: _row(one) for name, one in by_name.items() if name.decode("latin-1") not in COMMAND_BY_NAME}
 

@@ -11,11 +11,11 @@ class Migration(NamedTuple):
     keys: Sequence[bytes]
     is_copy: bool
     secrets: list[int]
-    """Their places among the words."""
+    """The positions of the user name and password among the words."""
 
 
 def migration_of(words: Sequence[bytes]) -> Migration:
-    """A word that is no option is the datastore's to refuse."""
+    """Parse the words of MIGRATE. An unknown option is left for the datastore to refuse."""
     is_copy, at = False, OPTIONS_AT
     secrets: list[int] = []
     while at < len(words) and (word := words[at].lower()) != b"keys":

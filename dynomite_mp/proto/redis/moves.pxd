@@ -4,6 +4,6 @@ from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport RequestScan
 
 
-# EFFECT_WRITTEN, EFFECT_NOTHING, or EFFECT_SAME of every other command.
+# Returns EFFECT_WRITTEN or EFFECT_NOTHING for a move, and EFFECT_SAME for every other command.
 cdef int moves_apart(const CommandRow* row, const char* p, const RequestScan* s, const char* reply, size_t n,
                      Buf* out) noexcept nogil

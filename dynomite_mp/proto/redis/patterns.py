@@ -12,7 +12,7 @@ MEMBER: Final = re.compile(rb"\\(.)|([^\]])-(.)|([^\]])", re.DOTALL)
 
 
 def compiled(pattern: bytes) -> re.Pattern[bytes]:
-    """For fullmatch."""
+    """Compile a glob pattern to a regular expression for use with fullmatch."""
     runs: list[list[bytes]] = [[]]
     for part in PART.findall(pattern):
         if part[:1] == b"*":

@@ -1,2 +1,2 @@
 def peeked(data: bytes) -> bytes | None:
-    """The key of the request that may begin here, as it is guessed."""
+    """Return the guessed key of the request at the start of `data`, or None."""

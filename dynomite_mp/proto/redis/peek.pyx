@@ -16,7 +16,7 @@ cdef enum:
 
 
 cdef inline size_t peek_number(const char* p, size_t n, size_t* at, char kind) noexcept nogil:
-    """Of a line of that kind, which is passed over; 0 for none, and for long ones."""
+    """Consume a length line of this kind and return its number. Return 0 if there is none, or if it is too long."""
     cdef size_t i = at[0]
     cdef size_t number = 0
     cdef int _digit
@@ -34,7 +34,7 @@ cdef inline size_t peek_number(const char* p, size_t n, size_t* at, char kind) n
 
 
 cdef bint peek_key(const char* p, size_t n, Span* key) noexcept nogil:
-    """The first argument, unless the command's name begins as GET does."""
+    """Find the first argument. Return False if the command's name begins with G, as GET does."""
     cdef size_t at = 0
     cdef size_t size
     if n > NAME_AT and p[NAME_AT] | 32 == c'g':
@@ -55,7 +55,7 @@ cdef bint peek_key(const char* p, size_t n, Span* key) noexcept nogil:
 # ---- for tests
 
 def peeked(bytes data):
-    """The key, or None."""
+    """Return the guessed key of the request at the start of `data`, or None."""
     cdef Span key
     cdef const char* p = data
     if not peek_key(p, len(data), &key):

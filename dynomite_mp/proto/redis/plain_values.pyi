@@ -7,10 +7,10 @@ def listpack_elements(packed: bytes) -> list[bytes]:
     """Return the elements of a listpack, with integers in decimal. Raises StoreError."""
 
 def plain_value(dump: bytes) -> bytes | None:
-    """What DUMP gives, in the form that all take; None: there is none."""
+    """Return the portable form of a DUMP payload, or None if it has none."""
 
 def fitted(request: bytes, refused: int) -> bytes:
-    """For a datastore that has refused this version."""
+    """Return the request rewritten for a datastore that has refused this DUMP version."""
 
 def refused_version(request: bytes, reply: bytes) -> int:
-    """For which a datastore has refused a value; 0: for something else."""
+    """Return the DUMP version for which the datastore refused the request, or 0 for any other reply."""

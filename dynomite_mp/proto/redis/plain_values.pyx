@@ -32,7 +32,7 @@ from dynomite_mp.errors import StoreError
 cdef enum:
     FOOTER = 10                     # version and checksum
     PLAIN_VERSION = 9               # of Redis 5
-    PLAIN_MOST = 15                 # kinds that it had
+    PLAIN_MOST = 15                 # the highest type of that version
     LIST = 1
     SET = 2
     HASH = 4
@@ -46,12 +46,12 @@ cdef enum:
     STREAM_3 = 21                   # and when a consumer was active
     TIMED_HASH_PACKED = 25
     STREAM_4 = 26                   # and which producers have sent what
-    STREAM_5 = 27                   # and entries that their consumer has given back
+    STREAM_5 = 27                   # and entries that their consumer has released
     PACK_HEAD = 6                   # a listpack: bytes, elements
     PACK_END = 255
     COMPRESSED = 3                  # of Text.form
-    COMPRESSED_MOST = 264           # bytes that three may stand for, and then some
-    NODE_PLAIN = 1                  # of a list in pieces: one element, no listpack
+    COMPRESSED_MOST = 264           # the most bytes that three LZF bytes expand to
+    NODE_PLAIN = 1                  # a quicklist node with one element and no listpack
     NUMBER_ROOM = 32
     AMBIGUOUS_SIZE_MIN = 16383
     VALUE_ARG = 3                   # of RESTORE
@@ -90,7 +90,7 @@ cdef int put_text(Buf* out, const uint8_t* p, size_t n) noexcept nogil:
 
 
 cdef int64_t signed_of(const uint8_t* p, int size) noexcept nogil:
-    """Of so many bytes, the lowest first."""
+    """Read a little-endian signed integer of `size` bytes."""
     cdef uint64_t value = 0
     cdef int i
     for i in range(size):
@@ -101,7 +101,7 @@ cdef int64_t signed_of(const uint8_t* p, int size) noexcept nogil:
 
 
 cdef bint next_element(const uint8_t* p, size_t n, size_t* at, Element* e) noexcept nogil:
-    """Of a listpack; False at its end, or where it is broken."""
+    """Read the next element of a listpack. Return False at its end, or if it is corrupt."""
     cdef size_t head = 1
     cdef size_t size = 0
     cdef int64_t number = 0
@@ -150,7 +150,7 @@ cdef bint next_element(const uint8_t* p, size_t n, size_t* at, Element* e) noexc
 
 
 cdef int64_t unpack(const uint8_t* p, size_t n, bint has_scores, Buf* out) noexcept nogil:
-    """The elements of a listpack, one by one: how many; -1: it is broken, or memory is short."""
+    """Append a listpack's elements one by one. Return their number, or -1 if it is corrupt or memory is short."""
     cdef size_t at = PACK_HEAD
     cdef int64_t count = 0
     cdef Element e
@@ -172,7 +172,7 @@ cdef int64_t unpack(const uint8_t* p, size_t n, bint has_scores, Buf* out) noexc
 
 
 cdef bytes whole_text(const uint8_t* p, size_t n, size_t* at):
-    """None: there is none, or it says that it is larger than it can be."""
+    """Read an RDB string. Return None if it is invalid, or if it announces an impossible size."""
     cdef Text text
     if take_text(p, n, at, &text) != 1 or (text.form == COMPRESSED and text.size > text.stored * COMPRESSED_MOST):
         return None
@@ -180,7 +180,7 @@ cdef bytes whole_text(const uint8_t* p, size_t n, size_t* at):
 
 
 cdef int64_t unpack_text(const uint8_t* p, size_t n, size_t* at, bint has_scores, Buf* out) except -2:
-    """The same of one that stands in a text, which may be compressed."""
+    """Like `unpack`, for a listpack inside an RDB string, which may be compressed."""
     cdef bytes packed = whole_text(p, n, at)
     return unpack(packed, len(packed), has_scores, out) if packed is not None and len(packed) > PACK_HEAD else -1
 
@@ -212,7 +212,7 @@ cdef bint put_list(const uint8_t* p, size_t n, Buf* elements, uint64_t* count) e
 
 
 cdef bint skim(const uint8_t* p, size_t n, size_t* at, const char* parts, uint64_t* last) noexcept nogil:
-    """Over parts as the table of snapshot names them: a text, a number, or so many bytes."""
+    """Skip the `parts`, which use the notation of snapshot.pyx: a string, a number, or a fixed number of bytes."""
     cdef Text text
     while parts[0]:
         if parts[0] == c"s":
@@ -253,7 +253,7 @@ cdef bint put_stream(const uint8_t* p, size_t n, Buf* out) noexcept nogil:
         if not skim(p, n, &at, b"l", &last):        # how many entries it has read
             return False
         begin = at
-        if not skim(p, n, &at, b"l", &consumers):   # entries on their way, first
+        if not skim(p, n, &at, b"l", &consumers):   # the pending entries come first
             return False
         while consumers:
             consumers -= 1
@@ -307,7 +307,7 @@ cdef bint has_ambiguous(const uint8_t* p, size_t n) except -1:
 
 
 cdef bint make_plain(const uint8_t* p, size_t n, Buf* out) except -1:
-    """p[:n] is what DUMP gave. False: it has no other form."""
+    """Append the portable form of the DUMP payload p[:n]. Return False if it has none."""
     cdef Buf elements
     cdef uint64_t count = 0
     cdef int64_t found
@@ -356,7 +356,7 @@ cdef bint make_plain(const uint8_t* p, size_t n, Buf* out) except -1:
 
 
 cdef int value_of(const char* p, size_t n, RequestScan* s, Span* value) noexcept nogil:
-    """The version of what a RESTORE brings; 0: it is none."""
+    """Find the payload of a RESTORE and return its version. Return 0 if the request has none."""
     cdef uint16_t version
     cdef ArgWalk w
     cdef int at = 0
@@ -382,12 +382,12 @@ cdef int unfit_version(const char* p, size_t n, const char* reply, size_t reply_
     version = value_of(p, n, &s, &value)
     if version == 0:
         return 0
-    memcpy(&sum, p + value.off + value.len - 8, 8)  # the datastore says the same of a wrong one
+    memcpy(&sum, p + value.off + value.len - 8, 8)  # a wrong checksum gives the same error
     return version if sum == checksum(p + value.off, value.len - 8) else 0
 
 
 cdef bint convert_field_expiries(bytes dump, int refused, Buf* out) except -1:
-    """A datastore that has refused a version of Redis is taken to be a Valkey, and the other way round."""
+    """Convert a hash with expiring fields. A datastore that refuses a Redis version is Valkey, and vice versa."""
     from dynomite_mp.proto.redis import field_expiry  # it imports this module
     other = field_expiry.converted(dump, for_valkey=refused < field_expiry.VALKEY_VERSION)
     if other is None:
@@ -456,7 +456,7 @@ def listpack_elements(bytes packed):
 
 
 def plain_value(bytes dump):
-    """The same in the form that all take; None: there is none."""
+    """Return the portable form of a DUMP payload, or None if it has none."""
     cdef ByteBuffer out = ByteBuffer()
     if not make_plain(dump, len(dump), &out.buf):
         return None

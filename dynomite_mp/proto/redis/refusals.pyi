@@ -3,8 +3,8 @@
 BECAUSE: bytes
 """How the refusal of a transaction begins."""
 QUOTED: bytes
-"""Before an error that says nothing of its request, whatever its words."""
+"""The prefix of an error that is a script's result and not a refusal, whatever its text."""
 
 def fate(reply: bytes) -> int:
-    """Bits of errors.Fate."""
+    """Return the bits of errors.Fate for a reply."""
 def distinct(reply: bytes) -> bytes: ...

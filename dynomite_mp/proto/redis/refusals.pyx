@@ -42,18 +42,18 @@ _PLAIN, _DISTINCT = b"-ERR ", f"-{DISTINCT} ".encode()
 _OF_NODES = tuple(_PLAIN + who for who in (b"dynomite-mp: ", b"Dynomite: ", b"Storage: ", b"Peer: ", b"unknown: "))
 _AWAY = NOT_YET | Fate.AWAY
 _BEGINNINGS = (
-    # a datastore that loads its data, or copies another one's
+    # the datastore is loading its data, or is in a full sync
     (b"-LOADING", _AWAY), (b"-MASTERDOWN", _AWAY),
-    # one that may take this request later, and gives what it has meanwhile
+    # the datastore may accept this request later, and serves reads meanwhile
     (b"-READONLY", NOT_YET | Fate.CLOSED), (b"-OOM", NOT_YET), (b"-MISCONF", NOT_YET), (b"-NOREPLICAS", NOT_YET),
     (b"-BUSY ", NOT_YET), (b"-CLUSTERDOWN", NOT_YET), (b"-NOAUTH", NOT_YET), (b"-TRYAGAIN", NOT_YET),
-    # the same of a transaction
+    # the same for a transaction
     *((BECAUSE + why, NOT_YET) for why in (b"OOM", b"NOREPLICAS", b"BUSY ", b"MISCONF")),
     (BECAUSE + b"MASTERDOWN", _AWAY),
-    # in the order of writes there it is refused for good
+    # the write does not fit the value at that replica, so a retry would fail too
     (b"-WRONGTYPE", Fate.MISFIT), (b"-INVALIDOBJ", Fate.MISFIT),
     (b"-ERR value is not", Fate.MISFIT), (b"-ERR hash value is not", Fate.MISFIT),
-    # a node whose datastore, or whose way to another node, is gone
+    # the node has lost its datastore, or its connection to another node
     (b"-ERR Storage: ", Fate.OPEN | Fate.AWAY), (b"-ERR Peer: ", Fate.OPEN | Fate.AWAY),
     *((row.text.encode(), row.fate) for row in WIRE_ERRORS_BY_CODE if row.fate),
 )

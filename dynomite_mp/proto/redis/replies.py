@@ -54,7 +54,7 @@ def one_line(text: bytes) -> bytes:
 
 
 def error_line(row: str, name: bytes = b"") -> bytes:
-    """A row of errors.WIRE_ERRORS; a user's bytes in it cannot end the line."""
+    """Return the reply for a row of errors.WIRE_ERRORS. `name` is escaped, so that it cannot end the line."""
     return WIRE_ERRORS[row].line.replace(b"{name}", repr(name[:NAME_SHOWN])[1:].encode())
 
 
@@ -63,22 +63,22 @@ def array_of(replies: Sequence[bytes], kind: bytes = b"*") -> bytes:
 
 
 def elements_of(reply: bytes) -> list[bytes]:
-    """Of an array or a map, each as it is."""
+    """Return the raw elements of an array or map reply."""
     return replies_from(reply, reply.index(b"\n") + 1)
 
 
 def text_of(reply: bytes) -> bytes:
-    """Of a bulk string."""
+    """Return the contents of a bulk string reply."""
     return reply[reply.index(b"\n") + 1 : -2]
 
 
 def plain_text(text: bytes, protocol: int) -> bytes:
-    """For people to read, as that of INFO."""
+    """Encode human-readable text such as INFO: a verbatim string in RESP3, and a bulk string in RESP2."""
     return b"=%d\r\ntxt:%b\r\n" % (len(text) + 4, text) if protocol == 3 else encode_reply(text, protocol)
 
 
 def pushed(protocol: int, *parts: Reply) -> bytes:
-    """What a client gets without having asked."""
+    """Encode a push message, which is an array in RESP2."""
     array = encode_reply(parts, protocol)
     return b">" + array[1:] if protocol == 3 else array
 

@@ -43,7 +43,7 @@ cdef bint next_leaf(const char* p, size_t n, size_t* pos, Span* leaf, bint* is_n
 
 
 cdef int64_t count_leaves(const char* p, size_t n) noexcept nogil:
-    # Those that are not null.
+    # Counts the leaves that are not null.
     cdef size_t pos = 0
     cdef Span leaf
     cdef bint is_null

@@ -15,7 +15,7 @@ cdef enum:
 
 
 cdef int put_count(Buf* out, char kind, size_t count) noexcept nogil:
-    """snprintf would take longer than all the rest of a request."""
+    """Append a RESP length line. snprintf would take longer than the rest of the request."""
     cdef char[HEAD_ROOM] head
     cdef int at = HEAD_ROOM - 2
     head[at], head[at + 1] = c"\r", c"\n"
@@ -55,7 +55,7 @@ cdef int put_key_request(Buf* out, uint16_t command, const char* key, size_t n) 
         return -1
     name = buf_tail(out) - row.name_len - 2
     for i in range(row.name_len):
-        name[i] &= ~0x20                            # as nodes write their requests
+        name[i] &= ~0x20                            # upper case, as nodes write their requests
     return put_bulk(out, key, n)
 
 

@@ -14,5 +14,5 @@ def request(*words: str | bytes | int) -> bytes:
 
 
 def integer_of(word: bytes) -> int | None:
-    """An argument, by the strict rule of Redis; None: it is no integer."""
+    """Parse an integer argument by the strict rule of Redis. Return None if it is not one."""
     return int(word) if INTEGER.fullmatch(word) and -(1 << 63) <= int(word) < 1 << 63 else None

@@ -273,7 +273,7 @@ cdef int next_inline(const char* p, size_t n, RequestScan* s) noexcept nogil:
 
 
 cdef inline bint is_blank(char c) noexcept nogil:
-    # Between words; the two that do not end a word are Redis's, too.
+    # Whitespace between words. As in Redis, VT and FF count here but do not end a word.
     return c == c' ' or (c >= 9 and c <= 13)
 
 

@@ -52,7 +52,7 @@ def reshape_by_id(command_id: int, words: Words, reply: bytes) -> bytes:
 
 
 def reshape_frame(command_id: int, request: bytes, reply: bytes) -> bytes:
-    """The same for the request as it was sent; it is only looked into when the shape may depend on it."""
+    """Like `reshape`, for an encoded request. The request is parsed only if the shape may depend on it."""
     command = COMMANDS[command_id - 1]
     if reply[:1] == b"$" and command.resp3_shape not in SHAPERS:
         return NULL if reply[1:2] == b"-" else reply
@@ -63,7 +63,7 @@ def reshape_frame(command_id: int, request: bytes, reply: bytes) -> bytes:
 
 
 def _of_unit(words: Words, reply: bytes) -> bytes:
-    """Each reply by the command that it answers."""
+    """Convert the reply of a transaction, each element by the command that it answers."""
 
     def shaped(asked: bytes, answer: bytes) -> bytes:
         command = command_of(inner := transactions.words_of(asked))

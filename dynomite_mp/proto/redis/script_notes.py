@@ -32,7 +32,7 @@ CACHED_BYTES: Final = 64 * 1024
 IS_WHOLE: Final = b'assert(loadstring(table.remove(ARGV), "@user_script")) '
 
 BEFORE: Final = b"local redis, server local body = function(...) "
-# Reads that the text names are passed over here, as their replies may be large. error() with a level says the line.
+# Reads that the text names are not recorded, as their replies may be large. error() with a level gives the line.
 AFTER: Final = b"\n" + b" ".join(
     b"""
 end
@@ -91,18 +91,20 @@ local function noting(call) return function(...)
 
 
 def name_of(text: bytes) -> bytes:
-    """By which EVALSHA knows a script."""
+    """Return the SHA-1 digest by which EVALSHA names a script."""
     return hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()
 
 
 def noting(text: bytes) -> bytes:
-    """Empty for one that may reach the datastore by another name than `redis`: each replica has to run it."""
+    """Return the wrapped script, or b"" if it may bypass the `redis` variable. Every replica must run such a script."""
     return _noting(text) if len(text) <= CACHED_BYTES else _noting.__wrapped__(text)
 
 
 def noting_wary(words: Sequence[bytes]) -> list[bytes]:
-    """The EVAL of somebody who may not write everything. Text that is no Lua by itself could end the function around it
-    and make up notes, which replicas would execute."""
+    """Build the wrapped EVAL for a restricted user, with a check that the script is valid Lua by itself.
+
+    Otherwise its text could close the wrapper's function and forge notes, which replicas would execute.
+    """
     _, text, *rest = words
     noted, begin = noting(text), _begin_of(text)
     return [b"EVAL", noted[:begin] + IS_WHOLE + noted[begin:], *rest, b"\n" * bool(begin) + text[begin:]]
@@ -120,12 +122,12 @@ def _with_probes(noted: bytes) -> bytes:
 
 
 def says_no_writes(text: bytes) -> bool:
-    """In its first line; the datastore holds it to that."""
+    """Tell whether the script's first line has the flag no-writes, which the datastore enforces."""
     return b"no-writes" in re.split(rb"[\s=,]", text[: _begin_of(text)])
 
 
 def _begin_of(text: bytes) -> int:
-    """Of its Lua."""
+    """Return the offset of the script's Lua code, after any shebang line."""
     return text.find(b"\n") + 1 if text.startswith(b"#!") else 0
 
 
@@ -140,14 +142,14 @@ def _noting(text: bytes) -> bytes:
 
 
 def as_called(words: Sequence[bytes]) -> list[bytes]:
-    """The FCALL that an EVAL for the datastore stands for; empty: none."""
+    """Return the FCALL that an EVAL for the datastore was made from, or [] if there is none."""
     name = function_of(words[1].rpartition(AFTER[:32])[0] or words[1])
     return [b"fcall", name, *words[2 : -1 if IS_WHOLE in words[1] else None]] if name else []
 
 
 def opened(done: Done, text: bytes, reply: bytes, protocol: int, now_ms: int) -> bytes:
-    """The reply that the user's script would have had by itself; its calls are noted in `done`."""
-    if is_error(reply):  # it has not begun, or was killed before it wrote
+    """Return the reply that the unwrapped script would have given, and record its calls in `done`."""
+    if is_error(reply):  # the script did not start, or was killed before it wrote
         return reply.replace(name_of(noting(text)), name_of(text))
     notes, *result = elements_of(reply)
     if notes := text_of(notes):
@@ -157,7 +159,7 @@ def opened(done: Done, text: bytes, reply: bytes, protocol: int, now_ms: int) ->
 
 
 def calls_and_reply(text: bytes, reply: bytes, protocol: int) -> tuple[list[tuple[list[bytes], bytes]], bytes]:
-    """Of a script that was sent by `probing`: the words and reply of each noted call, and the script's own reply."""
+    """Decode the reply to `probing`. Return the words and reply of each recorded call, and the script's own reply."""
     if is_error(reply):
         return [], reply.replace(name_of(_with_probes(noting(text))), name_of(text))
     notes, *result = elements_of(reply)
@@ -177,7 +179,7 @@ def _result(text: bytes, result: list[bytes], protocol: int) -> bytes:
 
 
 def _line_of_tail_call(text: bytes) -> int:
-    """Lua keeps no line of `return redis.call(...)`; of several the first is named."""
+    """Return the line of the first `return redis.call(...)`, because Lua keeps no line number for a tail call."""
     found = TAIL_CALL.search(text)
     return 1 + text.count(b"\n", 0, found.start() if found else 0)
 
@@ -192,11 +194,11 @@ def _unpacked(notes: bytes) -> Any:
 def _note_calls(done: Done, notes: bytes, now_ms: int) -> None:
     selected = done.selected
     note_calls(done, _unpacked(notes), _reply_of, now_ms)
-    done.select(selected)  # what a script selects ends with it
+    done.select(selected)  # a script's SELECT ends with the script
 
 
 def _reply_of(value: Any) -> bytes:
-    """A reply as Lua has it, as far as effects depend on it."""
+    """Convert a reply from its Lua form back to RESP, as far as effects depend on it."""
     if type(value) is int:
         return b":%d\r\n" % value
     if isinstance(value, list):

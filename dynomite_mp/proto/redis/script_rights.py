@@ -19,9 +19,9 @@ from dynomite_mp.proto.redis.transactions import words_of
 LIMITED: Final = b"DYNO:LIMITED"
 HEAD: Final = request(LIMITED, b"", b"").partition(LIMITED)[0] + LIMITED
 NAME: Final = b"dynomite-mp:script"
-# A script can call none of them but ECHO, which script_notes needs.
+# The node needs these commands. A script can call only ECHO of them, which script_notes needs.
 OF_THE_NODE: Final = (b"+eval", b"+acl", b"+echo")
-BEFORE, AFTER = 3, 2  # requests around a script
+BEFORE, AFTER = 3, 2  # numbers of requests before and after a script
 
 
 def limited(user: User, words: Sequence[bytes]) -> bytes:
@@ -36,7 +36,7 @@ def closed(rules: bytes, asked: bytes) -> bytes:
 
 
 def opened(asked: bytes) -> tuple[bytes, bytes]:
-    """Of any request of a unit: its rules, empty if it has none, and the request itself."""
+    """Return the ACL rules of a request in a transaction (empty if it has none), and the request itself."""
     if not asked.startswith(HEAD):
         return b"", asked
     _, rules, inner = words_of(asked)
@@ -52,7 +52,7 @@ class Rights:
     def __init__(self, secret: bytes, user: str | None, password: str | None) -> None:
         self._make = request(b"ACL", b"SETUSER", NAME, b"reset", b"resetchannels", b"on", b">" + secret)
         self._become = request(b"AUTH", NAME, secret)
-        # Should the node's own password not hold any more, the second ends the connection, which is made anew.
+        # If the node's own password is no longer valid, DELUSER closes the connection, and the node reconnects.
         self._end = request(b"AUTH", user or "default", password or "any"), request(b"ACL", b"DELUSER", NAME)
 
     def around(self, rules: Sequence[bytes], requests: Sequence[bytes]) -> Iterator[bytes]:
@@ -65,7 +65,7 @@ class Rights:
 
 
 def without_extras(rules: Sequence[bytes], reply: bytes) -> bytes:
-    """The reply of EXEC, as if nothing had been around the scripts."""
+    """Return the reply of EXEC without the replies to the requests around the scripts."""
     if not (any(rules) and reply.startswith(b"*")) or reply.startswith(b"*-"):
         return reply
     replies, at, found = elements_of(reply), 0, []

@@ -25,7 +25,7 @@ SECRETS: Final[dict[str, Callable[[list[bytes]], Iterable[int]]]] = {
     "acl|setuser": lambda words: range(2, len(words)),
     "config|set": lambda words: (at for at in range(3, len(words), 2) if words[at - 1].lower() in SECRET_SETTINGS),
 }
-"""Their places, by command."""
+"""For each command, a function that returns the positions of its secrets."""
 
 
 def redacted(name: str, words: list[bytes]) -> list[bytes]:
@@ -34,7 +34,7 @@ def redacted(name: str, words: list[bytes]) -> list[bytes]:
 
 
 def shortened(words: Sequence[bytes]) -> list[bytes]:
-    """For the slow log."""
+    """Truncate a request for the slow log."""
     if len(words) > WORDS_MOST:
         words = [*words[: WORDS_MOST - 1], b"... (%d more arguments)" % (len(words) - WORDS_MOST + 1)]
     return [

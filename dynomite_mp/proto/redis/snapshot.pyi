@@ -30,7 +30,7 @@ class RdbEntry:
         """Unix time; 0: never."""
     @property
     def flags(self) -> int:
-        """Of a memcached item."""
+        """The flags of a memcached item."""
 
 @final
 class RdbReader:
@@ -60,4 +60,4 @@ class Snapshot:
     def is_over(self) -> bool: ...
     def __init__(self, is_wanted: Callable[[bytes], bool], databases: Iterable[int] = ()) -> None: ...
     def feed(self, piece: bytes) -> tuple[list[bytes], bytes]:
-        """The keys that are complete by now and wanted, and one command for each of them."""
+        """Return the wanted keys that this piece completes, and one RESTORE command for each."""

@@ -41,7 +41,7 @@ cdef enum:
     LITERALS = 32
     AMBIGUOUS_SIZE = 16383      # a smaller listpack is the same on all servers (see plain_values)
     LZF_RATIO = 88              # three bytes expand to at most 264
-    WHOLE = -1                  # a length, and no other form of a text
+    WHOLE = -1                  # a plain length, not a special encoding
 
 cdef uint64_t POLYNOMIAL = 0x95AC9329AC4BC9B5           # of the checksum, lowest bit first
 
@@ -120,7 +120,7 @@ cdef uint64_t checksum_after(uint64_t sum, const char* p, size_t n) noexcept nog
 
 
 cdef int take_length(const uint8_t* p, size_t n, size_t* at, uint64_t* length, int* form) noexcept nogil:
-    """1: read; 0: more is to come; -1: there is no such thing."""
+    """Read an RDB length. Return 1 on success, 0 if more input is needed, and -1 if it is invalid."""
     cdef int size, i
     if at[0] >= n:
         return 0
@@ -148,7 +148,7 @@ cdef int take_number(const uint8_t* p, size_t n, size_t* at, uint64_t* number) n
 
 
 cdef int take_text(const uint8_t* p, size_t n, size_t* at, Text* text) noexcept nogil:
-    """`at` stays where it is while something of the text is missing."""
+    """Read an RDB string. `at` advances only when the string is complete."""
     cdef size_t here = at[0]
     cdef int is_read = take_length(p, n, &here, &text.stored, &text.form)
     if is_read <= 0:
@@ -177,14 +177,14 @@ cdef int take_bytes(size_t n, size_t* at, size_t count) noexcept nogil:
 
 
 cdef int take_score(const uint8_t* p, size_t n, size_t* at) noexcept nogil:
-    """One byte says how long it is, or that it is no number, or infinite."""
+    """Skip a score in text form. Its first byte is its length, or marks NaN or infinity."""
     if at[0] >= n:
         return 0
     return take_bytes(n, at, 1 + (p[at[0]] if p[at[0]] < 253 else 0))
 
 
 cdef int take_of_module(const uint8_t* p, size_t n, size_t* at) noexcept nogil:
-    """Any number of: what kind it is, and a number, 4 or 8 bytes, or a text."""
+    """Skip a module's data: a sequence of opcodes, each with a number, 4 or 8 bytes, or a string."""
     cdef size_t here
     cdef uint64_t kind, number
     cdef Text text
@@ -239,7 +239,7 @@ cdef int take_array_element(const uint8_t* p, size_t n, size_t* at) noexcept nog
 
 
 cdef bytes text_of(const char* p, const Text* text):
-    """The text itself."""
+    """Return the decoded and decompressed contents of an RDB string."""
     cdef int32_t number
     cdef const char* stored = p + text.at
     if text.form == WHOLE:
@@ -255,7 +255,7 @@ cdef bytes text_of(const char* p, const Text* text):
 
 
 cdef bytes decompressed(const uint8_t* p, size_t n, size_t size):
-    """LZF: bytes as they are, or a reference to some that came before."""
+    """Decompress LZF, which consists of literal runs and back references."""
     if size // LZF_RATIO > n:
         raise StoreError("a compressed string is damaged")
     cdef bytearray out = bytearray(size)
@@ -495,7 +495,7 @@ cdef class RdbReader:
         return 0
 
     cdef int check_sum(self) except -1:
-        """A server with `rdbchecksum no` writes zero."""
+        """Verify the file's checksum. Zero is accepted, because a server with `rdbchecksum no` writes it."""
         cdef uint64_t stored = 0
         if self.version >= CHECKSUM_SINCE:
             memcpy(&stored, buf_ptr(&self.data) + 1, 8)
@@ -531,7 +531,7 @@ cdef class Snapshot:
     """Turns the wanted keys of database 0 into RESTORE commands."""
 
     cdef RdbReader reader
-    cdef frozenset databases        # others than 0 whose keys would be wanted
+    cdef frozenset databases        # databases other than 0 in which any key is an error
     cdef object is_wanted
 
     def __cinit__(self, is_wanted: Callable[[bytes], bool], databases=()):
@@ -544,7 +544,7 @@ cdef class Snapshot:
         return self.reader.is_over
 
     def feed(self, bytes piece):
-        """The keys that are complete by now and wanted, and one command for each of them."""
+        """Return the wanted keys that this piece completes, and one RESTORE command for each."""
         cdef list keys = []
         cdef RdbEntry entry
         cdef Buf commands

@@ -36,7 +36,7 @@ cdef bint looks_like_id(const char* p, const Span* arg) noexcept nogil:
 
 
 cdef bint find_id(const char* p, const RequestScan* s, Added* added) noexcept nogil:
-    """False: there is none. Options that are not known here are passed over: they look like no id."""
+    """Find XADD's id argument, or return False. Unknown options are skipped, because they do not look like an id."""
     cdef ArgWalk w
     cdef Span arg
     added.once = added.once_end = 0
@@ -63,7 +63,7 @@ cdef bint find_id(const char* p, const RequestScan* s, Added* added) noexcept no
 
 
 cdef int with_id(const char* p, const RequestScan* s, const char* reply, size_t n, Buf* out) noexcept nogil:
-    """XADD with the id that the lead's datastore has given."""
+    """Write the XADD with the id that the leader's datastore has assigned."""
     cdef ArgWalk w
     cdef Span arg, id
     cdef size_t pos = 0
@@ -122,10 +122,10 @@ cdef bint entries_of(const char* reply, size_t n, size_t* start, size_t* end) no
 
 cdef int claimed(const CommandRow* row, const char* p, const RequestScan* s, const char* reply, size_t n,
                  Buf* out) noexcept nogil:
-    """XCLAIM key group consumer 0 id.. options FORCE: what the lead has claimed, however long it was idle here.
+    """Write XCLAIM key group consumer 0 id.. options FORCE, to claim the leader's entries at any idle time.
 
-    Both commands also strike entries that the stream lacks from the pending ones, and so does this XCLAIM
-    when it names them. XAUTOCLAIM says which; for what an XCLAIM did not claim see struck_out().
+    XCLAIM and XAUTOCLAIM also drop deleted entries from the pending list, and so does this XCLAIM for the ids that it
+    names. XAUTOCLAIM reports those ids. For ids that an XCLAIM did not claim, see struck_out().
     """
     cdef bint is_auto = row.name[1] == c"a"
     cdef ArgWalk w
@@ -134,7 +134,7 @@ cdef int claimed(const CommandRow* row, const char* p, const RequestScan* s, con
     cdef size_t start = array_head(reply, n)
     cdef size_t end = n
     cdef size_t pos
-    cdef size_t deleted                             # ids that XAUTOCLAIM says it struck out, from Redis 7 on
+    cdef size_t deleted                             # ids that XAUTOCLAIM reports as deleted, from Redis 7 on
     cdef int64_t ids = 0, options = 0
     if is_auto and not entries_of(reply, n, &start, &end):
         return EFFECT_NOTHING
@@ -178,8 +178,9 @@ cdef int claimed(const CommandRow* row, const char* p, const RequestScan* s, con
 
 
 cdef int struck_out(const char* p, const RequestScan* s, Buf* out) noexcept nogil:
-    """XCLAIM key group consumer, an idle time that nothing has, id.. JUSTID: claims none of these entries, and strikes
-    out those that the stream lacks."""
+    """Write an XCLAIM with an unreachable idle time. It claims nothing, but drops deleted entries from the pending
+    list.
+    """
     cdef ArgWalk w
     cdef Span arg
     cdef int round

@@ -23,11 +23,11 @@ class Tracking:
 
     @property
     def wants_next(self) -> bool:
-        """Whether the keys that its next command reads are remembered."""
+        """Whether the keys that the client's next command reads are tracked."""
         return b"caching-yes" in self.flags or self.flags.isdisjoint((b"bcast", b"optin", b"caching-no"))
 
     def described(self, protocol: int) -> bytes:
-        """By CLIENT TRACKINGINFO."""
+        """Return the reply to CLIENT TRACKINGINFO."""
         flags = [encode_reply(flag, 2) for flag in sorted(self.flags, key=FLAGS.index) or [b"off"]]
         rest = b"".join(encode_reply(one, 2) for one in ("redirect", self.redirect, "prefixes", self.prefixes))
         head, kind = (b"%3", b"~") if protocol == 3 else (b"*6", b"*")
@@ -35,7 +35,7 @@ class Tracking:
 
 
 def asked_for(options: Sequence[bytes], before: Tracking | None) -> Tracking:
-    """By the words behind ON; ProtocolError, whose detail is the error for the client."""
+    """Parse the options after ON. Raise ProtocolError, whose detail is the error for the client."""
     flags, redirect, words = {b"on"}, 0, iter(options)
     prefixes: list[bytes] = []
     for word in map(bytes.lower, words):

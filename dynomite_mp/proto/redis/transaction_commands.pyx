@@ -130,7 +130,7 @@ cdef int add_write(done, int database, bytes asked, bytes reply, int64_t now_ms,
         row = framed_row(asked, len(asked), &s)
     buf_clear(&room.buf)
     if row.routing != ROUTING_NORMAL or row.effect == EFFECT_KEYS or row.id == UNIT_MSET or row.id == UNIT_PFADD:
-        done.is_plain = False                       # as it is: from equal keys it makes equal ones
+        done.is_plain = False                       # sent unchanged: equal inputs give equal results
     else:
         made = effect_within(row, asked, &s, reply, &room.buf)
         if made != EFFECT_SAME and buf_len(&room.buf) == 0:
@@ -150,7 +150,7 @@ cdef int add_write(done, int database, bytes asked, bytes reply, int64_t now_ms,
 
 
 cdef int effect_within(const CommandRow* row, bytes asked, RequestScan* s, bytes reply, Buf* out) except -2:
-    """A move travels as one request for each key, so that doubt does not pass from one to the other."""
+    """Compute an effect. A move becomes one request per key, so that a pending repair does not spread between them."""
     cdef ByteBuffer apart
     cdef int made = effect_of(row, asked, s, reply, len(reply), out)
     if row.effect == EFFECT_ELEMENT and (made == EFFECT_SAME or buf_len(out)):

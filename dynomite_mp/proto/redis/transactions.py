@@ -21,12 +21,12 @@ from dynomite_mp.proto.redis.replies import array_of, elements_of, is_error
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.transaction_commands import note_write, words_in
 
-# How a unit is executed
-TOGETHER: Final = b"exec"  # between MULTI and EXEC, if nothing has changed that its watch looks at
-PLAIN: Final = b"plain"  # the same of commands on keys, without a watch; the reply is the client's, a refusal too
+# How a transaction is executed
+TOGETHER: Final = b"exec"  # between MULTI and EXEC, unless a watched key has changed
+PLAIN: Final = b"plain"  # the same for keyed commands without a watch; the client gets the reply, even a refusal
 SINGLE: Final = b"one"
-READ: Final = b"read"  # a single one, of which replicas get nothing
-WATCH: Final = b"watch"  # its requests begin or widen the watch
+READ: Final = b"read"  # a single command that is not replicated
+WATCH: Final = b"watch"  # the requests start or extend the watch
 UNWATCH: Final = b"unwatch"
 
 MESSAGES: Final = frozenset({"publish", "spublish"})
@@ -41,13 +41,13 @@ def words_of(frame: bytes) -> list[bytes]:
 
 
 def aborted(refusal: bytes) -> bytes:
-    """Of EXEC, in Redis' words. That a datastore loads or is read-only stays as it is: clients try again after it."""
+    """Format a refusal as Redis does for EXEC. LOADING and READONLY stay unchanged, because clients retry on them."""
     is_wrapped = refusal.startswith((b"-OOM ", b"-BUSY ", b"-NOREPLICAS ", b"-MASTERDOWN "))
     return BECAUSE + refusal[1:] if is_wrapped else refusal
 
 
 def by_key(row: Command, words: Sequence[bytes]) -> list[bytes]:
-    """A request for each of its keys; none where it cannot be cut."""
+    """Split a command into one request per key. Return [] if it cannot be split."""
     step = 2 if row.split == "pairs" else 1
     if row.split == "none" or (len(words) - 1) % step:
         return []
@@ -55,7 +55,7 @@ def by_key(row: Command, words: Sequence[bytes]) -> list[bytes]:
 
 
 def joined(row: Command, replies: Sequence[bytes]) -> bytes:
-    """Of the replies to those."""
+    """Merge the replies to the requests of `by_key`."""
     if len(replies) == 1 or row.merge == "ok" or any(map(is_error, replies)):
         return next(filter(is_error, replies), replies[0])
     if row.merge == "sum":
@@ -70,23 +70,23 @@ class Done:
     reply: bytes
     database: int = 0
     keys: dict[bytes, None] = field(default_factory=dict)
-    """Of its writes, as nodes call them."""
+    """The keys that were written, with their database prefix."""
     writes: list[bytes] = field(default_factory=list)
-    """That make an equal datastore equal again."""
+    """The effects that bring an equal datastore to the same state."""
     messages: list[Sequence[bytes]] = field(default_factory=list)
-    """Requests that publish."""
+    """The PUBLISH and SPUBLISH requests."""
     by_value: Sequence[bytes] = ()
-    """Those of its keys that are made of unnamed ones, whose writes may reach a replica later: they are published."""
+    """Keys computed from undeclared keys, whose writes may reach a replica later. These keys are resynced by value."""
     is_unsure: bool = False
-    """One of them is not in the table: it may have written any of the declared keys, and otherwise at a replica."""
+    """A command is not in the table. It may have written any declared key, and differently at each replica."""
     is_plain: bool = True
-    """Each write is one that nodes take by itself."""
+    """Each write is a command that nodes also accept outside a transaction."""
     has_returned: bool = False
     """A script has run to its end."""
     _selected: int | None = None
 
     def note(self, words: Sequence[bytes], reply: bytes, now_ms: int) -> None:
-        """One of its commands."""
+        """Record one executed command."""
         row = command_of(words)
         if is_error(reply) and not (row and row.resp3_shape == "script" and not reply.startswith(b"-NOSCRIPT")):
             return
@@ -120,7 +120,7 @@ class Done:
         self.is_plain = False
 
     def effect(self, keys: Sequence[bytes]) -> bytes:
-        """For the other replicas, by the way of these keys."""
+        """Return the request that applies the writes at the followers, routed by these keys."""
         if self.is_plain and len(self.writes) == 1 and list(self.keys) == keys:
             return addressed(self.writes[0], self.database)
         return request(b"DYNO:APPLY", len(keys), *keys, *self.writes)

@@ -18,8 +18,9 @@ _DUMP_TAIL_BYTES: Final = 10  # the version of the format and a checksum
 
 
 def value_digest(kind: bytes, value: Any, beside: Sequence[bytes] = ()) -> int:
-    """Of a value as its datastore shows it: `kind` is what TYPE says, `value` what reading it whole gave, `beside` what
-    that does not show. Never 0.
+    """Return the digest of a value, which is never 0.
+
+    `kind` is the key's TYPE, `value` is the complete value, and `beside` is any state that `value` does not show.
 
     string: bytes. list, set: elements. hash: field, value, field, ... zset: member, score, ... stream: [id, fields].
     Of any other kind: what DUMP gave.
@@ -44,7 +45,7 @@ def value_digest(kind: bytes, value: Any, beside: Sequence[bytes] = ()) -> int:
 
 
 def _digest(kind: bytes, parts: Iterable[bytes]) -> int:
-    """Each part with its length, so that no two values give the same bytes. Never 0, which stands for no value."""
+    """Hash the parts with their lengths, so that different values differ. Never return 0, which means no value."""
     state = hashlib.blake2b(kind, digest_size=8)
     for part in parts:
         state.update(b"%d:" % len(part))
@@ -53,12 +54,12 @@ def _digest(kind: bytes, parts: Iterable[bytes]) -> int:
 
 
 def _without_count(value: bytes) -> bytes:
-    """A HyperLogLog keeps its last count in itself, where it was asked for it."""
+    """Remove a HyperLogLog's cached count, which is updated only at the replica that served PFCOUNT."""
     if not value.startswith(_HLL_HEAD) or len(value) <= _HLL_COUNT.stop:
         return value
     return value[: _HLL_COUNT.start] + value[_HLL_COUNT.stop :]
 
 
 def _score(text: bytes) -> bytes:
-    """Datastores print a number in more than one way; 0.0 is added because -0 equals 0."""
+    """Normalise a score, because datastores print numbers differently. Adding 0.0 turns -0 into 0."""
     return repr(float(text) + 0.0).encode()

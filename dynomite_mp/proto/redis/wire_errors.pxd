@@ -7,7 +7,7 @@ from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport RequestScan
 
 
-# Row of a complete request, its subcommand's if it names one; NULL: none, and `out`, if there is any, says why.
+# Returns the row of a complete request or of its subcommand. Otherwise returns NULL, with the error in `out` if given.
 cdef CommandRow* row_of(const char* p, const RequestScan* s, Buf* out) noexcept nogil
 
 # The text of a code, without CRLF; length 0 for a code that does not exist.

@@ -37,7 +37,7 @@ cdef uint8_t CLOSES[MOST_ROWS]
 cdef uint16_t CODES = 0
 _TEXTS = [row.text.encode() for row in WIRE_ERRORS_BY_CODE]
 
-# The texts of Redis that are completed, cut at what completes them.
+# The error templates of Redis, split at their placeholders.
 _COMMAND = WIRE_ERRORS["unknown_command"].text.encode().replace(b"{args}", b"").split(b"{name}")
 _SUBCOMMAND = WIRE_ERRORS["unknown_subcommand"].text.encode().replace(b"{container}", b"{name}").split(b"{name}")
 _ARITY = WIRE_ERRORS["wrong_arity"].text.encode().split(b"{name}")
@@ -99,7 +99,8 @@ cdef void append_text(Buf* out, const char* text) noexcept nogil:
 
 
 cdef size_t append_quoted(Buf* out, const char* p, size_t n, bint upper) noexcept nogil:
-    # What a client sent, made harmless and, as Redis does, up to a null; room is reserved by the caller. Its length.
+    # Appends a client's text without line ends, up to a NUL as Redis does. Returns its length. The caller reserves
+    # room.
     cdef char* to = buf_tail(out)
     cdef size_t i
     cdef char c
