@@ -1,10 +1,11 @@
-"""What io workers tell each other, of this node or of all: messages of channels, keys that have changed, questions.
+"""Broadcasts between io workers, within a node or across nodes: Pub/Sub messages, key changes and queries.
 
-    ask(whom, verb, args) --> handlers[verb] here, at once
-                          --> all that is asked in one turn of the loop, as one piece of news: replication.relay
+    ask(whom, verb, args) --> handlers[verb] in this worker, at once
+                          --> one batch for all calls of one event loop iteration: replication.relay
 
-It also carries what this worker asks of the replication process itself. What a verb means, its handler knows.
-Invariants: news keep their order for each `whom`; who is away does not hear them, and gives no answer.
+This module also carries the worker's calls to its own replication process. The handler of a verb defines its meaning.
+
+Invariants: broadcasts to the same `whom` keep their order. An unreachable worker misses them and gives no answer.
 """
 
 import asyncio
@@ -18,14 +19,14 @@ import msgpack  # type: ignore[import-untyped]
 from dynomite_mp.proto.dnode.questions import OWN_NODE, WITH_OWN_NODE, answer_of
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
-NEWS_S: Final = 2.0  # more than the relay waits: only a replication process that has ended takes as long
+NEWS_S: Final = 2.0  # longer than the relay waits, so it expires only if the replication process has exited
 
 Answered = Callable[[bytes], object]
 Asked = tuple[tuple[Any, ...], list[Any], asyncio.Future[list[Any]]]
 
 
 class Broadcasts:
-    """`peer_call(id, address, payload)` reaches the replication process; its answer comes by `answered`."""
+    """Sends broadcasts. `peer_call(id, address, payload)` calls the replication process; `answered` gets the reply."""
 
     def __init__(self, path: RequestPath, peer_call: Callable[[int, str, bytes], bool], workers: int) -> None:
         self._path = path
@@ -40,7 +41,7 @@ class Broadcasts:
         path.questions.on_hear = self._from_node
 
     def call(self, question: tuple[Any, ...], wait_s: float, answered: Answered) -> None:
-        """Of the replication process; the answer is empty when it gives none."""
+        """Call the replication process. `answered` gets empty bytes if no answer comes."""
         call_id = self._path.questions.take_id()
         if self._peer_call(call_id, "", msgpack.packb(question)):
             self._calls[call_id] = answered, self._loop.time() + wait_s
@@ -60,7 +61,10 @@ class Broadcasts:
             self.answered(call_id, b"")
 
     def ask(self, whom: str, verb: str, *args: Any) -> asyncio.Future[list[Any]]:
-        """One of WITH_OWN_NODE, or a place; an answer of each io worker that has one. Nobody has to await it."""
+        """Broadcast `verb` to a scope (such as those in WITH_OWN_NODE) or to the place of one node.
+
+        The future gets the answer of each io worker that has one. The caller need not await it.
+        """
         future: asyncio.Future[list[Any]] = self._loop.create_future()
         if whom == self.place or self.is_alone:
             whom = OWN_NODE
@@ -96,7 +100,7 @@ class Broadcasts:
         return True
 
     def _hear(self, news: bytes) -> bytes:
-        """What a newer release asks, and this one does not know, has no answer."""
+        """Run the handlers for a batch of broadcasts. An unknown verb, as from a newer release, gets no answer."""
         asked = msgpack.unpackb(news)
         packed: bytes = msgpack.packb(
             [self.handlers[verb](*args) if verb in self.handlers else None for verb, *args in asked]

@@ -1,9 +1,8 @@
-"""Keeps one connection to the datastore: connects, shakes hands, comes back after a loss.
+"""Maintains one connection to the datastore: connects, does the handshake, and reconnects after a loss.
 
-What it is: the cold side of a `DatastoreConn`. A connection is taken into use when the datastore answers; while it is
-loading its data it counts as unreachable and is asked again. How it is asked, its dialect knows.
-
-What it is not: it sends no client's request.
+This is the control side of a `DatastoreConn`, and it sends no client requests. A connection goes into use once the
+datastore answers. A datastore that is still loading its data counts as unreachable and is polled. The datastore's
+dialect supplies the handshake commands.
 
     down --connect--> connecting --LOGIN, UPGRADE, DATABASES, PING--> up --lost--> down, again after 50 ms ... 1 s
 """
@@ -28,8 +27,8 @@ log = logging.getLogger("dynomite_mp.io")
 BACKOFF_FIRST_MS = 50
 BACKOFF_MAX_MS = 1000
 LOADING_RETRY_MS = 100
-STEADY_S = 1.0  # a connection that has lasted so long is made anew at once
-KEEP_S = 20.0  # so often a datastore hears of it that closes idle ones
+STEADY_S = 1.0  # a connection that lasted this long is reopened without a delay
+KEEP_S = 20.0  # interval of keep-alive pings, for a datastore that closes idle connections
 UPGRADE_AGAIN_S = 60
 LOGIN: Final = "login"
 UPGRADE: Final = "upgrade"
@@ -41,7 +40,7 @@ LIMITS: Final = "limits"
 
 
 class DatastoreLink:
-    """One place of one protocol group; `on_change(link)` is called when it goes up or down."""
+    """One connection of one protocol group. `on_change(link)` is called when the connection goes up or down."""
 
     def __init__(
         self,
@@ -75,7 +74,7 @@ class DatastoreLink:
         self.hello: bytes = b""
         self.last_error = ""
         self.lost_by_error = False
-        self._refusal = ""  # why the datastore does not go on with this connection
+        self._refusal = ""  # why the datastore refused this connection
 
     def start(self) -> None:
         self._loop.create_task(self._connect())
@@ -158,7 +157,7 @@ class DatastoreLink:
             self._path.fanout.set_largest_value(self._dialect.largest_value(reply))
         elif line:
             if self._dialect.fate(reply) & Fate.OPEN:
-                self._refusal = line  # it is full, or wants a password: it is asked again
+                self._refusal = line  # it is at its connection limit or needs a password: try again
             elif what == UPGRADE:
                 self._note_unsupported(line)
             else:
@@ -173,7 +172,7 @@ class DatastoreLink:
             self.is_unsupported = False
 
     def _note_unsupported(self, line: str) -> None:
-        """Until it is replaced by a newer one."""
+        """Mark the datastore as not supporting RESP3, until a newer datastore replaces it."""
         if not self.is_unsupported:
             log.warning("datastore at %s does not speak RESP3 (%s); clients get RESP2", self._address.address, line)
         self.is_unsupported = True
@@ -208,7 +207,7 @@ class DatastoreLink:
     def on_lost(self, conn: DatastoreConn, error: int) -> None:
         was_up, self.is_up = self.is_up, False
         if was_up and self._loop.time() - self._up_since_s > STEADY_S:
-            self._backoff_ms = 0  # it may only have closed an idle one
+            self._backoff_ms = 0  # the datastore may only have closed an idle connection
         self.lost_by_error = bool(error)
         self._conn = None
         self._on_change(self)

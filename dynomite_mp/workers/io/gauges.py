@@ -1,6 +1,6 @@
-"""Figures of an io worker that are measured rather than counted, and the counters of its cold side.
+"""The gauges of an io worker, and the counters of its control side.
 
-Not the counters of the data path: those are moved in place (links/cells).
+The data path updates its own counters in place (links/cells).
 """
 
 import time
@@ -14,7 +14,7 @@ GROUP_NAMES = {GROUP_BASIC: "resp2", GROUP_TYPED: "resp3"}
 
 
 class IoGauges:
-    """Figures that are measured rather than counted, written once a second, and the counters of the cold side."""
+    """Writes the gauges once a second, and counts connection events."""
 
     def __init__(self, path: RequestPath, slab: SlabWriter) -> None:
         self._path = path

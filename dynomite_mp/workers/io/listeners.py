@@ -1,4 +1,9 @@
-"""The listening sockets of an io worker: who is let in, and what happens when there is no room."""
+"""The listening sockets of an io worker: accepts clients and peers, and enforces `client_connections`.
+
+`client_connections` is a limit for the whole node, and each io worker enforces its share of it. A client over the limit
+gets an error and is closed; a TLS client is closed without a reply. If the process runs out of file descriptors, the
+listeners pause and new connections wait in the backlog.
+"""
 
 import asyncio
 import logging
@@ -31,7 +36,7 @@ USER_FIELDS = {ClientUser.CN: "commonName", ClientUser.URI: "URI"}
 
 
 class Listeners:
-    """Of the io worker with this index; `config` is replaced when a setting changes."""
+    """The listeners of the io worker with this index. The worker replaces `config` when a setting changes."""
 
     def __init__(
         self, path: RequestPath, gauges: IoGauges, key: NodeKey | None, index: int, config: Config, sessions: Sessions
@@ -108,7 +113,7 @@ class Listeners:
         self._gauges.count("dnode_client_connections_total")
 
     def _on_exhausted(self) -> None:
-        """No file descriptor left: the listener rests, the clients that are there are served."""
+        """Pause the listeners because no file descriptor is left. Connected clients are still served."""
         self._gauges.count("accept_pauses")
         loop = asyncio.get_running_loop()
         if loop.time() > self._reported_s + REPORT_S:
@@ -119,12 +124,12 @@ class Listeners:
 
 
 def _share(limit: int, index: int, workers: int) -> float:
-    """This worker's part of a limit on the whole node; 0 means none."""
+    """Return this worker's share of a limit for the whole node. A limit of 0 means unlimited."""
     return limit // workers + (index < limit % workers) if limit else math.inf
 
 
 def _text(address: Any) -> str:
-    """host:port of a peer name; a unix socket has none."""
+    """Return a socket address as host:port, or an empty string for a unix socket."""
     if not isinstance(address, tuple):
         return ""
     return f"{address[0]}:{address[1]}" if ":" not in address[0] else f"[{address[0]}]:{address[1]}"
@@ -141,7 +146,7 @@ def _refuse_tls(fd: int) -> None:
 
 
 def _refuse(fd: int) -> None:
-    """One client too many: say so and close."""
+    """Send the max_clients error to a client over the limit, and close its socket."""
     try:
         os.write(fd, WIRE_ERRORS["max_clients"].line)
     except OSError as failure:

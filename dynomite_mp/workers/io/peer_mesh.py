@@ -1,9 +1,9 @@
-"""Connections from an io worker to every other node of its datacenter, as the topology names them.
+"""The connections from an io worker to every other node of its datacenter.
 
-What it is: `PeerMesh.swap(topology)` keeps the links of nodes that stay, opens those of new ones, closes those of nodes
-that left, and hands the data path its new route table in the same moment.
+`PeerMesh.swap(topology)` keeps the links to nodes that stay, opens links to new nodes, and closes those to nodes that
+left. It gives the data path its new route table in the same step.
 
-What it is not: it knows no request; the other datacenters are the replication process's.
+The mesh handles no requests. The replication process connects to remote datacenters.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ class PeerMesh:
         return list(self._links.values())
 
     def swap(self, topology: Topology) -> None:
-        """Take a topology into use: one reference for the data path, links for its nodes."""
+        """Switch to a topology: give the data path its route table, and open and close links to match."""
         table = RouteTable(topology)
         kept: dict[tuple[str, int, int], PeerLink] = {}
         fresh: list[PeerLink] = []
@@ -92,12 +92,14 @@ class PeerMesh:
         return link
 
     def take_order(self, key: str, value: str) -> bool:
-        """A setting about a single peer; False if it is none."""
+        """Apply a setting for a single peer. Return False if `key` is not such a setting."""
         return self._orders.take(self.links, key, value)
 
     async def settle(self, end: float) -> None:
-        """Wait until peers have answered: a connection closed with replies unread takes back what it has sent, copies
-        of answered writes among it."""
+        """Wait until the peers have answered, at most until `end`.
+
+        Closing a connection with unread replies discards its undelivered data, including copies of acknowledged writes.
+        """
         while self._loop.time() < end and any(
             conn.in_flight and not conn.is_silent for link in self.links for conn in link.conns
         ):

@@ -1,12 +1,10 @@
-"""When an io worker looks at its deadlines and its memory: one timer of the kernel, quick while anything is in flight.
+"""The kernel timer that checks an io worker's deadlines and memory use. It runs faster while requests are in flight.
 
-    path --schedule_tick--> start_ticking()     every 10 ms: path.tick(), until it says that nothing is in flight
+    path --schedule_tick--> start_ticking()      every 10 ms: path.tick(), until it says that nothing is in flight
                             Timer -- _on_expiry()
-                                                every 100 ms, or idle_ms when nothing is: on_pressure()
+                                                 every 100 ms, or idle_ms when nothing is: on_pressure()
 
-`on_idle` is called at each expiry while nothing is in flight.
-
-What it is not: it knows no deadline and no budget.
+`on_idle` is called at each expiry while nothing is in flight. The callbacks own the deadlines and the budgets.
 """
 
 import time
@@ -21,7 +19,7 @@ PRESSURE_MS: Final = 100
 
 
 class IoTimer:
-    """Stopped until start(); closed with the connections of the path."""
+    """The timer of one io worker. It runs from start() until the path closes its connections."""
 
     def __init__(
         self, path: RequestPath, on_pressure: Callable[[], None], idle_ms: int, on_idle: Callable[[], None]
@@ -36,11 +34,11 @@ class IoTimer:
         self._next_pressure_s = 0.0
 
     def start(self) -> None:
-        """`on_pressure` is called from now on."""
+        """Start the timer, and with it the calls of `on_pressure`."""
         self._set(TICK_MS if self._is_ticking else self._idle_ms)
 
     def start_ticking(self) -> None:
-        """Something is in flight."""
+        """Switch to the fast period, because a request is in flight."""
         self._is_ticking = True
         self._set(TICK_MS)
 

@@ -1,7 +1,7 @@
-"""What `DYNO TOPOLOGY` answers: the document of `/cluster_describe`, made by the io worker itself.
+"""The reply to `DYNO TOPOLOGY`: the document of `/cluster_describe`, built by the io worker.
 
-It is read like every figure, out of shared memory and without a message, so it needs neither admin nor gossip; and it
-is made at most once a second, so a client that asks too often costs little.
+Like the metrics, the data is read from shared memory without a message, so the reply needs neither the admin nor the
+gossip process. The document is built at most once a second, so frequent requests are cheap.
 """
 
 import json
@@ -20,7 +20,7 @@ from dynomite_mp.workers.links.peer_link import PeerLink
 
 
 class TopologyAnswer:
-    """Call it for the answer; `forget` when a second has passed."""
+    """A callable that returns the cached reply. Call `forget` once a second to clear the cache."""
 
     def __init__(self, slab_name: str, config: Config, view: ClusterView) -> None:
         self._slab_name = slab_name
@@ -46,7 +46,7 @@ class TopologyAnswer:
         return self._answer
 
     def members(self, links: Iterable[PeerLink]) -> list[Member]:
-        """For CLUSTER SLOTS. By this worker's connections: gossip would know of a death seconds later."""
+        """Return the nodes for CLUSTER SLOTS. Their state comes from this worker's links; gossip lags by seconds."""
         heard = {link.node.address for link in links if link.is_up and not any(conn.is_silent for conn in link.conns)}
         found = []
         for row in self._view.rows:

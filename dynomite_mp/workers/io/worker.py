@@ -1,10 +1,11 @@
-"""The io worker: listens for clients, keeps the datastore connected, and gives the data path its turns.
+"""The io worker: accepts clients, keeps the datastore connected, and runs the turns of the data path.
 
-It owns the uvloop callbacks (epoll set, 10 ms timer), opens its doors, makes and remakes datastore connections, applies
-settings and drains. No byte of a request passes through this file, but through `path/request_path`.
+This module owns the uvloop callbacks (the epoll set and the 10 ms timer). It opens the listeners, connects and
+reconnects to the datastore, applies settings and drains the worker. Requests pass through `path/request_path`, never
+through this file.
 
-    uvloop --readable(epoll set)--> path.turn          doorbell --> drain_ring --> path.turn (rings of other shards)
-           --10 ms while in flight-> path.tick         1 s      --> tick: gauges, idle buffers
+    uvloop --readable(epoll set)--> path.turn        doorbell --> drain_ring --> path.turn (other shards' ring buffers)
+           --10 ms while in flight-> path.tick       1 s --> tick: gauges, idle buffers
 """
 
 import asyncio
@@ -54,13 +55,13 @@ from dynomite_mp.workers.links.security import SECURITY
 log = logging.getLogger("dynomite_mp.io")
 
 POLL_S = 0.010
-IDLE_MS = 200  # and less than what others take for silence: a longer pause means that this process stood still
+IDLE_MS = 200  # kept below `peer_silence_ms`, so a longer gap means that this process was paused
 SKEW_REPORT_S = 60.0
 CALL_ID_BITS = 40  # ids of calls do not repeat after a restart of this process
-COPIES_S = 1.0  # for the other racks to take the copies of what was answered
-PART_S = 0.2  # for clients to be between two requests
+COPIES_S = 1.0  # at a drain: for other racks to receive the copies of acknowledged writes
+PART_S = 0.2  # at a drain: for clients to reach a gap between two requests
 FIRST_CATCH_UP_S = 1.0  # clients are accepted once nothing is known to be missing, or after this long
-FIRST_DATASTORE_S = 2.0  # the same until the datastore answers
+FIRST_DATASTORE_S = 2.0  # the longest wait at the start for the datastore to answer
 DISPATCHERS: dict[DataStore, type[Dispatcher | MemcacheDispatcher]] = {
     DataStore.REDIS: Dispatcher,
     DataStore.MEMCACHE: MemcacheDispatcher,
@@ -128,7 +129,7 @@ class IoWorker(Worker):
         self._follow_topology(topology)
 
     def _follow_topology(self, topology: Topology) -> None:
-        """Behind the mesh, which has given the data path its route table."""
+        """Apply a topology to the other parts. Call it after the mesh has given the data path its route table."""
         self._path.questions.place = answer_of(place_of(topology.local).encode())
         self._dispatcher.context.swap(topology)
         self._log.swap(self._path, topology, self._mesh.links)
@@ -147,7 +148,7 @@ class IoWorker(Worker):
         self._configure(self.config)
 
     def _listen_to_path(self) -> None:
-        # Before others take it for silent and keep writes for it of which it would not know.
+        # Detect a pause before peers consider this node unresponsive, and keep hints for it without its knowledge.
         self._path.set_on_stall(self._way_back.on_stall, self.config.peer_silence_ms * 4 // 5)
         self._path.set_on_store_back(self._way_back.on_store_back)
         self._path.set_on_told_behind(self._way_back.on_told_behind)
@@ -159,7 +160,7 @@ class IoWorker(Worker):
         self._path.set_gossip_text(lambda _address, text: self.proxies.gossip.gossip_text(text))
 
     def _set_identity(self) -> None:
-        """Who stamps writes here."""
+        """Set the identity and the clock with which this worker timestamps writes."""
         context, config = self.context, self.config
         self._path.stamps.set_identity(
             context.node_id,
@@ -173,7 +174,7 @@ class IoWorker(Worker):
         )
 
     def _on_skew(self, address: str) -> None:
-        """A node's clock is too far ahead: said once a minute for each."""
+        """Log that a node's clock is too far ahead, at most once a minute for each node."""
         now_s = self._loop.time()
         if now_s - self._skews.get(address, -math.inf) >= SKEW_REPORT_S:
             self._skews[address] = now_s
@@ -184,11 +185,11 @@ class IoWorker(Worker):
             )
 
     def _open_remote_lane(self) -> None:
-        """To the replication process; only with other racks or datacenters."""
+        """Open the ring buffer to the replication process. It is needed only with other racks or datacenters."""
         replication = Endpoint(Role.REPLICATION, 0)
         port, config = self.context.port, self.config
-        for journal in port.journals:  # what a killed predecessor was writing, or wanted
-            for key in reversed(journal.unsettled()):  # the last ones are the likeliest to have been under way
+        for journal in port.journals:  # keys that a killed predecessor was writing or had to repair
+            for key in reversed(journal.unsettled()):  # the last ones were most likely in flight
                 self.proxies.replication.key_copy(0, key, messages.REASON_DOUBT)
             journal.clear()
         self._path.set_remote(
@@ -245,7 +246,7 @@ class IoWorker(Worker):
             data_store=self.config.data_store,
         )
 
-    # ---- life
+    # ---- lifecycle
 
     async def start(self) -> None:
         self._loop.add_reader(self._path.fd, self._path.turn)
@@ -267,7 +268,7 @@ class IoWorker(Worker):
         # The sockets are that of `listen` and that of `dyn_listen`, in this order; see _open_clients.
         if self.context.index == 0 or not self.config.has_log:
             self._listeners.open_to_peers(self.context.sockets[1])
-        if self._way_back.missing:  # soon over, mostly; and the other racks are hardly connected yet
+        if self._way_back.missing:  # catch-up is usually short, and other racks are not connected yet
             self._loop.call_later(FIRST_CATCH_UP_S, self._open_clients)
         else:
             self._open_clients()
@@ -277,17 +278,17 @@ class IoWorker(Worker):
                 self._path.share_calls()
             except OSError as refusal:
                 log.info("io_uring cannot be used (%s): many clients cost a tenth more CPU", refusal.strerror)
-        if self.config.io_workers == 1:  # else each request of another shard's would wake it twice
+        if self.config.io_workers == 1:  # otherwise each request from another shard would wake this worker twice
             self._path.linger(self.context.port.doorbell.fd)
 
     def _open_clients(self) -> None:
-        """Clients are accepted from now on; those that came before have waited in the socket's queue."""
+        """Start accepting clients. Those that connected earlier have waited in the socket's backlog."""
         if not self._accepts_clients and not self._is_draining:
             self._accepts_clients = True
             self._listeners.open_to_clients(self.context.sockets[0], *self.context.sockets[2:])
 
     async def drain(self, deadline_s: float) -> None:
-        """Stop accepting, let go of clients between two requests, answer what has come, close."""
+        """Stop accepting, close each client between two requests, answer the requests received, and close all links."""
         self._is_draining = True
         end = self._loop.time() + deadline_s
         await self._log.leave(end)
@@ -303,9 +304,9 @@ class IoWorker(Worker):
         for link in self._links:
             link.close()
         self._path.close_all()
-        self._path.turn()  # what the replicas still owed is published at the end of a turn
+        self._path.turn()  # keys with unconfirmed writes are pushed to the replicas at the end of a turn
         if not self._path.unsure.wanted_keys():
-            for wanted in self.context.port.journals[1:]:  # the first one is for the next start, if only workers end
+            for wanted in self.context.port.journals[1:]:  # the first stays for the next start, if only workers exit
                 wanted.clear()
 
     async def _until_no_clients(self, end: float) -> None:
@@ -320,7 +321,7 @@ class IoWorker(Worker):
         self._dispatcher.tick()
         self._listeners.tick()
         self._broadcasts.expire()
-        # Who is in the cluster is the same for all io workers; the first one says it.
+        # All io workers see the same members, so only the first reports them.
         links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._mesh.links))
         links = self._log.report(links)
         self.slab.post(encode(replace(links, alerts=SECURITY.alerts(), certificates=SECURITY.certificates())))
@@ -352,7 +353,7 @@ class IoWorker(Worker):
         self._log.set_state(state)
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:
-        """Who is where, whole; the data path and its links change over in one step."""
+        """Apply a complete new topology. The data path and its links switch over in one step."""
         self._view = ClusterView.published(blob)
         self._members = self._view.members()
         self._topology_answer.take(self._view)
@@ -364,14 +365,14 @@ class IoWorker(Worker):
         self.slab.count("topology_swaps")
 
     def on_replica_reply(self, req_id: int, _dc_index: int, status: int, reply: bytes) -> None:
-        """The verdict of another datacenter on a request at DC_EACH_SAFE_QUORUM."""
+        """Handle a remote datacenter's result for a request at DC_EACH_SAFE_QUORUM."""
         self._path.remote_reply(req_id, status == 0, reply)
 
     def _on_call(self, call_id: int, address: str, payload: bytes) -> bool:
-        """Another node's replication process asks this one's."""
+        """Pass a call to this node's replication process."""
         return self.proxies.replication.peer_call(call_id, address, payload)
 
-    # ---- the way back of a node that may have missed writes: see catch_up
+    # ---- catch-up of a node that may have missed writes: see catch_up
 
     def on_node_return(self, missing: int, episode: int) -> None:
         self._way_back.told(Missing(missing), episode)
@@ -380,7 +381,7 @@ class IoWorker(Worker):
         self._way_back.store_given(is_done, contained_ms, until_ms)
 
     def on_lane_empty(self, address: str, number: int) -> None:
-        """A replica of this datacenter has what it missed of this worker's writes."""
+        """Note that a replica in this datacenter has received the writes of this worker that it had missed."""
         self._path.missed.lane_empty(address.encode(), number)
 
     # ---- copies of keys: see key_holds
@@ -431,13 +432,13 @@ class IoWorker(Worker):
         self._path.conversations.has_older_nodes = self._are_older_far or any(one.is_older for one in self._mesh.links)
 
     def on_leading(self, nonce: int, address: str, is_leading: int) -> None:
-        """A node of another rack, or this one, leads from now on, or no longer."""
+        """Note that this node, or a node of another rack, has become leader or has stepped down."""
         node = address.encode()
         is_known = self._path.turns.set_leading(node, is_leading)
         self._confirm_leading(nonce, node if is_leading else b"", is_known, self._path.commands.next_lead_epoch())
 
     def _confirm_leading(self, nonce: int, lead: bytes, is_known: bool, epoch: int) -> None:
-        """What was begun before is finished first, and a new lead has it."""
+        """Confirm a change of leader once the earlier commands have finished, and say if the new leader has them."""
         if self._path.commands.leads_of(epoch):
             self._loop.call_later(POLL_S, self._confirm_leading, nonce, lead, is_known, epoch)
         else:
@@ -451,7 +452,7 @@ class IoWorker(Worker):
 
     def _on_peer_change(self, link: PeerLink) -> None:
         if link.is_for_leads:
-            return  # the node's other connection says whether it is there
+            return  # the main connection to the node reports whether it is up
         self._note_older()
         self._log.on_link(link)
         count_peer_change(self.slab, link, self._mesh.links)

@@ -1,4 +1,4 @@
-# Places of the io worker's counters and histograms in the counter slab.
+# The indexes of the io worker's counters and histograms in the counter slab.
 
 cdef struct IoCells:
     int read_requests
@@ -59,7 +59,7 @@ cdef struct IoCells:
     int published_keys
     int remote_conflicts
     int clock_skews
-    int request_latency   # histograms: the first command class's place
+    int request_latency   # histograms: the index for the first command class
     int datastore_latency
     int payload_size
     int queue_wait

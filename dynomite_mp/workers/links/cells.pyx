@@ -1,13 +1,13 @@
-"""Places of the io worker's counters in the slab, looked up once, so that the data path adds without a name.
+"""The indexes of the io worker's counters in the slab, looked up once so that the data path needs no names.
 
-Not a counter table: that is ipc.counter_table.
+ipc.counter_table defines the counters.
 """
 
 from dynomite_mp.ipc.counters cimport cell_index, histogram_index
 
 
 cdef int bind_cells(IoCells* cells) except -1:
-    """Fill in every place; a name that the counter table lacks raises at start, not on the data path."""
+    """Look up every index. A name that is missing from the counter table raises at start, not on the data path."""
     cells.read_requests = cell_index("client_read_requests")
     cells.write_requests = cell_index("client_write_requests")
     cells.request_bytes = cell_index("client_request_bytes")
@@ -68,7 +68,7 @@ cdef int bind_cells(IoCells* cells) except -1:
 
 
 cdef int bind_write_cells(IoCells* cells) except -1:
-    """Of what becomes of writes at their replicas."""
+    """Look up the counters for the outcomes of writes at their replicas."""
     cells.missed_writes = cell_index("missed_writes")
     cells.read_repairs = cell_index("read_repairs")
     cells.refused_writes = cell_index("refused_writes")
@@ -80,7 +80,7 @@ cdef int bind_write_cells(IoCells* cells) except -1:
 
 
 cdef int bind_group_cells(IoCells* cells) except -1:
-    """Those of the two groups of datastore connections."""
+    """Look up the counters of the two groups of datastore connections."""
     for group, name in enumerate(("resp2", "resp3")):
         for is_write, access in enumerate(("read", "write")):
             at = 2 * group + is_write

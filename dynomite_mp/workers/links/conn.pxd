@@ -1,4 +1,4 @@
-# The face of conn.pyx: the epoll set and the connections on it.
+# Declarations of conn.pyx: the epoll set and the connections on it.
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
@@ -23,7 +23,7 @@ cdef enum:
     READ_CHUNK_BYTES = 65536        # at most this is received per connection and turn
     REQUESTS_PER_TURN = 512         # and at most this many requests are handled
     ACCEPTS_PER_TURN = 64
-    KEEP_BYTES = 1048576            # an emptied buffer above this goes back at once
+    KEEP_BYTES = 1048576            # an emptied buffer above this size is freed at once
 
 
 cdef class PollSet:
@@ -40,31 +40,31 @@ cdef class PollSet:
     cdef bint has_handshakes
     cdef dict conns                 # fd -> Conn: the one strong reference
     cdef uint64_t now_ns            # CLOCK_MONOTONIC, read once a turn
-    cdef uint64_t chores_ns         # for the orchestrator: when it has more to do than requests; 0: at once
-    cdef uint64_t stalled_ns        # when this process, or its datastore, was last found to have been stopped
-    cdef uint64_t awake_ns          # when this process had last been stopped: nobody has been heard before
+    cdef uint64_t chores_ns         # when the orchestrator next has background work; 0: at once
+    cdef uint64_t stalled_ns        # when a pause of this process or of its datastore was last detected
+    cdef uint64_t awake_ns          # when this process last resumed; deadlines count from then at the earliest
     cdef uint64_t turns
-    cdef uint64_t receives          # times that something was received
+    cdef uint64_t receives          # the number of successful receives
     cdef uint64_t busy_ns
     cdef object schedule_turn       # () -> None: run turn() once more soon
     cdef bint in_turn
     cdef bint turn_scheduled
     cdef bint lingers               # see linger()
     cdef SocketCalls calls          # None: each recv and send is a system call
-    cdef bint must_leave            # the event loop has something to do
+    cdef bint must_leave            # the event loop has work to do
     cdef uint64_t beat_ns           # when beat() was called last
-    cdef uint64_t stall_ns          # a turn later than this after a beat: the process stood still; 0: no care
+    cdef uint64_t stall_ns          # a turn this long after a beat means that the process was paused; 0: off
 
-    cdef uint64_t window            # when the present window of counting began
-    cdef uint64_t sources           # that have asked for something in it
-    cdef uint64_t reads             # reads that brought them requests
+    cdef uint64_t window            # when the current counting window began
+    cdef uint64_t sources           # connections that sent requests in this window
+    cdef uint64_t reads             # reads that brought requests in this window
     cdef uint64_t requests
-    cdef uint64_t sent_on           # frames that went to peers for them
+    cdef uint64_t sent_on           # frames sent to peers in this window
     cdef bint hears_pieces          # the datastore sends the replies to a batch a few at a time
-    cdef uint64_t rest_ns           # before a turn that lingers; 0: none
-    cdef bint may_await             # instead: pipelines have all gone to such a datastore, and none to peers
+    cdef uint64_t rest_ns           # sleep before a lingering turn; 0: none
+    cdef bint may_await             # wait for that datastore's reply instead: no pipelined request went to peers
     cdef uint64_t crowd             # the sources of the last window
-    cdef uint64_t all_wait_until_ns  # nearly all of them wait for one reply: a rest would bring no request
+    cdef uint64_t all_wait_until_ns  # until then nearly all sources await one reply, so a rest would gain nothing
 
     cdef int add(self, Conn conn, uint32_t events) except -1
     cdef void mark_dirty(self, Conn conn) noexcept
@@ -105,18 +105,18 @@ cdef class Conn:
     cdef bint is_ready
     cdef bint is_paused             # EPOLLIN taken out: a source of requests over its budget
     cdef bint is_eof                # the other side has sent its last byte
-    cdef bint has_ended             # edge-triggered: so epoll has said; what came before is not all read yet
+    cdef bint has_ended             # edge-triggered: epoll has reported EOF, but some input may be unread
     cdef bint send_blocked          # a partial send: EPOLLOUT armed
-    cdef bint is_last               # the socket is closed behind what is sent now: both shall arrive together
+    cdef bint is_last               # the socket is closed after this send; data and FIN should arrive together
     cdef bint keeps_sent            # sent bytes stay in outbuf until the subclass consumes them
-    cdef size_t kept                # of the bytes in outbuf: sent
-    cdef size_t withheld            # of those at its end: not to be sent yet
-    cdef bint goes_first            # after a pause it is read before the others: see put_first
-    cdef bint shares_calls          # readable() and flush() do no more than those of Conn, and nothing is kept
-    cdef size_t room                # that a recv had whose result, `got`, has not been looked at yet; 0: there is none
+    cdef size_t kept                # bytes at the start of outbuf that were sent
+    cdef size_t withheld            # bytes at the end of outbuf that must not be sent yet
+    cdef bint goes_first            # after a pause of the process it is read before the others: see put_first
+    cdef bint shares_calls          # may use SocketCalls: readable() and flush() do no more than Conn's; nothing kept
+    cdef size_t room                # buffer size of a recv whose result, `got`, is not handled yet; 0: none
     cdef ssize_t got                # bytes, or -errno
-    cdef bint reads_much            # the last read filled the room it had: give the next one more
-    cdef uint64_t window            # of PollSet, in which it asked for something last
+    cdef bint reads_much            # the last read filled its buffer, so the next gets a larger one
+    cdef uint64_t window            # the PollSet.window in which it last sent a request
     cdef readonly TlsLayer tls      # None: plain text
     cdef uint64_t bytes_in          # plain bytes, also with TLS
     cdef uint64_t bytes_out

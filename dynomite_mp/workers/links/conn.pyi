@@ -6,9 +6,9 @@ from dynomite_mp.workers.links.tls_layer import TlsLayer
 
 def rest_for_pieces(window_ns: int, sources: int, reads: int, requests: int) -> int: ...
 def rest_after(window_ns: int, sources: int, reads: int, requests: int, sent_on: int) -> int:
-    """How long to rest before a turn, ns, when in a window of that length so many sources asked for something.
+    """Return how many nanoseconds to rest before a turn, from the counts of the last window.
 
-    `reads` brought those `requests`, of which `sent_on` frames went to peers.
+    `reads` from `sources` brought `requests`, for which `sent_on` frames went to peers.
     """
 
 class PollSet:
@@ -16,17 +16,17 @@ class PollSet:
 
     @property
     def fd(self) -> int:
-        """What the event loop watches: readable when `turn` has something to do."""
+        """The fd that the event loop watches. It is readable when `turn` has work to do."""
 
     def __init__(self, schedule_turn: Callable[[], object]) -> None: ...
     def beat(self) -> None:
-        """Shows that the process does not stand still."""
+        """Record that the process is running, and detect a pause since the last call."""
     def turn(self) -> None: ...
     def want_turn(self) -> None: ...
     def linger(self, doorbell_fd: int) -> None:
-        """From now on turn() waits for awaited replies itself; a ring of the doorbell ends that at once."""
+        """Let turn() wait for outstanding replies itself from now on. The doorbell ends that wait at once."""
     def share_calls(self) -> None:
-        """From now on one system call reads many clients, or sends to them. OSError: not with this kernel."""
+        """Batch the socket calls of clients from now on. Raise OSError if the kernel does not support it."""
     def connections(self) -> list[Conn]: ...
     def buffered_bytes(self) -> int: ...
     def shrink_idle(self) -> None: ...
@@ -58,7 +58,7 @@ class Listener(Conn):
     def close(self) -> None: ...
 
 class Watch(Conn):
-    """When `fd` is readable, the set stops lingering."""
+    """Ends the set's lingering when `fd` is readable."""
 
     def __init__(self, poll: PollSet, fd: int) -> None: ...
 
@@ -67,4 +67,4 @@ class Timer(Conn):
 
     def __init__(self, poll: PollSet, on_expiry: Callable[[], object]) -> None: ...
     def every(self, period_ms: int) -> None:
-        """From now on `on_expiry()` is called with this period; 0: no more."""
+        """Call `on_expiry()` with this period from now on. A period of 0 stops the timer."""

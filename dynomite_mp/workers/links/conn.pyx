@@ -1,35 +1,34 @@
-"""TCP and unix sockets, plain or with TLS, on an epoll set of our own, below uvloop.
+"""TCP and unix sockets, plain or with TLS, on a private epoll set below uvloop.
 
-What it is: `PollSet` owns an epoll fd that uvloop watches by `add_reader`; when it is readable, `turn()` runs once.
-`Conn` is a socket with an input and an output buffer. Its subclasses decide what the bytes mean.
+`PollSet` owns an epoll fd that uvloop watches with `add_reader`. When the fd is readable, `turn()` runs once. `Conn` is
+a socket with an input and an output buffer. Its subclasses interpret the bytes: this module knows no protocol, request
+or peer. A source is a connection that sends requests, and a rest is a short sleep that lets requests form a batch.
 
-What it is not: it knows no protocol, no request and no peer.
-
-    uvloop -- add_reader(PollSet.fd) --> turn(), and again while replies are awaited, up to LINGER_NS:
-        rest      when many sources ask, each for little at a time; or until the reply that all wait for
-        epoll_wait; timeout 0 at first and while output is postponed, else none
-        ready     feed() of connections that stopped at the request limit
-        readable  recv <= 64 KB into inbuf -> feed()     (<= 512 requests)
-        writable  flush()
-        TLS       handshakes for up to HANDSHAKES_NS, those of peers first
-        again     with several events: send() to clients, epoll_wait, readable and writable once more
-        dirty     one send() per connection that has output
-        graveyard connections closed in this turn are freed
+    uvloop -- add_reader(PollSet.fd) --> turn(), repeated while replies are awaited, for up to LINGER_NS:
+        rest            if many sources each send few requests; or until the reply that all of them wait for
+        epoll_wait      timeout 0 in the first turn and while output is postponed, otherwise no timeout
+        ready           feed() of connections that stopped at the request limit
+        readable        recv <= 64 KB into inbuf -> feed() (<= 512 requests)
+        writable        flush()
+        TLS handshakes  for up to HANDSHAKES_NS, those of peers first
+        again           with several events: send() to clients, epoll_wait, readable and writable once more
+        dirty           one send() per connection that has output
+        graveyard       connections closed in this turn are freed
 
 Invariants:
-- one or two `epoll_wait` a turn; one `recv` and one `send` per connection and `epoll_wait`;
-- after share_calls() those of clients are made several in one system call: a client may have been read before its
-  event is served;
-- a connection on which output was put is on the dirty list, is postponed or has EPOLLOUT armed; outside a turn
+- a turn calls `epoll_wait` once or twice, with one `recv` and one `send` per connection for each call;
+- after share_calls(), one system call reads or writes several clients, so a client may have been read before its event
+  is served;
+- a connection with pending output is on the dirty list, is postponed, or has EPOLLOUT armed; outside a turn,
   `mark_dirty` schedules one;
-- edge-triggered connections (clients) are read again without a new event when a read has filled its room, or the end
-  of the input has come with it: see look_once_more();
-- a Conn pointer held by epoll or by the dirty list stays valid until the end of the turn: closed connections
+- an edge-triggered connection (a client) is read again without a new event if a read filled its buffer, or if the end
+  of the input came with the data: see look_once_more();
+- a Conn pointer held by epoll or by the dirty list stays valid until the end of the turn, because closed connections
   wait in the graveyard;
-- with TLS, what is encrypted counts as sent: a request that may have left must never be reported as not executed;
-- buffers are never moved per send; they have read and write offsets;
-- the GIL is kept over system calls: giving it back would cost more than they do. Only a lingering turn waits or rests,
-  until its timer at the latest; another thread of this process (a name look-up) then waits as long.
+- with TLS, encrypted bytes count as sent: a request that may have left must never be reported as not executed;
+- buffers have read and write offsets, so a send moves no memory;
+- the GIL is held during system calls, because releasing it would cost more than they do. Only a lingering turn waits or
+  rests, at most until its timer expires. Other threads of this process (a name look-up) then wait too.
 """
 
 import errno
@@ -98,22 +97,22 @@ cdef enum:
     EVENTS_PER_TURN = 1024
     FIRST_READ_BYTES = 16384
     CALLS_LEAST = 4                 # fewer sockets are served as cheaply one by one
-    LINGER_NS = 5000000             # so long the event loop's own events may have to wait
-    STALL_NS = 400000000            # less than what others take for silence
-    ASKING_NS = 100000000           # so long after its last request a source is expected to ask again
-    WINDOW_NS = 1000000             # so long sources are counted before the next rest is set
-    PAUSE_NS = 5000000              # without a turn: so long that a client may have asked twice meanwhile
-    RESTING_SOURCES = 16            # fewer are served as they come
-    REST_NS_PER_SOURCE = 1250       # a small part of what one round of all of them takes
+    LINGER_NS = 5000000             # the longest that the event loop's own events have to wait
+    STALL_NS = 400000000            # shorter than the time after which peers consider this node unresponsive
+    ASKING_NS = 100000000           # a source counts as active for this long after its last request
+    WINDOW_NS = 1000000             # sources are counted for this long before the next rest is set
+    PAUSE_NS = 5000000              # a gap between turns in which a client may have sent two requests
+    RESTING_SOURCES = 16            # fewer sources are served without a rest
+    REST_NS_PER_SOURCE = 1250       # a small part of the time that one round of all sources takes
     REST_NS_PER_REQUEST = 500
-    REST_NS = 60000                 # at most
-    LONG_REST_NS = 100000           # the same where pipelined requests go to peers
-    PIECES_REST_NS = 200000         # or are answered in pieces
-    AWAITED_MS = 2                  # two windows: behind a wait that has run out, none follows
-    HANDSHAKES_NS = 2000000         # of a turn: clients that all reconnect must not make this node look unresponsive
+    REST_NS = 60000                 # the longest ordinary rest
+    LONG_REST_NS = 100000           # the longest rest if pipelined requests go to peers
+    PIECES_REST_NS = 200000         # the longest rest if the datastore answers pipelines in pieces
+    AWAITED_MS = 2                  # two windows, so a wait that times out is not followed by another
+    HANDSHAKES_NS = 2000000         # per turn: clients that all reconnect must not make this node look unresponsive
     ENCRYPTED_BYTES = 262144        # at a time
     ENCRYPTED_SENDS = 4             # of that size for one connection in one turn
-    TIMER_SLACK_NS = 1000           # how late the kernel may end a rest; its default is as long as a rest
+    TIMER_SLACK_NS = 1000           # how late the kernel may end a rest; the default is as long as a rest
 
 
 cdef class PollSet:
@@ -163,7 +162,7 @@ cdef class PollSet:
         return 0
 
     cdef void mark_dirty(self, Conn conn) noexcept:
-        """Its output is sent at the end of this turn, or of one that is scheduled now."""
+        """Send the connection's output at the end of this turn. Outside a turn, schedule one."""
         cdef void** grown
         if conn.is_dirty or conn.fd < 0:
             return
@@ -187,7 +186,7 @@ cdef class PollSet:
                 self.want_turn()
 
     cdef int postpone(self, Conn conn) except -1:
-        """For its flush(): that is called again in the next turn, which comes after a rest, events or not."""
+        """Defer the connection's flush() to the next turn, which follows a rest even without events."""
         self.postponed.append(conn)
 
     def want_turn(self):
@@ -197,7 +196,7 @@ cdef class PollSet:
             self.schedule_turn()
 
     cpdef int turn(self) except -1:
-        """Turns of the data plane: one, and more while replies are awaited."""
+        """Run one turn of the data plane, and further turns while replies are awaited."""
         cdef uint64_t until
         self.turn_scheduled = self.must_leave = False
         self.one_turn(0)
@@ -215,15 +214,15 @@ cdef class PollSet:
             self.want_turn()
 
     cdef bint awaits_events(self) noexcept:
-        """For the orchestrator: whether something will come soon, and a timer in this set ends the waiting else."""
+        """Hook: return whether an event is expected soon. If so, a timer in this set must bound the wait."""
         return False
 
     cdef int awaited_fd(self) noexcept:
-        """For the orchestrator: the socket whose next reply all that is read meanwhile would wait for; -1: none."""
+        """Hook: return the socket whose next reply all new requests would have to wait for, or -1."""
         return -1
 
     cdef void count_source(self, Conn conn, int requests) noexcept:
-        """So many requests have been read from it."""
+        """Count requests that were read from a source in the current window."""
         if requests == 0:
             return
         self.reads += 1
@@ -249,11 +248,11 @@ cdef class PollSet:
         self.lingers = True
 
     def share_calls(self):
-        """From now on one system call reads many clients, or sends to them. OSError: not with this kernel."""
+        """Batch the socket calls of clients from now on. Raise OSError if the kernel does not support it."""
         self.calls = SocketCalls()
 
     cdef int one_turn(self, int wait_ms) except -1:
-        """One turn of the data plane; see the picture above."""
+        """Run one turn of the data plane, as in the module's diagram."""
         cdef int count
         cdef uint64_t started
         self.in_turn = True
@@ -289,7 +288,7 @@ cdef class PollSet:
         self.busy_ns += self.read_clock() - started
 
     cdef int look_again(self) except -1:
-        """Under load replies leave before requests do, and what comes meanwhile joins those requests."""
+        """Under load, send replies first and poll again, so that new requests join those that are still unsent."""
         cdef size_t i = 0, left = 0
         cdef int count
         cdef Conn conn
@@ -313,7 +312,7 @@ cdef class PollSet:
             self.serve_events(count)
 
     cdef int receive_together(self, int first, int count) except -1:
-        """The recv of those among so many events whose readable() would begin with one."""
+        """Do the recv calls for a range of events in one system call, for the connections that allow it."""
         cdef void* conns[CALLS_MOST]
         cdef int i
         cdef Conn conn
@@ -333,8 +332,10 @@ cdef class PollSet:
         return 0
 
     cdef size_t send_together(self, size_t first) except? 0:
-        """Flushes dirty connections from this one on, as long as they share calls; how many. All know what has left of
-        their output before any acts on it, which may give output to another."""
+        """Flush consecutive dirty connections that share calls, from `first` on. Return how many were flushed.
+
+        All buffers are updated before any connection acts on its result, because that may add output to another.
+        """
         cdef void* conns[CALLS_MOST]
         cdef size_t sizes[CALLS_MOST]
         cdef Buf* outputs[CALLS_MOST]
@@ -372,19 +373,21 @@ cdef class PollSet:
         return count
 
     cdef int stalled(self, uint64_t since_ns) except -1:
-        """Hook: the process stood still for a while, and nothing has been handled since."""
+        """Hook: the process was paused, and nothing has been handled since."""
         return 0
 
     def beat(self):
-        """To be called well within stall_ns, again and again. After a stop a timer may be due before any turn is."""
+        """Detect a pause. Call it repeatedly, well within stall_ns: after a pause a timer may run before any turn."""
         cdef uint64_t before = self.beat_ns
         self.beat_ns = self.read_clock()
         if self.stall_ns and self.beat_ns > before + self.stall_ns:
             self.stalled(before)
 
     cdef void put_first(self, int count) noexcept:
-        """Epoll names sockets by their first byte, which says nothing of those behind it. A write that another node has
-        acknowledged meanwhile must not be overtaken by what its client has asked next, here or by way of a third node.
+        """After a pause, move the connections with `goes_first` to the front of the events.
+
+        Epoll orders sockets by their first unread byte, which says nothing about later bytes. A write that another node
+        has acknowledged must not be overtaken by its client's next request, sent here or through a third node.
         """
         cdef int i, first = 0
         cdef epoll_event event
@@ -454,7 +457,7 @@ cdef class PollSet:
         return 0
 
     cdef int guarded_feed(self, Conn conn) except -1:
-        """feed() outside the event loop's own guard: an exception closes this connection, no other."""
+        """Call feed() so that an exception closes only this connection."""
         try:
             conn.feed()
         except Exception:
@@ -479,11 +482,11 @@ cdef class PollSet:
             self.graveyard = []
 
     cdef int before_flush(self) except -1:
-        """For the orchestrator: events are served, nothing is sent yet."""
+        """Hook: the events of this turn are served, and the dirty connections are not flushed yet."""
         return 0
 
     cdef int after_flush_turn(self) except -1:
-        """For the orchestrator: everything is sent."""
+        """Hook: the output of this turn has been sent."""
         return 0
 
     def connections(self):
@@ -499,7 +502,7 @@ cdef class PollSet:
         return total
 
     def shrink_idle(self):
-        """Gives back the memory of buffers that are empty now; who has just asked keeps the room for one read."""
+        """Free the buffers that are empty. A source that was active recently keeps room for one read."""
         cdef Conn conn
         cdef uint64_t now_ns = monotonic_ns()
         for conn in self.conns.values():
@@ -511,7 +514,7 @@ cdef class PollSet:
     def close_all(self):
         """Close every connection; the set itself stays usable."""
         cdef Conn conn
-        self.lingers = False            # the timer that ends the waiting is one of them
+        self.lingers = False            # the timer that bounds the wait is closed too
         for conn in list(self.conns.values()):
             conn.close_now(0)
         self.dirty_count = 0
@@ -522,10 +525,10 @@ cdef class PollSet:
 
 cpdef uint64_t rest_after(uint64_t window_ns, uint64_t sources, uint64_t reads, uint64_t requests,
                           uint64_t sent_on) noexcept:
-    """How long to rest before a turn, ns, when in a window of that length so many sources asked for something.
+    """Return how many nanoseconds to rest before a turn, from the counts of the last window.
 
-    `reads` brought those `requests`, of which `sent_on` frames went to peers. Requests that come several at a time make
-    batches for the datastore already; not so for peers, among which they are dealt out, unless each peer gets each.
+    `reads` from `sources` brought `requests`, for which `sent_on` frames went to peers. Pipelined requests already form
+    batches for the datastore. They do not if they are divided among peers, unless every peer gets every request.
     """
     if window_ns >= 2 * WINDOW_NS or sources < RESTING_SOURCES:
         return 0
@@ -537,7 +540,7 @@ cpdef uint64_t rest_after(uint64_t window_ns, uint64_t sources, uint64_t reads, 
 
 
 cpdef uint64_t rest_for_pieces(uint64_t window_ns, uint64_t sources, uint64_t reads, uint64_t requests) noexcept:
-    """The same for pipelines where the datastore answers a batch in small pieces, each of which would make a turn."""
+    """Return the rest for pipelines that the datastore answers in small pieces, each of which would cost a turn."""
     if window_ns >= 2 * WINDOW_NS or 2 * sources < RESTING_SOURCES or requests < 2 * reads:
         return 0
     return min(requests * REST_NS_PER_REQUEST, <uint64_t>PIECES_REST_NS)
@@ -551,7 +554,7 @@ cdef void rest(uint64_t rest_ns) noexcept:
 
 
 cdef void rest_for(int fd, uint64_t rest_ns) noexcept:
-    """Until it is readable; without one, so long."""
+    """Wait until `fd` is readable, for at most AWAITED_MS. Without an fd, sleep for `rest_ns`."""
     cdef pollfd watched
     watched.fd, watched.events = fd, POLLIN
     if fd < 0 or c_poll(&watched, 1, AWAITED_MS) < 0:
@@ -571,7 +574,7 @@ cdef int socket_error(int fd):
 
 
 cdef class Conn:
-    """One socket; owns the fd. A subclass says what its bytes mean in feed()."""
+    """One socket, which owns its fd. A subclass interprets the input in feed()."""
 
     def __cinit__(self):
         self.fd = -1
@@ -590,21 +593,21 @@ cdef class Conn:
                 f"{' paused' if self.is_paused else ''}{' eof' if self.is_eof else ''}>")
 
     cdef int feed(self) except -1:
-        """Bytes stand in inbuf; consume what is whole."""
+        """Consume the complete messages in inbuf."""
         raise NotImplementedError
 
     cdef int on_closed(self, int error) except -1:
-        """The connection is gone (error: errno or 0); called once."""
+        """Hook: the connection is closed. `error` is an errno or 0. Called once."""
 
     cdef int after_flush(self) except -1:
-        """All output has left."""
+        """Hook: all output has been sent."""
 
     cdef int on_unsent(self, int error) except -1:
-        """Nobody takes what is sent any more."""
+        """Hook: a send has failed, so the other side takes no more output."""
         self.close_now(error)
 
     cdef int on_hangup(self, int error) except -1:
-        """Nobody is there any more, and nothing is to be read."""
+        """Hook: the other side has hung up, and there is nothing to read."""
         self.close_now(error)
 
     cdef int on_eof(self) except -1:
@@ -612,7 +615,7 @@ cdef class Conn:
         return 0
 
     cdef size_t make_room(self) noexcept:
-        """For the next recv; 0: there is no memory."""
+        """Reserve room in inbuf for the next recv, and return its size. Return 0 if memory is out."""
         if buf_reserve(&self.inbuf, READ_CHUNK_BYTES if self.reads_much else FIRST_READ_BYTES) < 0:
             return 0
         return min(self.inbuf.cap - self.inbuf.tail, <size_t>READ_CHUNK_BYTES)
@@ -643,7 +646,7 @@ cdef class Conn:
 
     @cython.final
     cdef int received(self) except -1:
-        """What the last recv has brought stands in inbuf."""
+        """Handle the result of the last recv, whose bytes are already in inbuf."""
         cdef ssize_t got = self.got
         cdef bint is_full = <size_t>got == self.room
         self.room = 0
@@ -696,7 +699,7 @@ cdef class Conn:
 
     @cython.final
     cdef int after_send(self, ssize_t sent, size_t n) except -1:
-        """So many of n bytes have left; or -errno."""
+        """Handle the result of a send of n bytes. `sent` is a byte count or -errno."""
         if sent < 0 and sent != -EAGAIN and sent != -EINTR and sent != -ENOBUFS:
             self.on_unsent(<int>-sent)
             return 0
@@ -756,7 +759,7 @@ cdef class Conn:
 
     @cython.final
     cdef size_t unsent_bytes(self) noexcept:
-        """Plain bytes that may be encrypted now."""
+        """Return the number of plain bytes that may be encrypted now."""
         return buf_len(&self.outbuf) - (self.kept if self.keeps_sent else 0) - self.withheld
 
     @cython.final
@@ -772,7 +775,7 @@ cdef class Conn:
 
     @cython.final
     cdef Buf* shared_output(self) except? NULL:
-        """Valid as long as the connection: all its output, encrypted. NULL: it needs a flush() of its own."""
+        """Return all output, encrypted, in a buffer that lives as long as the connection. NULL: call flush()."""
         if not self.tls.is_open or buf_len(&self.tls.wire) or buf_len(&self.outbuf) > ENCRYPTED_BYTES:
             return NULL
         self.encrypt()
@@ -841,7 +844,7 @@ cdef class Conn:
             self.mask = mask
 
     cdef void look_once_more(self) noexcept:
-        """There may be more to read, for which no edge will come: setting the same mask anew makes the kernel look."""
+        """Set the same mask again, so that the kernel reports unread input for which no new edge will come."""
         cdef uint32_t mask = self.mask
         self.mask = 0
         self.set_mask(mask)
@@ -875,7 +878,8 @@ cdef class Conn:
         self.fd = -1
         self.poll.graveyard.append(self)
         self.poll.conns.pop(fd, None)
-        # Closing does not take out a file that another process holds open too: a listener's, the doorbell's.
+        # close() does not remove a file from epoll if another process also has it open, as with listeners and
+        # doorbells.
         epoll_ctl(self.poll.fd, EPOLL_CTL_DEL, fd, NULL)
         c_close(fd)
         self.on_closed(error)
@@ -916,7 +920,7 @@ cdef class Listener(Conn):
         self.sock.detach()
 
     def stop(self):
-        """Take the listener out of the set (no file descriptors left)."""
+        """Stop accepting connections until restart()."""
         self.pause()
 
     def restart(self):
@@ -927,7 +931,7 @@ cdef class Listener(Conn):
 
 
 cdef class Watch(Conn):
-    """A file of the event loop's; when it is readable the set stops lingering. Whose it is reads it."""
+    """Watches a file of the event loop, and ends lingering when it is readable. The file's owner reads it."""
 
     def __init__(self, PollSet poll, fd):
         self.poll = poll
@@ -940,10 +944,11 @@ cdef class Watch(Conn):
 
 
 cdef class Timer(Conn):
-    """A periodic timer of the kernel, in the epoll set: calls `on_expiry()`.
+    """A periodic kernel timer in the epoll set, which calls `on_expiry()`.
 
-    Short timers of the event loop would bound each of its sleeps, and a sleep with a near end costs more: on a virtual
-    machine the kernel's timer is programmed anew, by an exit to the host, at its begin and again at its end.
+    A short event loop timer would put a deadline on each of the loop's sleeps, and a sleep with a near deadline costs
+    more. On a virtual machine, the kernel reprograms its timer at the start and at the end of such a sleep, each time
+    with an exit to the host.
     """
 
     def __init__(self, PollSet poll, on_expiry):
@@ -955,7 +960,7 @@ cdef class Timer(Conn):
         poll.add(self, EPOLLIN)
 
     def every(self, uint32_t period_ms):
-        """From now on with this period; 0: no more."""
+        """Call `on_expiry()` with this period from now on. A period of 0 stops the timer."""
         cdef itimerspec spec
         spec.it_value.tv_sec = period_ms // 1000
         spec.it_value.tv_nsec = period_ms % 1000 * 1000000

@@ -1,6 +1,6 @@
-"""Sockets to other nodes and to datastores: how a connection is begun, and whether what was sent arrives.
+"""Opens sockets to other nodes and to datastores, and checks whether sent data is acknowledged.
 
-What it is not: it waits for no connection (EPOLLOUT tells a `TargetConn` the outcome), and makes none again.
+This module neither waits for a connection nor reconnects. EPOLLOUT tells a `TargetConn` the outcome.
 """
 
 import asyncio
@@ -14,13 +14,13 @@ from dynomite_mp.ipc.loopback import spare_pacing
 log = logging.getLogger("dynomite_mp.io")
 
 USER_TIMEOUT_MS: Final = 2000
-TCPI_RETRANSMITS: Final = 2  # its place in struct tcp_info: how often in a row the kernel has sent the same again
+TCPI_RETRANSMITS: Final = 2  # offset in struct tcp_info of the number of consecutive retransmissions
 
 
 async def dial(loop: asyncio.AbstractEventLoop, address: Address, bind_host: str = "") -> socket.socket:
-    """A socket whose non-blocking connect() has been called; OSError when that fails at once.
+    """Return a socket whose non-blocking connect() has been called. Raise OSError if that fails at once.
 
-    `bind_host`: where the connection comes from, so that one packet filter rule can cut a pair of nodes.
+    `bind_host` is the source address, so that one packet filter rule can partition a pair of nodes.
     """
     family: int
     target: Any
@@ -57,8 +57,10 @@ def _bind(sock: socket.socket, host: str) -> None:
 
 
 def is_stuck(fd: int) -> bool:
-    """Whether the other machine did not confirm what was sent: after a cut of two seconds the kernel may wait for two
-    more before it sends that again."""
+    """Return whether the kernel is retransmitting unacknowledged data on this socket.
+
+    After a network partition of two seconds, the kernel may wait two more before it retransmits.
+    """
     sock = socket.socket(fileno=fd)
     try:
         if sock.family == socket.AF_UNIX:  # an emulated distance

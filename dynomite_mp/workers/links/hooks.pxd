@@ -1,4 +1,4 @@
-# The face of hooks.pyx: what the connections know of the orchestrator (request_path.RequestPath).
+# Declarations of hooks.pyx: the interface between connections and their path (request_path.RequestPath).
 from libc.stdint cimport uint16_t, uint64_t
 
 from dynomite_mp.ipc.counters cimport SlabWriter
@@ -11,8 +11,8 @@ from dynomite_mp.workers.links.request cimport Request, Slot
 
 
 cpdef enum:
-    GROUP_BASIC = 0                 # of a client: its protocol as everybody speaks it,
-    GROUP_TYPED = 1                 # or with types in the replies, as it has asked for
+    GROUP_BASIC = 0                 # clients that use the basic protocol (RESP2)
+    GROUP_TYPED = 1                 # clients that have asked for typed replies (RESP3)
     GROUPS = 2
     ORDER_BUCKETS = 4096
 
@@ -20,7 +20,7 @@ cpdef enum:
     PAUSE_BUDGET = 1                # its unanswered requests are over its soft budget
     PAUSE_HELD = 2                  # its next request waits for a condition
     PAUSE_PRESSURE = 4              # the process is over its budget
-    PAUSE_AWAITED = 8               # its last request is with the desk; the socket is read, to see it close
+    PAUSE_AWAITED = 8               # the dispatcher has its last request; the socket is still read, to detect EOF
 
     # What happened to a request that was handed on
     TAKEN = 0
@@ -31,19 +31,19 @@ cpdef enum:
 cdef class DataPath(PollSet):
     cdef readonly SlabWriter slab
     cdef IoCells cells
-    cdef bint foresees              # whether foresee() is worth its call
+    cdef bint foresees              # whether calling foresee() is worthwhile
     cdef const Protocol* protocol   # what clients and the datastore speak
     cdef object sessions            # answers HELLO, CLIENT, COMMAND ...
     cdef object schedule_tick
-    cdef list lingering             # ClientConn that said their last word and wait for the other side's EOF
-    cdef uint64_t pause_ns          # a datastore that sends nothing for that long, and owes a reply, stands still
+    cdef list lingering             # ClientConn that have sent their last reply and wait for the other side's EOF
+    cdef uint64_t pause_ns          # a datastore that owes a reply and sends nothing for this long has paused
     cdef uint64_t in_flight         # slots that owe a reply
     cdef readonly uint64_t clients  # open now
     cdef bint ticking
-    cdef bint holds_writes          # the datastore is given nothing for now: state WRITES_ONLY
+    cdef bint holds_writes          # nothing is sent to the datastore for now: state WRITES_ONLY
     cdef uint64_t timeout_ns
     cdef uint64_t silence_ns
-    cdef size_t gather_bytes        # so much waits for a datastore's or a lead's replies, to go in one piece
+    cdef size_t gather_bytes        # up to this much is batched while a datastore's or a leader's reply is awaited
     cdef uint64_t remote_wait_ns    # how long a write may wait for other datacenters
     cdef size_t client_soft_bytes
     cdef size_t client_hard_bytes

@@ -16,7 +16,7 @@ HOLD: int
 REFUSED: int
 
 class DataPath(PollSet):
-    """What connections share; `schedule_tick()` asks for tick() in 10 ms."""
+    """The state that connections share. `schedule_tick()` asks for tick() in 10 ms."""
 
     def __init__(
         self,
@@ -27,9 +27,9 @@ class DataPath(PollSet):
         data_store: int = 0,
     ) -> None: ...
     def node_ended(self, address: bytes) -> None:
-        """The process of a node that was lost has ended: it was not cut off."""
+        """Note that an unreachable node's process has exited, so the cause was not a network partition."""
     @property
     def slab(self) -> SlabWriter: ...
     @property
     def clients(self) -> int:
-        """Open now."""
+        """The number of open client connections."""

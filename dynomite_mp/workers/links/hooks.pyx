@@ -1,10 +1,8 @@
-"""What connections know of the orchestrator: shared state, and the calls that it carries out.
+"""The interface between connections and their request path: shared state, and hooks that the path implements.
 
-What it is: the base of the request path of an io worker (io.path.request_path), and of the paths of the replication
-process. Connections call these hooks when a frame is whole, a deadline has passed or a connection is gone, and never
-each other.
-
-What it is not: it does nothing itself.
+`DataPath` is the base class of an io worker's request path (io.path.request_path) and of the paths of the replication
+process. A connection calls a hook when a frame is complete, a deadline has passed or the connection is lost.
+Connections never call each other. The base class handles no requests.
 """
 
 from libc.stdint cimport uint16_t, uint64_t
@@ -19,7 +17,7 @@ from dynomite_mp.workers.links.request cimport Request, Slot
 
 
 cdef class DataPath(PollSet):
-    """`schedule_tick` starts the 10 ms timer."""
+    """The state that connections share. `schedule_tick` starts the 10 ms timer."""
 
     def __init__(self, schedule_turn, schedule_tick, SlabWriter slab, sessions, int data_store=0):
         super().__init__(schedule_turn)
@@ -30,7 +28,7 @@ cdef class DataPath(PollSet):
         self.sessions = sessions
         self.lingering = []
         self.timeout_ns = self.silence_ns = 5000000000
-        self.gather_bytes = 16384       # what Redis reads at once; more need not wait for company
+        self.gather_bytes = 16384       # what Redis reads at once, so a larger batch gains nothing
         self.client_soft_bytes = 8 << 20
         self.client_hard_bytes = 1 << 30
         self.datastore_bytes = 256 << 20
@@ -43,79 +41,79 @@ cdef class DataPath(PollSet):
             self.schedule_tick()
 
     cdef int handle(self, Conn source, const char* p, RequestScan* scan) except -1:
-        """A whole request at p: TAKEN, REFUSED, or HOLD (try the same one again later)."""
+        """Handle the complete request at p. Return TAKEN, REFUSED, or HOLD to try it again later."""
         raise NotImplementedError
 
     cdef int protocol_error(self, Conn source, uint16_t code) except -1:
-        """Bytes that cannot be framed: nothing behind them can be understood."""
+        """Handle input that cannot be parsed. Nothing after it can be parsed either."""
         raise NotImplementedError
 
     cdef void stop_waiting(self, Conn source) noexcept:
-        """The client's next request no longer waits for the order of writes."""
+        """Note that the client's next request no longer waits for the order of writes."""
 
     cdef int target_reply(self, Conn target, Slot* slot, const char* p, size_t n, bint is_error) except -1:
-        """The reply for the oldest slot; the slot has left the queue."""
+        """Handle the reply for the oldest slot, which has left the queue."""
         raise NotImplementedError
 
     cdef int target_later(self, Conn target, Slot* slot, bytes data, const char* p, size_t n) except -1:
-        """The reply of a request that left its slot before; n == 0: it will not come. `data` are its bytes."""
+        """Handle an out-of-order reply. `data` is the request, and n == 0 means that no reply will come."""
         raise NotImplementedError
 
     cdef int target_expired(self, Conn target, Slot* slot, const char* p, size_t n) except -1:
-        """A deadline has passed; the hook takes the request out of the slot, which stays. p[:n] are its bytes."""
+        """Detach the request p[:n] from its slot, because its deadline has passed. The slot stays in the queue."""
         raise NotImplementedError
 
     cdef int target_lost(self, Conn target, Slot* slot, const char* p, size_t n) except -1:
-        """The connection is gone and owed this reply; p[:n] are the bytes that were queued for it."""
+        """Handle a request that a lost connection did not answer. p[:n] are the bytes that were queued for it."""
         raise NotImplementedError
 
     cdef int target_changed(self, Conn target) except -1:
-        """The connection is up now, or is no longer (is_up)."""
+        """Note that the connection has gone up or down (is_up)."""
         raise NotImplementedError
 
     def node_ended(self, bytes address):
-        """The process of a node that was lost has ended: it was not cut off."""
+        """Note that an unreachable node's process has exited, so the cause was not a network partition."""
 
     cdef int store_back(self, bint was_silent) except -1:
-        """The datastore was silent, and now it is not."""
+        """Note that the datastore responds again after a pause."""
         return 0
 
     cdef void target_sent(self, Conn target, uint64_t waited_ns) noexcept:
-        """Everything queued has left; the oldest of it waited this long."""
+        """Note that all queued requests have been sent. The oldest waited for `waited_ns`."""
 
     cdef void target_mismatch(self, Conn target) noexcept:
-        """A reply that no request waited for, or a request that was passed over."""
+        """Count a reply that no request waited for, or a request whose reply was skipped."""
 
     cdef int handle_peer(self, Conn source, const char* p, RequestScan* scan, bint is_forward,
                          const Extension* extension) except -1:
-        """A whole request of a peer: for this node's datastore, or (is_forward) for all racks of this datacenter."""
+        """Handle a peer's request: for the local datastore, or with `is_forward` for all racks of this datacenter."""
         raise NotImplementedError
 
     cdef int peer_gossip(self, Conn source, const char* p, size_t n) except -1:
-        """Gossip text of a C node."""
+        """Handle gossip text from a Netflix Dynomite node."""
         raise NotImplementedError
 
     cdef int heard_clock(self, Conn conn, uint64_t clock) except -1:
-        """A reply of another node told its time."""
+        """Take note of the clock in another node's reply."""
         return 0
 
     cdef size_t describe_reply(self, Request* request, char* data) noexcept:
-        """The data field of a reply to one of our nodes; its length."""
+        """Write the data field of a reply to a dynomite-mp node, and return its length."""
         data[0] = c"d"
         return 1
 
     cdef void foresee(self, const char* p, size_t n) noexcept:
-        """The request behind the one at hand, as far as it has come."""
+        """Look ahead at the next request, which may be incomplete."""
 
     cdef size_t describe_run(self, uint64_t run, char* data) noexcept:
-        """The same of a reply to so many requests in a row."""
+        """Write the data field of one reply to `run` consecutive requests, and return its length."""
         data[0] = c"d"
         return 1
 
     cdef size_t describe_write(self, Request* request, const char** data) noexcept:
-        """The data field of a stamped write's frame to one of our nodes; its length."""
+        """Point `data` at the data field of a timestamped write for a dynomite-mp node, and return its length."""
         data[0] = b"d"
         return 1
 
     cdef void peer_opened(self, Conn source, int change) noexcept:
-        """One inbound peer connection more, or (change -1) fewer."""
+        """Count an inbound peer connection that has opened (`change` is 1) or closed (-1)."""

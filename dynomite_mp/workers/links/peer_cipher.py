@@ -1,6 +1,6 @@
-"""The cluster's key as the data path uses it: a cipher for each connection, errors as None.
+"""Adapts the cluster's key to the data path: one cipher per connection, with errors returned as None.
 
-What it is not: the cryptography; that is proto.dnode.crypto.
+The cryptography is in proto.dnode.crypto.
 """
 
 import os
@@ -27,7 +27,7 @@ class LinkCipher:
         return self._cipher.seal(plain)
 
     def decrypt(self, sealed: bytes) -> bytes | None:
-        """None for what cannot be read."""
+        """Return the plain text, or None if the data cannot be decrypted."""
         try:
             return self._cipher.open(sealed, self._is_whole)
         except ProtocolError:
@@ -51,13 +51,13 @@ class NodeKey:
         return cls(ClusterKey.from_pem(pem), mbuf_size_bytes)
 
     def new_link(self, random_bytes: Callable[[int], bytes] = os.urandom) -> LinkCipher:
-        """For a connection of ours: a fresh session key; what comes back are replies."""
+        """Return a cipher with a new session key for an outgoing connection. It decrypts replies."""
         session_key = random_bytes(SESSION_KEY_BYTES)
         cipher = PeerCipher(session_key, self._mbuf_size_bytes)
         return LinkCipher(cipher, self._key.wrap(session_key), whole_reply)
 
     def open_key(self, data: bytes) -> LinkCipher | None:
-        """For a connection to us: the key that its first frame brings; what comes in are requests."""
+        """Return the cipher for an incoming connection, from the key in its first frame. It decrypts requests."""
         try:
             session_key = self._key.unwrap(data)
         except ProtocolError:
@@ -66,14 +66,14 @@ class NodeKey:
 
 
 def node_key(config: Config) -> NodeKey | None:
-    """The key of this node; None when no link is encrypted."""
+    """Load this node's key. Return None if no link is encrypted."""
     if config.secure_server_option is SecureServerOption.NONE:
         return None
     return NodeKey.load(config.pem_key_file, config.mbuf_size)
 
 
 def secured_by(option: SecureServerOption) -> Callable[[Node, Node], bool]:
-    """Which links a sender encrypts."""
+    """Return a function that says whether the link from one node to another is encrypted."""
     rules: dict[SecureServerOption, Callable[[Node, Node], bool]] = {
         SecureServerOption.NONE: lambda _here, _there: False,
         SecureServerOption.DATACENTER: lambda here, there: here.dc != there.dc,

@@ -1,16 +1,18 @@
-"""One connection to another node, made again after every loss, and what is to be shown of it.
+"""One connection to another node: connects, reconnects after every loss, and reports its state.
 
-    down --connect--> connecting --PING, version 2--> up (reply's version 2: one of ours, else a C node) --lost--> down
+    down --connect--> connecting --PING, version 2--> up --lost--> down
+
+A reply with version 2 or later comes from a dynomite-mp node. Any other comes from a Netflix Dynomite node.
 
 Before a link is up, the nodes check each other's cluster identity (proto/dnode/introduction.py). With
 `peer_tls: prefer` the link first asks in plain text whether the other node takes TLS, and then connects again. A failed
 TLS handshake never falls back to plain text.
 
-When a CA, a key, a name or `peer_tls` changes, a `Renewal` opens a second connection. The link takes over its
-socket between two requests, so no request fails and the data path sees no change.
+When a CA, a key, a name or `peer_tls` changes, a `Renewal` opens a second connection. The link takes over its socket
+between two requests, so no request fails and the data path sees no change.
 
-What it is: the cold side of `PeerOutConn`. Not here: to which nodes a process is connected (io.peer_mesh,
-replication.calls, replication.datacenters.mesh).
+This is the control side of `PeerOutConn`. io.peer_mesh, replication.calls and replication.datacenters.mesh decide which
+nodes a process connects to.
 """
 
 import asyncio
@@ -47,8 +49,8 @@ log = logging.getLogger("dynomite_mp.io")
 
 BACKOFF_FIRST_MS = 50
 BACKOFF_MAX_MS = 1000
-ANSWER_S = 0.2  # of a node that is there, in this datacenter
-HANDSHAKE_S = 5.0  # a machine that fails in between never ends the connection
+ANSWER_S = 0.2  # the time in which a running node of this datacenter answers
+HANDSHAKE_S = 5.0  # a machine that fails during the handshake never closes the connection
 PEER_SETTING = "peer/"
 QUESTION = PING
 RENEW_AGAIN_S = 5.0
@@ -59,7 +61,7 @@ Lag = tuple[int, int, int, int, int, int]
 
 
 class PeerLink:
-    """One connection to one node, made again after every loss."""
+    """One connection to one node. It reconnects after every loss."""
 
     def __init__(
         self,
@@ -83,8 +85,8 @@ class PeerLink:
         self._timer: asyncio.TimerHandle | None = None
         self._is_opening = False
         self._asked_s = 0.0
-        self._is_answered = False  # by the machine; the node may be busy
-        self._was_heard = False  # until the connection was lost a moment ago
+        self._is_answered = False  # the TCP connection is established, but the node may be busy
+        self._was_heard = False  # the node was responsive until the connection was lost
         self._is_closed = False
         self.is_resting = False
         self._same_dc = same_dc
@@ -95,15 +97,15 @@ class PeerLink:
         self.is_up = False
         self.is_ours = False
         self.knows_places = False  # cluster.places
-        self.is_older = False  # when it was connected last, it knew no units and no databases
+        self.is_older = False  # at the last connection, the node supported neither transactions nor databases
         self.contradiction = ""
         self.times_up = 0
         self.last_error = ""
         self.lost_by_error = False
         self.has_ended = False  # the node's machine refuses connections, so the node is not running
         self.on_ended: Callable[[PeerLink], None] = lambda _link: None  # hears when `has_ended` changes
-        self.is_quiet = False  # another link to the node logs whether it is there
-        self.has_lead = False  # whether it opens a second connection, for what the node is asked as a lead
+        self.is_quiet = False  # another link to the node logs its state
+        self.has_lead = False  # whether it opens a second connection, for requests to the node as a leader
         self.is_for_leads = False
         self.lead: PeerLink | None = None
         self._is_upgrading = False  # the node takes TLS: the next connection uses it
@@ -126,7 +128,7 @@ class PeerLink:
             self._loop.create_task(self._connect())
 
     def move(self, place: int) -> None:
-        """The node's place in the next route table."""
+        """Set the node's index in the next route table."""
         self.place = place
         if self.conn is not None:
             self.conn.node = place
@@ -144,7 +146,7 @@ class PeerLink:
             self.conn.close()
 
     def rest(self) -> None:
-        """Taken out of service by the operator: closed, and not made again until wake()."""
+        """Take the link out of service at the operator's request. It stays closed until wake()."""
         self.is_resting = True
         self.last_error = ""
         if self.lead is not None:
@@ -163,7 +165,7 @@ class PeerLink:
                 self.lead.wake()
 
     def reset(self) -> None:
-        """Connect anew, at once."""
+        """Close the connection, and reconnect with the shortest delay."""
         if self.lead is not None:
             self.lead.reset()
         self._backoff_ms = BACKOFF_FIRST_MS
@@ -175,7 +177,7 @@ class PeerLink:
             self.start()
 
     def hurry(self) -> None:
-        """The node has just been heard of: it is there now, and what was sent to it before is lost."""
+        """Reconnect now if the link is down or stuck. The node was just heard from, so earlier packets were lost."""
         patience_s = HANDSHAKE_S if self._is_answered and not SECURITY.is_blank else ANSWER_S  # more round trips
         is_there = self.is_up or self._loop.time() < self._asked_s + patience_s
         if self.conn is None or not is_there or dialling.is_stuck(self.conn.fd):
@@ -206,14 +208,16 @@ class PeerLink:
             self._loop.call_later(ANSWER_S, self._ask_anew, self.conn)
 
     def _ask_anew(self, conn: PeerOutConn) -> None:
-        """The other machine has not answered. The kernel would ask again after one second, after three and after seven:
-        for so long two nodes would stay apart that can reach each other again."""
+        """Restart a connection attempt that the other machine has not answered.
+
+        The kernel would retry after one, three and seven seconds, which would delay recovery from a partition.
+        """
         if self.conn is conn and not self._is_answered:
             self._backoff_ms = BACKOFF_FIRST_MS
             conn.close()
 
     def _give_up(self, conn: PeerOutConn) -> None:
-        """The node has not said in time who it is."""
+        """Close the connection if the node has not identified itself in time."""
         if self.conn is conn and not self.is_up:
             self._is_answered = False  # a paused node accepts connections too, so this is not a refusal
             conn.close()
@@ -235,7 +239,7 @@ class PeerLink:
         self._loop.call_later(HANDSHAKE_S, self._give_up, conn)
 
     def on_handshake(self, conn: PeerOutConn, reply: bytes) -> None:
-        """Whatever it answers, it is there; a C node passes the question to its datastore."""
+        """Handle a handshake reply. Any reply shows that the node is up; Netflix Dynomite's is its datastore's."""
         if self.is_up:
             self._hear_place(reply)
             return
@@ -289,7 +293,7 @@ class PeerLink:
         self._on_change(self)
 
     def _hear_place(self, reply: bytes) -> None:
-        with contextlib.suppress(ProtocolError):  # it does not say
+        with contextlib.suppress(ProtocolError):  # the node does not report its place
             self.contradiction = contradiction(self.node, call_answered(reply).decode(errors="replace"))
         if self.contradiction and self.index == 0:
             log.error(
@@ -298,11 +302,14 @@ class PeerLink:
 
     @property
     def conns(self) -> list[PeerOutConn]:
-        """Those that are there, also the one for leads."""
+        """The link's connections, including the one for requests to a leader."""
         return [link.conn for link in (self, self.lead) if link is not None and link.conn is not None]
 
     def _open_lead(self) -> None:
-        """Replies come in order, and two nodes that lead for each other would wait for each other on one connection."""
+        """Open the connection for requests to a leader.
+
+        Replies come in order, so two nodes that lead for each other would deadlock on a single connection.
+        """
         self.lead = PeerLink(
             self._path,
             self._loop,
@@ -437,7 +444,7 @@ class Renewal(PeerLink):
 
 
 def count_peer_change(slab: SlabWriter, link: PeerLink, links: Sequence[PeerLink]) -> None:
-    """A link has come up or was lost."""
+    """Update the metrics after a link has come up or was lost."""
     if link.is_up:
         slab.count("peer_connections_total")
     else:
@@ -448,16 +455,16 @@ def count_peer_change(slab: SlabWriter, link: PeerLink, links: Sequence[PeerLink
 
 
 class PeerOrders:
-    """What the operator has said of single peers. It outlives their links: a peer that leaves and returns still rests.
+    """The operator's orders for single peers. They outlive the links: a disabled peer that returns stays disabled.
 
-    An order is a setting: `peer/ADDRESS` is `up` or `down`, `peer_reset` names an address.
+    An order is a setting: `peer/ADDRESS` is `up` or `down`, and `peer_reset` names an address.
     """
 
     def __init__(self) -> None:
         self._resting: set[str] = set()
 
     def take(self, links: Iterable[PeerLink], key: str, value: str) -> bool:
-        """Carry out a setting; False if it is none of these."""
+        """Apply a setting. Return False if it is not an order for a peer."""
         if key == "peer_reset":
             for link in links:
                 if link.node.address == value:
@@ -471,7 +478,7 @@ class PeerOrders:
         return True
 
     def apply(self, links: Iterable[PeerLink]) -> None:
-        """Before links are started, and after an order."""
+        """Disable and enable links to match the orders. Call it before starting links, and after an order."""
         for link in links:
             if link.node.address in self._resting and not link.is_resting:
                 log.warning("peer %s is taken out of service", link.node.address)

@@ -1,4 +1,4 @@
-# The face of peer_out_conn.pyx: a connection to another node, for our requests.
+# Declarations of peer_out_conn.pyx: an outgoing connection to another node.
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
@@ -18,37 +18,37 @@ cdef class LaterReply:
 
 @cython.final
 cdef class PeerOutConn(TargetConn):
-    cdef public int node            # its place in the route table, -1: not part of the topology any more
+    cdef public int node            # its index in the route table; -1: no longer part of the topology
     cdef readonly int index
-    cdef public bint is_ours        # a node of this program: answered our first frame with version 2
-    cdef public bint takes_batches  # it reads several writes behind one header; our nodes of before do not
-    cdef public bint orders_writes  # as a lead it executes every write whose order or reply matters
-    cdef public bint is_for_leads   # requests to it as a lead, whose replies may wait for other nodes
-    cdef bint is_behind             # it has missed writes of this node (writes): reads of it go elsewhere
-    cdef uint64_t behind_ns         # since then
-    cdef public bint is_leading     # it says that it leads: cluster.leader goes by that
-    cdef bint is_asking             # or will lead, if all agree
+    cdef public bint is_ours        # a dynomite-mp node: it answered the first frame with version 2 or later
+    cdef public bint takes_batches  # it accepts several writes behind one header; older releases do not
+    cdef public bint orders_writes  # as a leader, it executes every write whose order or reply matters
+    cdef public bint is_for_leads   # carries requests to it as a leader, whose replies may wait for other nodes
+    cdef bint is_behind             # it has missed writes from this node, so reads go to other replicas
+    cdef uint64_t behind_ns         # since when it is behind
+    cdef public bint is_leading     # it has announced that it is the leader; cluster.leader relies on that
+    cdef bint is_asking             # it will become leader if all nodes agree
     cdef readonly bint same_dc
     cdef readonly int version_seen  # of the last frame
     cdef DnodeScan head
     cdef bint has_head              # the header of the frame at the head of inbuf is read
     cdef ReplyScan scan
     cdef uint32_t reply_marks       # EXTENSION_* of the last reply
-    cdef uint64_t reply_stamp       # and its stamp, of one that says stale
+    cdef uint64_t reply_stamp       # the timestamp in that reply, if it rejects a write as stale
     cdef uint64_t reply_run         # how many requests in a row it answers
-    cdef size_t batch_bytes         # of the batch that further writes may join: from its header to the tail; 0: none
+    cdef size_t batch_bytes         # size of the open batch, from its header to the tail; 0: none is open
     cdef size_t batch_head_len
     cdef WriteId batch_id           # of its last write
     cdef uint64_t batch_stamp
-    cdef uint8_t batch_group        # what its writes have in common besides
+    cdef uint8_t batch_group        # the group and marks that all writes of the batch share
     cdef uint8_t batch_marks
-    cdef size_t company             # requests that a lead had been asked, or was to be, when it last replied
-    cdef uint64_t company_until_ns  # so long as many are waited for again
-    cdef size_t company_seen        # of them at the last flush(), and one more; 0: there was none
-    cdef object cipher              # dnode_crypto.LinkCipher, None on a plain link
+    cdef size_t company             # requests sent to or queued for the leader when it last replied
+    cdef uint64_t company_until_ns  # until then, output waits for about as many requests again
+    cdef size_t company_seen        # 1 + the requests queued at the last flush(); 0: no flush yet
+    cdef object cipher              # peer_cipher.LinkCipher, None on a plain link
     cdef bint key_sent
     cdef Buf wire                   # encrypted bytes on their way; outbuf keeps the plain ones
-    cdef PeerOutConn successor      # whose socket this one takes over as soon as nothing is awaited; None: none
+    cdef PeerOutConn successor      # this connection takes its socket once no reply is awaited; or None
     cdef dict later                 # id: LaterReply, in the order in which they were asked
 
     cdef int tell_behind(self) except -1

@@ -10,26 +10,26 @@ class LaterReply:
 
 @final
 class PeerOutConn(TargetConn):
-    """A connection to another node; the index is its place among those to the same node."""
+    """An outgoing connection to another node. `index` is its position among the connections to that node."""
 
     node: int
-    """Place in the route table, -1: no longer part of the topology."""
+    """The index in the route table, or -1 if the node is no longer part of the topology."""
     is_ours: bool
-    """A node of this program; known when it has answered."""
+    """The peer is a dynomite-mp node. This is known once it has answered."""
     takes_batches: bool
-    """It reads several writes behind one header."""
+    """The peer accepts several writes behind one header."""
     orders_writes: bool
-    """As a lead it executes every write whose order or reply matters."""
+    """As a leader, the peer executes every write whose order or reply matters."""
     is_for_leads: bool
-    """It carries requests to the node as a lead, and nothing else."""
+    """The connection carries only requests to the node as a leader."""
     is_leading: bool
-    """It says that it leads."""
+    """The peer has announced that it is the leader."""
 
     def __init__(
         self, path: DataPath, owner: object, node: int, index: int, same_dc: bool, cipher: LinkCipher | None
     ) -> None: ...
     def ask_more(self, question: bytes) -> None:
-        """A question of its owner, once it is up; on_handshake gets the answer."""
+        """Send a request for the owner once the connection is up. on_handshake gets the reply."""
     def move_to(self, successor: PeerOutConn | None) -> None:
         """Hold new requests until all replies have come, then take over the socket of `successor`, call
         `owner.on_moved()` and close the old socket. Neither connection may have a cipher. None: give that up."""
@@ -39,4 +39,4 @@ class PeerOutConn(TargetConn):
     def same_dc(self) -> bool: ...
     @property
     def version_seen(self) -> int:
-        """Of the frame that came last."""
+        """The version of the last frame received."""

@@ -1,19 +1,20 @@
-"""A connection to another node, for our requests: frames go out, replies are matched by the id they echo.
+"""An outgoing connection to another node. It sends request frames, and matches replies by the id that they echo.
 
-What it is: the peer side of (d') and (g) in request_path's picture. Its owner (peer_mesh) connects it and asks the
-first question: a PING whose version says that we are one of ours; who answers with version 2 is too.
+This is the peer side of (d') and (g) in the diagram of request_path. Its owner (peer_link) connects it and sends a
+first PING, whose version marks this node as dynomite-mp. A peer that replies with version 2 or later is one too.
+target_conn handles deadlines, unresponsive peers and lost connections. This module does not know who owns a key.
 
-What it is not: see target_conn for deadlines, silence and loss; it does not know who owns what.
+    outbuf (plain link)      header payload header payload ...        sent unchanged
+    outbuf (batches)         header step payload step payload ... header payload ...
+    outbuf (encrypted link)  payload payload ...                      kept in case of a loss; `wire` is sent
 
-    outbuf (plain link)      header payload header payload ...     sent as it stands
-    outbuf (batches)         header step payload step payload ...  header payload ...
-    outbuf (encrypted link)  payload payload ...                   kept for the case of loss; `wire` is what is sent
-
-Invariants: an id is the place of its slot in the queue; a reply with a smaller id belongs to the past
-and is dropped; a larger one means that those before it will get none. One of ours may give the slot back first (flag
-LATER) and reply with the same id when it can; then the request waits in `later`, and no other one behind it. One reply
-may stand for a run of requests, the last of which it names. A batch is open until something else is queued or
-anything is sent; its header is in the slot of its first write.
+Invariants:
+- a request's id is the position of its slot in the queue. A reply with a smaller id than the oldest slot's is stale and
+  is dropped. A larger id means that the earlier requests will get no reply;
+- a dynomite-mp peer may release a slot first (flag LATER), and reply later with the same id. The request then waits in
+  `later` and delays no other request;
+- one reply may answer a run of requests, and then carries the id of the last;
+- a batch stays open until something else is queued or anything is sent. Its header is in the slot of its first write.
 """
 
 import logging
@@ -42,13 +43,13 @@ log = logging.getLogger("dynomite_mp.io")
 
 cdef enum:
     HEAD_ROOM = 512 + TOLD_ROOM
-    AWAY_NS = 1000000000            # one that leads would have to stop for less
-    GATHER_NS = 3000000             # a lead that owes a reply for longer gets each request at once
-    COMPANY_NS = 800000             # requests for a lead wait at most so long for the next ones of who got its replies
-    COMPANY_LEAST = 16              # fewer are not worth it
-    BATCH_MOST = 262144             # bytes of a batch; and of a write in it:
-    BATCHED_MOST = 16384            # what a header more costs is nothing beside it
-    SEVEN_DIGITS = 9999999          # of a payload length that is not known yet
+    AWAY_NS = 1000000000            # a leader would have to step down after a shorter absence
+    GATHER_NS = 3000000             # if a leader's reply takes longer, requests are no longer batched
+    COMPANY_NS = 800000             # the longest wait for the next requests of clients that a leader has answered
+    COMPANY_LEAST = 16              # with fewer requests, that wait is not worthwhile
+    BATCH_MOST = 262144             # bytes of a batch
+    BATCHED_MOST = 16384            # bytes of a write in a batch; beside a larger one, a header costs nothing
+    SEVEN_DIGITS = 9999999          # placeholder for a payload length that is not known yet
 
 
 cdef bytes PING = b"*1\r\n$4\r\nPING\r\n"
@@ -56,7 +57,7 @@ cdef bytes TELL_BEHIND = b"*3\r\n$4\r\nDYNO\r\n$4\r\nTELL\r\n$6\r\nbehind\r\n"
 
 
 cdef class LaterReply:
-    """A request that is answered out of order, as it stood in its slot, and its bytes."""
+    """A request that is answered out of order: a copy of its slot, and its bytes."""
 
 
 cdef class PeerOutConn(TargetConn):
@@ -79,7 +80,7 @@ cdef class PeerOutConn(TargetConn):
         buf_free(&self.wire)
 
     def send_handshake(self, bytes command):
-        """The first frame; its version says who we are."""
+        """Send a handshake frame. Its version marks this node as dynomite-mp."""
         cdef char[HEAD_ROOM] head
         cdef Slot* slot
         self.is_ours = True
@@ -90,20 +91,22 @@ cdef class PeerOutConn(TargetConn):
         slot.kind = SLOT_HANDSHAKE
 
     def ask_more(self, bytes question):
-        """The answer comes as that to a handshake does."""
+        """Send a request for the owner. Its reply goes to owner.on_handshake."""
         cdef char[HEAD_ROOM] head
         cdef Slot* slot = self.enqueue_frame(head, DNODE_REQ, b"d", 1, question, len(question))
         if slot != NULL:
             slot.kind = SLOT_HANDSHAKE
 
     cdef int probe(self) except -1:
-        """A frame the peer cannot read it drops, so what it owes may never come. One that was away for long may not
-        know it: it is told, before it serves old values."""
+        """Probe an unresponsive peer. It drops frames that it cannot read, so an awaited reply may never come.
+
+        A peer that was unreachable for long may not know it. The probe tells it, before it serves stale values.
+        """
         cdef bint is_away = self.is_behind and self.poll.now_ns > self.behind_ns + AWAY_NS
         return self.ask(TELL_BEHIND if is_away and self.is_ours else PING)
 
     cdef int tell_behind(self) except -1:
-        """It lacks writes, which it cannot know: it was not away."""
+        """Tell the peer that it is missing writes. It cannot know that, because it was not down."""
         return self.ask(TELL_BEHIND) if self.is_ours else 0
 
     cdef int ask(self, bytes asked) except -1:
@@ -115,7 +118,7 @@ cdef class PeerOutConn(TargetConn):
 
     cdef Slot* enqueue_frame(self, char* head, int type, const char* data, size_t data_len,
                              const char* p, size_t n) noexcept:
-        """A request to the peer; `head` is room for the header. NULL when memory is out."""
+        """Queue a request frame and return its slot, or NULL if memory is out. `head` is room for the header."""
         cdef size_t head_len
         cdef Slot* slot
         if self.cipher is not None:
@@ -132,7 +135,7 @@ cdef class PeerOutConn(TargetConn):
     # ---- batches of writes
 
     cdef Slot* enqueue_write(self, Request* request, const char* p, size_t n) noexcept:
-        """A stamped write to one of our nodes: behind the header of the one before, if they have enough in common."""
+        """Queue a timestamped write for a dynomite-mp node. It joins the open batch if it is compatible."""
         cdef char[HEAD_ROOM + BATCH_STEP + BATCH_ORIGIN] head
         cdef const char* data = NULL
         cdef size_t data_len
@@ -155,7 +158,7 @@ cdef class PeerOutConn(TargetConn):
                 and (self.orders_writes or self.is_next(request)))
 
     cdef bint is_next(self, Request* request) noexcept:
-        """Whether its id is told from that of the last write by one byte."""
+        """Return whether the write's id can be encoded as a one-byte step from the id of the last write."""
         return (request.id.origin_node == self.batch_id.origin_node
                 and request.id.origin_boot == self.batch_id.origin_boot
                 and request.id.origin_worker == self.batch_id.origin_worker
@@ -183,7 +186,7 @@ cdef class PeerOutConn(TargetConn):
         return slot
 
     cdef void seal(self) noexcept:
-        """Nothing joins the batch any more: its header learns how long it is."""
+        """Close the open batch, and write its length into its header."""
         if self.batch_bytes:
             put_batch_length(buf_tail(&self.outbuf) - self.batch_bytes + self.batch_head_len,
                              self.batch_bytes - self.batch_head_len)
@@ -222,15 +225,19 @@ cdef class PeerOutConn(TargetConn):
         TargetConn.flush(self)
 
     cdef bint gathers(self) noexcept:
-        """Whether what is queued waits for the lead's next reply, behind which its own would come anyway. Only in a
-        crowd, and while the lead is quick: few clients, and those of a lead that is far, would pay with their time."""
+        """Return whether queued requests should wait for the leader's next reply, which precedes theirs anyway.
+
+        They wait only with many clients and a fast leader. Otherwise the wait would add noticeable latency.
+        """
         return (self.poll.rest_ns > 0 and self.kept > 0 and self.cipher is None and not self.send_blocked
                 and buf_len(&self.outbuf) - self.kept < self.path.gather_bytes
                 and self.poll.now_ns < slots_at(&self.slots, self.slots.head).queued_ns + GATHER_NS)
 
     cdef bint awaits_company(self) noexcept:
-        """Whether what was gathered waits one more turn for the next requests of those who have just been answered.
-        Without that a crowd splits into halves, each of which waits while the other is on its way."""
+        """Return whether the batch should wait one more turn for the next requests of the clients just answered.
+
+        Otherwise the clients split into two halves, each of which waits while the other is in flight.
+        """
         cdef size_t queued = slots_len(&self.slots)
         if (self.poll.now_ns < self.company_until_ns and self.poll.rest_ns and self.kept == 0
                 and self.company_seen <= queued and 8 * queued < 7 * self.company
@@ -245,12 +252,12 @@ cdef class PeerOutConn(TargetConn):
         if asked >= COMPANY_LEAST and self.poll.lingers and self.cipher is None:
             self.company, self.company_seen, self.company_until_ns = asked, 0, self.poll.now_ns + COMPANY_NS
         if buf_len(&self.outbuf) > self.kept:
-            self.poll.mark_dirty(self)          # what was gathered meanwhile
+            self.poll.mark_dirty(self)          # send the requests that were batched meanwhile
 
     # ---- encrypted links
 
     cdef Slot* enqueue_secret(self, int type, const char* data, size_t data_len, const char* p, size_t n):
-        """The same on an encrypted link; the first frame carries the key."""
+        """Queue a request frame on an encrypted link. The first frame carries the session key."""
         cdef char[HEAD_ROOM] head
         cdef bytes field = data[:data_len] if self.key_sent else self.cipher.sealed_key
         cdef bytes secret = self.cipher.encrypt(p[:n])
@@ -316,7 +323,7 @@ cdef class PeerOutConn(TargetConn):
         return 0
 
     cdef int read_extension(self) except -1:
-        """What the reply of one of our nodes says besides."""
+        """Read the extension in the header of a dynomite-mp node's reply."""
         cdef Extension extension
         if not decode_extension(buf_ptr(&self.inbuf) + self.head.data_off, self.head.data_len, &extension):
             return 0
@@ -327,7 +334,7 @@ cdef class PeerOutConn(TargetConn):
         return self.path.heard_clock(self, max(extension.clock, extension.stamp))
 
     cdef int match(self, const char* p, size_t n) except -1:
-        """The reply of the frame that was just read goes to the slot whose id it echoes, or to a run of slots."""
+        """Pass the reply just read to the slot whose id it echoes, or to a run of slots."""
         cdef bytes plain = None
         cdef uint64_t id
         self.version_seen = self.head.version
@@ -376,9 +383,9 @@ cdef class PeerOutConn(TargetConn):
     # ---- replies out of order
 
     cdef int keep_later(self, Slot* slot, uint64_t id) except -1:
-        """Its place in the order has come; what its bytes are needed for comes with the reply, or with its loss."""
+        """Move a request to `later`. Its bytes are copied, because its reply or its loss will need them."""
         cdef LaterReply later
-        if slot.asked == NULL:                    # expired; it will be passed over
+        if slot.asked == NULL:                    # expired, so its reply will be ignored
             return 0
         later = LaterReply.__new__(LaterReply)
         later.slot = slot[0]
@@ -388,7 +395,7 @@ cdef class PeerOutConn(TargetConn):
         return 0
 
     cdef int match_later(self, uint64_t id, const char* p, size_t n) except -1:
-        """A reply that is not owed to a slot any more."""
+        """Handle a reply that belongs to no slot: an out-of-order reply, or a stale one."""
         cdef LaterReply later = self.later.pop(id, None)
         if later is None:
             self.path.target_mismatch(self)
@@ -397,7 +404,7 @@ cdef class PeerOutConn(TargetConn):
         return self.path.target_later(self, &later.slot, later.data, p, n)
 
     cdef int give_up_later(self, uint64_t asked_before_ns) except -1:
-        """The oldest first: none of them will be answered."""
+        """Give up the out-of-order requests that were sent before this time, oldest first."""
         cdef LaterReply later
         for id in list(self.later):
             later = self.later[id]

@@ -1,16 +1,14 @@
-"""A request in flight and the two queues it stands in.
+"""The C structs for a request in flight and for the two queues that hold it.
 
-What it is: C structs and their memory. A client's queue keeps replies in request order; a target's queue pairs
-each reply with the oldest request that is owed one.
-
-What it is not: it decides nothing; request_path does.
+A client's queue keeps replies in request order. A target's queue pairs each reply with the oldest unanswered request.
+This module only manages their memory; request_path makes the decisions.
 
 Invariants:
 - a request is freed when no queue holds it (`refs`);
-- a slot leaves a target's queue only with its reply or with the connection, never at a deadline: the late reply
-  must find it;
-- requests come from a free list, so the data path does not call malloc for them; they lie side by side in few and
-  large pages, as thousands in flight would each want a page found.
+- a slot leaves a target's queue only with its reply or with the connection. It stays after a deadline, because the late
+  reply must find it;
+- requests come from a free list, so the data path does not call malloc for them. They are packed into a few huge pages,
+  because thousands of requests in flight would otherwise each cause a TLB miss.
 """
 
 from cpython.ref cimport Py_DECREF
@@ -29,18 +27,18 @@ cdef extern from "<sys/mman.h>" nogil:
 cdef enum:
     FIRST_ROOM = 16
     LINE_BYTES = 64
-    HUGE_BYTES = 2097152            # a page, where the system has such large ones
+    HUGE_BYTES = 2097152            # a huge page, where the system has them
 
 assert sizeof(Request) == 4 * LINE_BYTES, "a request that does not fill its cache lines costs one more"
 
 cdef Request* free_list = NULL
-cdef Request* unused = NULL         # of the newest page: from here on none was ever taken
+cdef Request* unused = NULL         # the first request in the newest page that was never used
 cdef uint64_t unused_count = 0
-cdef size_t request_bytes = sizeof(Request)     # in a variable: memset is the C library's then, not inline and slower
+cdef size_t request_bytes = sizeof(Request)     # a variable, so that memset is libc's and not a slower inline one
 
 
 cdef Request* request_new() noexcept nogil:
-    """A zeroed request, NULL when memory is out."""
+    """Return a zeroed request, or NULL if memory is out."""
     global free_list
     cdef Request* request = free_list
     if request == NULL:
@@ -55,7 +53,7 @@ cdef Request* request_new() noexcept nogil:
 
 
 cdef Request* request_unused() noexcept nogil:
-    """One that was never taken, NULL when memory is out."""
+    """Return a request that was never used before, or NULL if memory is out."""
     global unused, unused_count
     cdef void* room = NULL
     if unused_count == 0:
@@ -70,7 +68,7 @@ cdef Request* request_unused() noexcept nogil:
 
 
 cdef void request_free(Request* request) noexcept:
-    """Nobody holds it any more."""
+    """Free the buffers of a request without references, and put it on the free list."""
     global free_list
     if request.reply != NULL:
         free(request.reply)
@@ -100,7 +98,7 @@ cdef void slots_free(SlotQueue* queue) noexcept nogil:
 
 
 cdef bint slots_grow(SlotQueue* queue) noexcept nogil:
-    """Twice the room; False when memory is out."""
+    """Double the queue's capacity. Return False if memory is out."""
     cdef uint64_t room = 2 * (queue.mask + 1) if queue.slots != NULL else FIRST_ROOM
     cdef uint64_t i
     cdef Slot* grown = <Slot*>malloc(room * sizeof(Slot))
@@ -124,7 +122,7 @@ cdef void queue_free(RequestQueue* queue) noexcept nogil:
 
 
 cdef bint queue_grow(RequestQueue* queue) noexcept nogil:
-    """Twice the room; False when memory is out."""
+    """Double the queue's capacity. Return False if memory is out."""
     cdef uint64_t room = 2 * (queue.mask + 1) if queue.items != NULL else FIRST_ROOM
     cdef uint64_t i
     cdef Request** grown = <Request**>malloc(room * sizeof(Request*))

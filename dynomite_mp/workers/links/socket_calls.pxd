@@ -14,7 +14,7 @@ cdef enum:
     CALLS_MOST = 64
 
 
-# As the kernel has them (io_uring_sqe, io_uring_cqe); stated here, so that a build needs no headers of a late one.
+# The kernel's io_uring_sqe and io_uring_cqe, declared here so that a build needs no recent kernel headers.
 cdef struct Submission:
     uint8_t opcode
     uint8_t flags
@@ -39,12 +39,12 @@ cdef class SocketCalls:
     cdef int count                  # of calls that have been added
     cdef int results[CALLS_MOST]    # after run(), in their order: bytes, or -errno
     cdef Submission* calls
-    cdef char* queues               # both, as they are mapped
+    cdef char* queues               # the mapping of the submission and completion queues
     cdef size_t queues_size
-    cdef uint32_t* order            # of submissions: places in `calls`
-    cdef uint32_t* submitted        # the tail of that queue
-    cdef uint32_t* completed        # the tail of the other
-    cdef uint32_t* reaped           # and its head
+    cdef uint32_t* order            # the submission queue: indexes into `calls`
+    cdef uint32_t* submitted        # the tail of the submission queue
+    cdef uint32_t* completed        # the tail of the completion queue
+    cdef uint32_t* reaped           # the head of the completion queue
     cdef Completion* completions
 
     cdef int open(self) noexcept

@@ -2,6 +2,6 @@ from typing import final
 
 @final
 class SocketCalls:
-    """OSError where the kernel has no io_uring that would do, or does not allow it."""
+    """A batch of socket calls. Raises OSError if the kernel has no suitable io_uring, or forbids it."""
 
     def __init__(self) -> None: ...

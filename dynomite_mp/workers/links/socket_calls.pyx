@@ -1,9 +1,10 @@
-"""Many `recv` or `send` in one system call, by io_uring: the way into the kernel and back is a tenth of a request.
+"""Batches many `recv` or `send` calls into one io_uring system call. Entering the kernel is a tenth of a request's
+cost.
 
     recv(), send(): up to CALLS_MOST --> run() --> results
 
-What it is not: asynchronous. No call waits for its socket, so all are over when run() returns, and the kernel keeps
-neither a buffer nor a socket. What the kernel does not take this way is called the usual way.
+The calls are synchronous. None waits for its socket, so all have finished when run() returns, and the kernel keeps no
+buffer or socket. Calls that io_uring does not accept are made as ordinary system calls.
 """
 
 import os
@@ -28,9 +29,9 @@ cdef extern from "<sys/socket.h>" nogil:
 cdef enum:
     URING_SETUP = 425               # system calls
     URING_ENTER = 426
-    SUBMIT_ALL = 1 << 7             # also behind one that is refused; kernels before 5.18 refuse the flag
+    SUBMIT_ALL = 1 << 7             # continue after a refused call; kernels before 5.18 refuse the flag
     GET_EVENTS = 1
-    CALLS_AT = 0x10000000           # in the file
+    CALLS_AT = 0x10000000           # mmap offset of the submissions
     OP_SEND = 26
     OP_RECV = 27
     SEND_BYTES_MOST = 1 << 30
@@ -76,7 +77,7 @@ cdef class SocketCalls:
             c_close(self.fd)
 
     cdef int open(self) noexcept:
-        """0, or errno. A first call shows that none waits."""
+        """Set up the io_uring, and check with a first call that calls do not block. Return 0 or an errno."""
         cdef uint32_t[PARAMS_WORDS] params
         cdef int[2] pair
         cdef char byte
@@ -118,7 +119,7 @@ cdef class SocketCalls:
         add_call(self, OP_SEND, fd, p, min(n, <size_t>SEND_BYTES_MOST))
 
     cdef int submit(self) noexcept:
-        """How many of the calls the kernel has taken, from the first on."""
+        """Submit the calls, and return how many the kernel accepted, counted from the first."""
         cdef uint32_t first = self.submitted[0]
         cdef int place
         cdef long taken
@@ -130,7 +131,7 @@ cdef class SocketCalls:
         return <int>taken
 
     cdef int reap(self) noexcept:
-        """How many more have their results."""
+        """Copy new completions into `results`, and return their number."""
         cdef uint32_t first = self.reaped[0], count = shared_load_acquire_u32(self.completed) - first, i
         cdef const Completion* one
         for i in range(count):
@@ -140,7 +141,7 @@ cdef class SocketCalls:
         return count
 
     cdef int run(self) except -1:
-        """How many calls there were."""
+        """Make all added calls, and return their number."""
         cdef int count = self.count, taken = self.submit(), over = self.reap(), place
         self.count = 0
         while over < taken:

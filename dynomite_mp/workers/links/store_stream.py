@@ -1,4 +1,4 @@
-"""An asyncio stream to the own datastore, for what is no client's request."""
+"""An asyncio stream to the local datastore, for traffic other than client requests."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -14,7 +14,7 @@ READ_BYTES: Final = 256 * 1024
 
 
 async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """A connection, logged in."""
+    """Open a connection to the datastore, and log in."""
     where = address.address
     reader, writer = await Destination(where, *SECURITY.datastore_context()).open(READ_BYTES)
     if login := dialect.login(address.user, address.password):
@@ -31,7 +31,7 @@ async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[async
 
 
 async def replies_to(asked: bytes, store: DatastoreAddress, dialect: Dialect) -> AsyncIterator[list[Any]]:
-    """All that a connection of its own brings, as much at a time as has come; it ends by an error."""
+    """Send `asked` on a new connection, and yield the replies as they arrive. It always ends with an exception."""
     reader, writer = await open_store(store, dialect)
     try:
         writer.write(asked)

@@ -1,4 +1,4 @@
-# The face of target_conn.pyx: a connection that requests go to.
+# Declarations of target_conn.pyx: a connection that requests are sent to.
 from libc.stdint cimport uint64_t
 
 from dynomite_mp.ipc.counters cimport SlabWriter
@@ -9,12 +9,12 @@ from dynomite_mp.workers.links.request cimport Slot, SlotQueue
 
 cdef class TargetConn(Conn):
     cdef DataPath path
-    cdef object owner               # the link that connects it, and again after a loss
+    cdef object owner               # the link that connects it, and reconnects after a loss
     cdef SlotQueue slots
-    cdef uint64_t left              # slots before this position have left completely
+    cdef uint64_t left              # slots before this position have been sent completely
     cdef readonly bint is_connecting
     cdef readonly bint is_up        # handshake done: requests may be sent
-    cdef readonly bint is_silent    # owes replies and says nothing
+    cdef readonly bint is_silent    # unresponsive: it owes replies and sends nothing
     cdef uint64_t last_activity_ns
     cdef uint64_t last_probe_ns
     cdef uint64_t bulk_ns           # by how much a huge request in the queue extends deadlines

@@ -4,8 +4,11 @@ from dynomite_mp.workers.links.conn import Conn
 from dynomite_mp.workers.links.tls_layer import TlsLayer
 
 class TargetConn(Conn):
-    """A connection that requests go to. Its owner has on_connected(conn), on_handshake(conn, reply: bytes) for one
-    whole reply to the oldest send_handshake(), and on_lost(conn, errno), 0 when the other side closed."""
+    """A connection that requests are sent to.
+
+    Its owner implements on_connected(conn), on_handshake(conn, reply) and on_lost(conn, errno). on_handshake gets the
+    complete reply to the oldest send_handshake(). errno is 0 if the other side closed the connection.
+    """
 
     def open(self, sock: socket.socket, tls: TlsLayer | None = None) -> None: ...
     def send_handshake(self, command: bytes) -> None: ...

@@ -1,21 +1,22 @@
-"""A connection that requests go to: the datastore (datastore_conn) or a peer (peer_out_conn).
+"""A connection that requests are sent to: the datastore (datastore_conn) or a peer (peer_out_conn).
 
-What it is: the queue of slots that owe a reply, deadlines, silence, connecting. The bytes of a request stay in the
-output buffer until its reply has come, so that what a lost connection did not answer can go elsewhere:
+This base class connects, queues a slot for each unanswered request, enforces deadlines, and detects an unresponsive
+target. It knows nothing of reply formats, commands or clients. A request stays in the output buffer until its reply
+arrives, so that it can be sent elsewhere if the connection is lost:
 
-    outbuf:   | sent, reply awaited | not sent yet |
-              head             head + kept         tail
-    slots:    one per request, in the same order; each knows how many of these bytes are its own
-
-What it is not: it does not know what a reply looks like, nor which command a slot stands for, nor any client.
+    outbuf:  | sent, reply awaited | not sent yet |
+             head                  head + kept    tail
+    slots:   one per request, in the same order; each has the size of its bytes
 
 Invariants:
-- a slot leaves the queue only with its reply or with the connection; a deadline only takes the request out of it;
-- silent is one that owes a reply and has neither sent a byte nor taken one from a backlog for `peer_silence_ms` (the
-  only datastore of a key: for `timeout`); it counts as dead for requests until it sends something;
-- after `timeout`, of a peer `dyn_read_timeout` or `dyn_write_timeout`, a request is answered with an error (expire);
-- one that is up is not closed for being slow: what stands in its socket would be executed behind what the next sends;
-- what this process stood still counts neither for silence nor for a deadline: replies may lie in the socket.
+- a slot leaves the queue only with its reply or with the connection; a deadline only detaches the request from it;
+- a target is unresponsive (`is_silent`) if it owes a reply, and has neither sent a byte nor accepted one from a backlog
+  for `peer_silence_ms`. For a key's only datastore the limit is `timeout`. Requests treat an unresponsive target as
+  down until it sends something;
+- a request gets an error after `timeout`, or for a peer after `dyn_read_timeout` or `dyn_write_timeout` (expire);
+- a connection that is up is never closed for being slow, because the requests in its socket could be executed after
+  those of the next connection;
+- a pause of this process counts towards neither limit, because replies may be waiting in the socket.
 """
 
 import logging
@@ -37,7 +38,7 @@ cdef extern from "<sys/ioctl.h>" nogil:
 
 cdef extern from "<linux/sockios.h>" nogil:
     enum:
-        SIOCOUTQ                    # bytes that the other machine has not confirmed
+        SIOCOUTQ                    # bytes that the other machine has not acknowledged
 
 cdef extern from "<sys/socket.h>" nogil:
     struct linger:
@@ -52,11 +53,11 @@ log = logging.getLogger("dynomite_mp.io")
 
 
 cdef enum:
-    AHEAD = 2                       # replies: so long before its turn a request is on its way from memory
-    REPLY_TOUCHES = 128             # bytes of it
+    AHEAD = 2                       # a request is prefetched this many replies before its own
+    REPLY_TOUCHES = 128             # bytes of a request that are prefetched
     BULK_BYTES = 16777216           # a request above this extends the deadlines behind it
     PROBE_EVERY_NS = 100000000
-    BULK_NS_PER_BYTE = 64           # by its size at 16 MB/s, what a slow disk under an append-only file writes
+    BULK_NS_PER_BYTE = 64           # 16 MB/s: the speed of a slow disk under an append-only file
 
 
 cdef class TargetConn(Conn):
@@ -77,7 +78,7 @@ cdef class TargetConn(Conn):
         self.poll.add(self, EPOLLIN | EPOLLOUT)
 
     def send_handshake(self, bytes command):
-        """A request of our own; its reply goes to owner.on_handshake(conn, reply)."""
+        """Send one of the owner's requests. Its reply goes to owner.on_handshake(conn, reply)."""
         cdef Slot* slot = self.enqueue(NULL, 0, command, len(command))
         if slot == NULL:
             raise MemoryError
@@ -98,7 +99,7 @@ cdef class TargetConn(Conn):
 
     @property
     def waiting_bytes(self):
-        """Their bytes; kept until they are answered."""
+        """The bytes of the unanswered requests, which stay in the output buffer."""
         return buf_len(&self.outbuf)
 
     cdef int writable(self) except -1:
@@ -115,11 +116,11 @@ cdef class TargetConn(Conn):
             self.owner.on_connected(self)
         self.flush()
         if self.bytes_out > before:
-            self.last_activity_ns = self.poll.now_ns      # a backlog that moves is not silence
+            self.last_activity_ns = self.poll.now_ns      # a target that accepts a backlog is responsive
         return 0
 
     cdef Slot* enqueue(self, const char* head, size_t head_len, const char* p, size_t n) noexcept:
-        """head + p behind what is to be sent, and the slot for the reply; NULL when memory is out."""
+        """Append head + p to the output, and return the slot for the reply, or NULL if memory is out."""
         cdef Slot* slot
         cdef char* room
         if self.outbuf.cap - self.outbuf.tail < head_len + n and buf_reserve(&self.outbuf, head_len + n) < 0:
@@ -159,20 +160,20 @@ cdef class TargetConn(Conn):
         self.is_silent = False
 
     cdef int probe_now_and_then(self) except -1:
-        """For a silent target, when somebody would have had a request for it."""
+        """Probe an unresponsive target, at most every PROBE_EVERY_NS. Called when a request has avoided it."""
         if self.poll.now_ns - self.last_probe_ns >= PROBE_EVERY_NS:
             self.last_probe_ns = self.poll.now_ns
             self.probe()
         return 0
 
     cdef int probe(self) except -1:
-        """Ask a silent target whether it lives. One that never leaves out a reply need not be asked."""
+        """Ask an unresponsive target whether it is alive. A target that never skips a reply needs no probe."""
         return 0
 
     cdef int take(self, Slot* slot) except -1:
-        """The oldest slot, for which a reply has come; 0, or 1 when nobody had asked (the connection is closed then).
+        """Take the oldest slot for a reply that has arrived. Its bytes stay in the output buffer until let_go().
 
-        Its bytes stay at the head of the output until let_go().
+        Return 0. If no request awaited the reply, close the connection and return 1.
         """
         if slots_len(&self.slots) == 0 or slots_at(&self.slots, self.slots.head).size > self.kept:
             log.error("%r sent a reply nobody had asked for; the connection is closed", self)
@@ -188,14 +189,14 @@ cdef class TargetConn(Conn):
         return 0
 
     cdef void let_go(self, Slot* slot) noexcept:
-        """The bytes of a taken slot are no longer needed."""
+        """Drop the bytes of a slot that was taken."""
         Py_XDECREF(<PyObject*>slot.recast)
         if self.fd >= 0:
             self.kept -= slot.size
             buf_consume(&self.outbuf, slot.size)
 
     cdef int after_flush(self) except -1:
-        """Everything queued has left: how long the oldest of it waited here."""
+        """Report how long the oldest request waited, now that all queued requests are sent."""
         if self.left < self.slots.head:
             self.left = self.slots.head
         if self.left < self.slots.tail:
@@ -203,7 +204,7 @@ cdef class TargetConn(Conn):
             self.left = self.slots.tail
 
     cdef uint64_t unsent(self) noexcept:
-        """Requests of which some byte has not left yet."""
+        """Return the number of requests that are not completely sent."""
         return self.slots.tail - (self.left if self.left > self.slots.head else self.slots.head)
 
     cdef int handshake_reply(self, const char* p, size_t n) except -1:
@@ -211,9 +212,9 @@ cdef class TargetConn(Conn):
         return 0
 
     cdef int expire(self, uint64_t timeout_ns) except -1:
-        """Requests past their deadline leave their slots; the slots stay for the late replies.
+        """Detach the requests that are past their deadline. Their slots stay for the late replies.
 
-        Nobody behind a huge value can be answered before it has been moved, nor behind a reply that is just arriving.
+        Deadlines are extended behind a huge value and while a reply is arriving, because later replies must wait.
         """
         cdef Slot* slot
         cdef uint64_t at
@@ -243,14 +244,14 @@ cdef class TargetConn(Conn):
         return 0
 
     cdef bint watch_silence(self, uint64_t silence_ns) noexcept:
-        """Whether it has become silent just now."""
+        """Return whether the target has become unresponsive just now."""
         if self.is_silent:
             return False
         self.is_silent = self.has_paused(silence_ns)
         return self.is_silent
 
     cdef bint has_paused(self, uint64_t pause_ns) noexcept:
-        """Whether it owes a reply and nothing has come for that long."""
+        """Return whether the target owes a reply and has sent nothing for `pause_ns`."""
         cdef uint64_t since
         if slots_len(&self.slots) == 0:
             return False
@@ -259,20 +260,22 @@ cdef class TargetConn(Conn):
         return self.poll.now_ns > since + pause_ns + self.bulk_ns
 
     cdef int take_back(self) except -1:
-        """What has been given up is not to reach a node that was out of sight, as it would once that is back: what its
-        machine has not confirmed is thrown away, with the connection."""
+        """Reset the connection if it has unacknowledged data, which discards that data.
+
+        Otherwise abandoned requests would reach an unreachable node when the network partition ends.
+        """
         cdef int unconfirmed = 0
         cdef linger at_once
         if self.fd < 0 or ioctl(self.fd, SIOCOUTQ, &unconfirmed) < 0 or (unconfirmed == 0 and self.unsent() == 0):
-            return 0                                # it may only be slow: what it still answers counts
+            return 0                                # the target may only be slow, and its later replies still count
         at_once.l_onoff, at_once.l_linger = 1, 0
         setsockopt(self.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof(linger))
         return self.close_now(0)
 
     cdef int on_closed(self, int error) except -1:
-        """What it owed is handed back with its bytes; whether it was executed nobody can say."""
+        """Hand each unanswered request back to the path. Whether one that was sent was executed is unknown."""
         cdef Slot slot
-        cdef size_t left = self.kept                # bytes that have left
+        cdef size_t left = self.kept                # bytes that were sent
         if self.is_up:
             self.is_up = False
             self.path.target_changed(self)
@@ -290,7 +293,7 @@ cdef class TargetConn(Conn):
 
 
 cdef uint64_t oldest_asked(list conns, uint64_t now_ns) noexcept:
-    """When the oldest request left that any of these has not answered; now: they owe nothing."""
+    """Return when the oldest unanswered request of these connections was queued, or `now_ns` if there is none."""
     cdef uint64_t oldest = now_ns
     cdef TargetConn conn
     cdef SlotQueue* slots
@@ -305,8 +308,10 @@ cdef uint64_t oldest_asked(list conns, uint64_t now_ns) noexcept:
 
 
 cdef tuple queue_figures(list conns, SlabWriter slab, int in_length, int out_length):
-    """(requests to be sent, their bytes, requests sent, their bytes) of these connections, None among them; each one's
-    queues are observed in the two histograms."""
+    """Return (unsent requests, their bytes, sent requests, their bytes), summed over the connections.
+
+    `conns` may contain None. Each connection's queue lengths are recorded in the two histograms.
+    """
     cdef TargetConn conn
     cdef uint64_t unsent = 0, unsent_bytes = 0, sent = 0, sent_bytes = 0, waiting, awaited
     for item in conns:

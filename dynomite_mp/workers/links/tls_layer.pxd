@@ -1,4 +1,4 @@
-# The face of tls_layer.pyx: TLS between a socket and the buffers of its connection.
+# Declarations of tls_layer.pyx: TLS between a socket and the buffers of its connection.
 cimport cython
 from libc.stdint cimport uint64_t
 

@@ -1,4 +1,7 @@
-"""TLS for one connection, by Python's `ssl` with memory BIOs. The connection does all socket calls itself.
+"""TLS for one connection, using Python's `ssl` with memory BIOs.
+
+TLS sits between the socket and the plain-text buffers of a `Conn` (conn.pyx), so parsers and subclasses see only plain
+text. The connection makes all socket calls itself. security.py creates the layers for clients, peers and datastores.
 
     socket --recv--> free room of inbuf --decrypt--> inbuf
     outbuf --encrypt--> wire --send--> socket
@@ -7,7 +10,7 @@ Linking libssl would save about 2 us a request, but then every flaw in OpenSSL w
 
 Invariants:
 - decrypt() takes every whole record, because no event comes for bytes that are left in a BIO;
-- a BIO gets at most one record's worth at a time, because it keeps its largest size for good;
+- a BIO gets at most one record's worth at a time, because it never shrinks;
 - a TLS error raises nothing: it is kept in `failure`, and the connection then closes.
 """
 

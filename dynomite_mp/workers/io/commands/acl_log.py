@@ -16,7 +16,7 @@ from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 ENTRIES_MOST: Final = 128
 ENTRIES_SHOWN: Final = 10
 GROUPED_ENTRIES, GROUPED_MS = 10, 60_000
-TEXT_BYTES: Final = 1024  # kept of a key, a name or a client's description
+TEXT_BYTES: Final = 1024  # limit for a key, a name or a client's description
 
 
 @dataclass(slots=True)
@@ -41,7 +41,7 @@ class Entry:
 
 
 class AclLog:
-    """`scope()` says which nodes the command reaches."""
+    """The ACL log of one io worker. `scope()` returns the nodes that the command reaches."""
 
     def __init__(self, context: CommandContext, sessions: Sessions, scope: Callable[[], str]) -> None:
         self._context = context

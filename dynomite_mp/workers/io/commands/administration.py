@@ -1,6 +1,6 @@
-"""What `admin_commands` passes on to datastores: settings to all of them, the rest to one.
+"""The commands that `admin_commands` passes on: CONFIG SET goes to all datastores, and the others go to one.
 
-A node that is away misses a setting, and a datastore forgets it when it ends.
+A node that is down misses a setting, and a datastore forgets the setting when it restarts.
 """
 
 import asyncio
@@ -28,12 +28,12 @@ FOR_ONE: Final = (
     *("replicaof", "slaveof"),
 )
 PASSED_ON: Final = frozenset({*FOR_ONE, "config|set", "sync", "migrate"})
-UNREAD_BYTES: Final = 4 << 20  # of a follower; what comes faster waits in the datastore
+UNREAD_BYTES: Final = 4 << 20  # limit for a SYNC client; further data waits in the datastore
 READ_ON_S, GONE_S = 0.01, 1.0
 
 
 class Administration:
-    """Of one io worker; `configured` hears the settings that datastores have taken, by their names in lower case."""
+    """Passes admin commands on. `configured` gets the settings that datastores accepted, by lower-case name."""
 
     def __init__(
         self,
@@ -66,8 +66,11 @@ class Administration:
         return Instead(request(*words))
 
     async def _beside_log(self, session: Session, words: list[bytes]) -> bytes:
-        """These commands make no entry. Through the log they would run in a transaction, where Redis refuses SAVE and
-        postpones BGSAVE. So they take that way only to reach the leader of their database at another node."""
+        """Run an admin command that makes no log entry.
+
+        Through the log it would run in a transaction, where Redis refuses SAVE and postpones BGSAVE. It therefore goes
+        through the log only to reach its database's leader on another node.
+        """
         context, asked = self._context, request(*words)
         is_led_elsewhere = session.database and not context.conversations.leads(anchor(session.database))
         if is_led_elsewhere and words[0].lower() != b"save":
@@ -76,7 +79,7 @@ class Administration:
         return await context.send(session, asked, 0 if is_led_elsewhere else session.database)
 
     async def _migrate(self, session: Session, words: list[bytes]) -> bytes:
-        """In a cluster the lead's datastore sends copies, and then the keys are removed as by any client."""
+        """Run MIGRATE. In a cluster, the leader's datastore sends copies, and an ordinary DEL then removes the keys."""
         context, migration = self._context, migration_of(words)
         is_in_steps = not (context.is_alone or migration.is_copy)
         keys = [named(session.database, key) for key in migration.keys]
@@ -91,7 +94,7 @@ class Administration:
         return reply
 
     async def _configure(self, session: Session, words: list[bytes]) -> bytes:
-        """The own datastore judges it."""
+        """Run CONFIG SET on the local datastore, and broadcast it if the datastore accepts it."""
         if sets_flags(words):
             return await self._events.set_flags(session, words)
         reply = await self._context.ask(session, *words)
@@ -110,8 +113,8 @@ class Administration:
         self._configured(dict(zip(map(bytes.lower, words[2::2]), words[3::2], strict=True)))
 
     async def _sync(self, session: Session) -> bytes:
-        """The snapshot of the own datastore, and then its writes, until one of the two goes."""
-        assert self._store is not None  # else nobody is served
+        """Stream the local datastore's snapshot and then its writes to the client, until either side disconnects."""
+        assert self._store is not None  # without a datastore no client is served
         try:
             reader, writer = await open_store(self._store, DIALECTS[self._context.config.data_store])
         except (OSError, DatastoreUnreachable) as problem:

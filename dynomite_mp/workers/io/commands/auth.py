@@ -1,7 +1,8 @@
-"""Whether a client may ask something, and the ACL commands. The users in force stand in node.user_file.
+"""Permission checks for client commands, and the ACL commands. node.user_file holds the current users.
 
-Invariants: an io worker that cannot read the file at its start lets nobody in until it can; rights that a client has
-used for something that lasts, as a subscription, end with its connection.
+Invariants:
+- if an io worker cannot read the user file at its start, nobody can log in until it can;
+- if a user changes, its connections with lasting state, such as a subscription, are closed.
 """
 
 import copy
@@ -44,7 +45,7 @@ Change = Callable[[Users, list[bytes]], bytes]
 
 
 class Auth:
-    """Of one io worker."""
+    """The permission checks and ACL commands of one io worker."""
 
     def __init__(self, context: CommandContext, sessions: Sessions) -> None:
         self._context = context
@@ -75,7 +76,7 @@ class Auth:
             log.error("nobody can log in: %s", problem)
 
     def refusal(self, session: Session, row: Command, words: list[bytes]) -> bytes:
-        """Empty: it may."""
+        """Return the error if the client may not run this command, or empty bytes if it may."""
         if session.user is None:
             return b"" if row.name in FOR_ALL else error_line("no_auth")
         why = "" if session.user.may_all else session.user.denial(row, words)
@@ -84,7 +85,7 @@ class Auth:
         return b"-NOPERM %b\r\n" % why.encode() if why else b""
 
     def tick(self) -> None:
-        if not self._sessions.users:  # nobody could say ACL LOAD
+        if not self._sessions.users:  # nobody can log in to send ACL LOAD
             self._load()
         self._sync.tick(needs_login=self._sessions.guest is None)
 
@@ -141,7 +142,7 @@ class Auth:
         return reply[: reply.index(b"\n") + 1] + b"".join(parts)
 
     def _load(self) -> str:
-        """Why the users stay as they are, or nothing."""
+        """Load the current users, and apply them to open sessions. Return the problem, or "" on success."""
         try:
             users = user_file.in_force(self._context.config)
         except ConfigError as problem:

@@ -1,13 +1,15 @@
-"""Clients that wait for an element. Nothing blocks in a datastore: they try, and try again when the key has changed.
+"""Blocking commands such as BLPOP. Nothing blocks in a datastore: a client retries when its key has changed.
 
-    client --attempt for each key--> the keys' leads       nothing there: it joins a line for each key
-    line --DYNO:AWAIT key--> a replica, which says what the key holds, and tells this node of its next write
-    told --> the first of the line tries, then the next, until one finds nothing
+    client --one attempt per key--> the keys' leaders     if all are empty, the client joins a `Line` for each key
+    line   --DYNO:AWAIT key--> a replica, which returns the key's type and notifies this node of the next write
+    notification --> the first client in the line tries, then the next, until one finds nothing
 
-An attempt is an ordinary pop, so an element goes to one client. A slow look finds what nobody has told: after a loss
-of that replica, or a write that passed no node.
-Invariants: one attempt at a time for a client; its wait ends only between two attempts; what is found for one that has
-gone is put back.
+An attempt is an ordinary pop, so each element goes to one client. A slow poll finds the changes that came without a
+notification: after the loss of that replica, or after a write that bypassed the nodes.
+
+Invariants:
+- a client has one attempt in flight at a time, and its wait ends only between two attempts;
+- an element that was popped for a client that has disconnected is put back.
 """
 
 import asyncio
@@ -33,9 +35,9 @@ from dynomite_mp.workers.io.path.client_conn import ClientConn
 
 log = logging.getLogger("dynomite_mp.io")
 
-LOOKS: Final = 50  # a second, or more where a round of all keys would take longer than
+LOOKS: Final = 50  # keys polled per second; more if a round of all keys would take longer than ROUND_S
 ROUND_S: Final = 20
-CHAIN_MOST: Final = 16  # keys between which blocked clients move an element
+CHAIN_MOST: Final = 16  # keys that are followed when blocked clients move an element from one to the next
 SERVED_S: Final = 0.1
 
 
@@ -46,9 +48,9 @@ class Waiter:
     reply: asyncio.Future[bytes]
     is_trying: bool = False
     instead: bytes | None = None
-    """Its reply, unless the attempt that is under way finds something; empty: it is closed."""
+    """The reply to send unless the attempt in flight finds an element. Empty bytes close the client."""
     passed: list[bytes] = field(default_factory=list)
-    """Lines whose turn came during that attempt."""
+    """The lines in which this client's turn came during that attempt."""
 
     def end(self, instead: bytes) -> None:
         self.instead = instead
@@ -58,7 +60,7 @@ class Waiter:
 
 @dataclass(slots=True)
 class Line:
-    """Those who wait for one key, in the order in which they came."""
+    """The queue of the clients that wait for one key, in order of arrival."""
 
     key: bytes
     waiters: dict[Waiter, None] = field(default_factory=dict)
@@ -66,19 +68,19 @@ class Line:
     is_stirred: bool = False
     has_changed: bool = False
     is_giving: bool = False
-    """Its key may hold something for them; not so while it is only looked at."""
+    """The key may hold an element for the waiters. False while the key is only being polled."""
     turns: tuple[int, asyncio.Event] | None = None
-    """While they try after a change: its number among all changes, and their end."""
+    """While the waiters retry after a change: the change's sequence number, and an event for the end of the retries."""
     newcomers: list[asyncio.Future[None]] = field(default_factory=list)
-    """They try when those have had the turns that are due."""
+    """New clients, which try after the waiters have had the turns that are due."""
 
 
 class BlockedClients:
-    """Of one io worker."""
+    """The blocked clients of one io worker."""
 
     def __init__(self, context: CommandContext) -> None:
         self._context = context
-        self._lines: dict[bytes, Line] = {}  # by what nodes call the key; the one to be looked at next comes first
+        self._lines: dict[bytes, Line] = {}  # by the key's internal name; the next to be polled comes first
         self._waiters: dict[int, Waiter] = {}
         self._is_draining = False
         self._changes = itertools.count()
@@ -94,7 +96,7 @@ class BlockedClients:
             self._context.conversations.make_way()
 
     def drain(self) -> None:
-        """They are closed, as by a Redis that ends."""
+        """Close all blocked clients, as Redis does at shutdown."""
         self._is_draining = True
         for waiter in self._waiters.values():
             waiter.end(b"")
@@ -104,7 +106,7 @@ class BlockedClients:
             self._lines[name] = self._lines.pop(name)
             self._stir(name)
 
-    # ---- who has written: Redis serves those who wait within the write, so what it reads next shows that
+    # ---- the writer: Redis serves blocked clients within the write, so the writer's next read must see their pops
 
     def woken(self, writer: object, name: bytes) -> None:
         if name not in self._lines or not isinstance(writer, ClientConn):
@@ -119,7 +121,10 @@ class BlockedClients:
         self._context.conversations.follow(writer)
 
     def would_overtake(self, session: Session, row: Command) -> bool:
-        """Writes never wait: a producer would pay a round trip to the lead for each job."""
+        """Return whether this read must wait for the blocked clients that the session's last write woke.
+
+        Writes never wait, because a producer would pay a round trip to the leader for each job.
+        """
         if not any(map(self._served_line, session.has_woken)) and session.conn is not None:
             session.has_woken = ()
             self._context.conversations.follow(session.conn)
@@ -150,7 +155,7 @@ class BlockedClients:
         return Later(self._context.at_leader(session, request(*words))) if is_claim else None
 
     def _attempt(self, session: Session, form: Blocking, *keys: bytes) -> Awaitable[bytes]:
-        """Send the command without blocking. With CLAIM it goes as a unit, which replicates what it claimed."""
+        """Send the command without blocking. With CLAIM it goes as a transaction, which replicates what it claimed."""
         if form.claims_after_ms and not self._context.is_alone:
             return self._context.at_leader(session, request(*form.attempt(*keys)))
         return self._context.ask(session, *form.attempt(*keys))
@@ -184,7 +189,7 @@ class BlockedClients:
         return no_array(session.protocol)
 
     async def _read(self, session: Session, form: Blocking) -> bytes:
-        """Of all streams at once; `$` is where each ends now."""
+        """Read all streams once without blocking, and replace each `$` with the current last id of its stream."""
         ends = {
             key: self._context.ask(session, b"XREVRANGE", key, b"+", b"-", b"COUNT", 1)
             for key, place in form.ids.items()
@@ -199,7 +204,7 @@ class BlockedClients:
             return reply
         replies = await asyncio.gather(*(self._attempt(session, form, key) for key in form.ids))
         found = [one for one in replies if one not in NOTHING and not is_error(one)]
-        if not found:  # an error is told when no entries are lost over it
+        if not found:  # report an error only if that loses no entries
             return next(filter(is_error, replies), replies[0])
         return b"%b%d\r\n%b" % (found[0][:1], len(found), b"".join(one.partition(b"\n")[2] for one in found))
 
@@ -266,7 +271,7 @@ class BlockedClients:
             _let_in(line.newcomers)
 
     async def _follow_change(self, name: bytes, line: Line) -> None:
-        """Behind the earlier changes of other keys that its first waiter wants, as one Redis would."""
+        """Serve a changed key after the earlier changes of its first waiter's other keys, as one Redis would."""
         _, ended = line.turns = next(self._changes), asyncio.Event()
         try:
             for first in list(itertools.islice(line.waiters, 1)):
@@ -280,8 +285,8 @@ class BlockedClients:
             ended.set()
 
     async def _look(self, name: bytes) -> bytes | None:
-        """The kind of the key's value; None: nobody says."""
-        if self._context.conversations.has_older_nodes:  # they tell nobody: the slow look is all there is
+        """Return the key's type, or None after an error, and ask for a notification of the key's next write."""
+        if self._context.conversations.has_older_nodes:  # they send no notifications: only the poll works
             asked = request(b"TYPE", name)
         else:
             asked = request(b"DYNO:AWAIT", name, self._context.broadcasts.place)
@@ -300,7 +305,7 @@ class BlockedClients:
                 in_vain.add(form.rivals(line.key))
 
     async def _try(self, waiter: Waiter, key: bytes, kind: bytes | None) -> bool:
-        """Whether the attempt has given it its reply."""
+        """Make one attempt for a waiter, and return whether it produced the waiter's reply."""
         waiter.is_trying = True
         found = await self._attempt(waiter.session, waiter.form, key)
         if waiter.form.is_of_group and found.startswith(OF_LOST_GROUP):
@@ -309,7 +314,8 @@ class BlockedClients:
         waiter.is_trying = False
         while waiter.passed:
             self._stir(waiter.passed.pop())
-        # A key of another kind is waited for. Of a move it may be the target, once a look has shown a list.
+        # A client keeps waiting on a key of the wrong type. For a move, the error may be about the target, if a poll
+        # has shown that the source is a list.
         is_of_other_kind = found.startswith(b"-WRONGTYPE") and not (
             waiter.form.is_of_group or (waiter.form.is_move and kind)
         )

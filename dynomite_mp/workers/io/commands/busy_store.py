@@ -1,9 +1,10 @@
-"""While a script keeps the datastore busy, clients whose keys are all there hear that at once, as from it.
+"""Replies BUSY at once while a script blocks the datastore, to clients whose keys are all in that datastore.
 
-    the shared connection stands still --> PING on another one --> BUSY: the reply to nearly all, until the first moves
+    the shared connection stalls --> PING on a new one --> BUSY: the reply to nearly all commands until the stall ends
 
-Else their requests would wait behind the script until `timeout`, and end with an unknown outcome. They are those of a
-lone node, and those of a database from 1 up for as long as this node leads it. Other racks answer the rest.
+Otherwise their requests would wait behind the script until `timeout`, and end with an unknown outcome. This applies to
+all clients of a single-node cluster, and to clients of a database other than 0 while this node is its leader. Other
+racks answer all other clients.
 """
 
 import asyncio
@@ -19,14 +20,14 @@ from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.commands.watches import LentConnection
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
-AGAIN_S: Final = 0.05  # after a look that found it only slow
+AGAIN_S: Final = 0.05  # between checks of a datastore that was slow but not busy
 STILL_SERVED: Final = frozenset(
     {"auth", "hello", "multi", "discard", "unwatch", "quit", "reset", "script|kill", "function|kill", "function|stats"}
 )
 
 
 class BusyStore:
-    """Of one io worker; `changed` is called when `is_busy` does."""
+    """Tracks whether the datastore is busy, for one io worker. `changed` is called when `is_busy` changes."""
 
     def __init__(
         self,
@@ -61,7 +62,7 @@ class BusyStore:
             self._changed()
 
     def refusal(self, session: Session, name: str) -> bytes:
-        """Of a command; empty: it goes its way."""
+        """Return the BUSY error for a command, or empty bytes if the command may proceed."""
         self.tick()
         if not self._said or name in STILL_SERVED:
             return b""
@@ -81,7 +82,7 @@ class BusyStore:
         return await self._running.stats(session) or await self._aside(session, words)
 
     async def _aside(self, session: Session | None, words: list[bytes]) -> bytes:
-        assert self._store is not None  # something was sent to it
+        assert self._store is not None  # a request was already sent to it
         reply: asyncio.Future[bytes] = self._context.loop.create_future()
         connection = LentConnection(self._context, self._path, self._store)
         upgrade = [request(b"HELLO", 3)] if session and session.protocol == 3 else []

@@ -1,13 +1,17 @@
-"""Which keys change in this datacenter, while some io worker wants to know (tracking).
+"""Reports the keys that change in this datacenter, while any io worker needs them for client tracking.
 
-    each datastore --its own CLIENT TRACKING, of all keys--> its node --numbered news--> every io worker
-    who wants them --once a second--> every node: goes on listening, and says how many it has told
+    each datastore --its own CLIENT TRACKING, of all keys--> its node --numbered notifications--> every io worker
+    an interested worker --once a second--> every node: keeps listening, and returns its last number
 
-Every replica tells of a change, so a value that was read at a late one is called back, too. While this node reads at
-its own rack only, news of other racks are marked as from afar. For clients that hear of every change (BCAST), what the
-racks tell of a key is gathered, and passed on behind the last of them.
-Invariant: what may have been missed - a gap in the numbers, another connection to a datastore, no whole rack that
-listens, reads that begin or cease to go to other racks - counts as a change of all keys.
+Every replica reports a change, so a value that was read from a lagging replica is invalidated too. While this node
+reads only from its own rack, notifications from other racks are marked (`is_from_afar`). For BCAST clients, the racks'
+notifications of a key are collected and passed on after the last one.
+
+Invariant: if a notification may have been missed, all keys count as changed. The causes are:
+- a gap in the numbers;
+- a new connection to a datastore;
+- no rack in which all nodes listen;
+- reads that start or stop going to other racks.
 """
 
 import asyncio
@@ -31,19 +35,22 @@ log = logging.getLogger("dynomite_mp.io")
 
 WANTED_S: Final = 10.0
 BEGIN_S, LOOK_S = 1.0, 0.01
-GATHER_S: Final = 0.05  # for a rack that is late, or has told of two changes as one
-ROAMS_S: Final = 10.0  # so that reads which go elsewhere now and then do not call all keys back each time
-UNDER_WAY_MOST: Final = 4  # pieces of news; what comes faster than all nodes hear it waits in the datastore
+GATHER_S: Final = 0.05  # wait for a rack that is late, or has reported two changes as one
+ROAMS_S: Final = 10.0  # so that occasional reads from other racks do not invalidate all keys each time
+UNDER_WAY_MOST: Final = 4  # unanswered broadcasts; further changes wait in the datastore
 COUNT_BITS: Final = 40
 FOLLOW: Final = request(b"HELLO", 3) + request(b"CLIENT", b"TRACKING", b"ON", b"BCAST")
 
 Keys = list[bytes] | None
-"""None: all."""
+"""Changed keys. None means all keys."""
 
 
 class ChangedKeys:
-    """Of one io worker; the first one of a node listens to its datastore. `changed` hears all news and whether they
-    are from afar, `gathered` those that name keys, while it `gathers`."""
+    """The key change feed of one io worker. The first io worker of a node listens to the datastore.
+
+    `changed` gets every notification, and whether it is marked as from another rack. While `gathers` is set, `gathered`
+    gets the keys that all racks have reported.
+    """
 
     def __init__(
         self,
@@ -54,7 +61,7 @@ class ChangedKeys:
     ) -> None:
         self.gathers = False
         self._gathered = gathered
-        self._untold: dict[bytes, set[str]] = {}  # key -> the racks that have still to tell of it
+        self._untold: dict[bytes, set[str]] = {}  # key -> the racks that have not reported it yet
         self._timer: asyncio.TimerHandle | None = None
         self._context = context
         self._store = store
@@ -62,17 +69,17 @@ class ChangedKeys:
         self._listener: asyncio.Task[None] | None = None
         self._wanted_until_s = 0.0
         self._problem = ""
-        self._number = 0  # of its last news, from a random one for each connection; 0: it does not listen
-        self._heard: dict[str, int] = {}  # by place
-        self._due: dict[str, int] = {}  # what had been told at the last look
-        self._reads_elsewhere = 0  # of all io workers, at the last look
+        self._number = 0  # of the last notification; starts at random for each connection; 0: not listening
+        self._heard: dict[str, int] = {}  # the last number received, by the sender's place
+        self._due: dict[str, int] = {}  # the numbers that the nodes reported at the last check
+        self._reads_elsewhere = 0  # the sum of all io workers, at the last check
         self._roams_until_s = 0.0
         self._is_at_home = False
         context.broadcasts.handlers |= {"changes?": self._on_wanted, "changes": self._on_news}
         context.broadcasts.handlers["reads_elsewhere"] = lambda: context.conversations.reads_elsewhere
 
     async def begin(self) -> bool:
-        """Whether a whole rack listens."""
+        """Ask the nodes to listen, and return whether all nodes of at least one rack do."""
         until_s = self._context.loop.time() + BEGIN_S
         self._reads_elsewhere = sum(await self._context.broadcasts.ask(OWN_NODE, "reads_elsewhere"))
         while not all((told := await self._ask()).values()) and self._context.loop.time() < until_s:
@@ -136,7 +143,7 @@ class ChangedKeys:
         )
         self._gathered(keys)
 
-    # ---- of the own datastore
+    # ---- listening to the local datastore
 
     def _on_wanted(self) -> tuple[str, int] | None:
         context = self._context

@@ -1,9 +1,10 @@
-"""Publish and subscribe: each io worker knows its own subscribers, and hears every message of the cluster.
+"""Pub/Sub. Each io worker knows only its own subscribers, and receives every message of the cluster.
 
-    PUBLISH --hearing--> every io worker: to its subscribers --> how many they were, summed
+    PUBLISH --broadcast--> every io worker: delivers to its subscribers --> the sum of their counts
 
-No datastore takes part, and nodes keep nothing of each other's subscribers: a subscription holds from its reply on.
-Invariants: messages of one client keep their order; a subscriber that leaves too much unread is closed.
+No datastore takes part, and nodes do not track each other's subscribers. A subscription is active from its reply on.
+
+Invariants: the messages of one client keep their order. A subscriber that leaves too much unread is closed.
 """
 
 import asyncio
@@ -50,7 +51,7 @@ class Channels:
         return self._context.broadcasts.ask(self._context.whom_to_tell(session), "message", kind, words[1], words[2])
 
     def to_subscriber(self, session: Session, name: str, words: list[bytes]) -> bytes:
-        """What a command answers in RESP2, where replies look like messages; empty: what it always does."""
+        """Return the special reply to a command of a RESP2 subscriber, or empty bytes if the usual reply applies."""
         if session.protocol == 3 or name.endswith("subscribe") or name in ("quit", "reset"):
             return b""
         if name == "ping":
@@ -68,7 +69,7 @@ class Channels:
         if kind == PATTERN and max(map(len, words)) > PATTERN_BYTES:
             return LONG_PATTERN
         replies = []
-        for name in words[1:] if session.conn is not None else ():  # it may have gone during its EXEC
+        for name in words[1:] if session.conn is not None else ():  # it may have closed during its EXEC
             session.subscriptions.setdefault(kind, {})[name] = None
             self._subscribers[kind].setdefault(name, {})[session] = None
             if kind == PATTERN and name not in self._patterns:
@@ -91,7 +92,7 @@ class Channels:
             session.subscriptions.pop(kind, None)
         return b"".join(replies) or _confirmation(session, kind, "unsubscribe", None)
 
-    # ---- of all io workers
+    # ---- across all io workers
 
     async def _receivers(self, session: Session, words: list[bytes]) -> bytes:
         return b":%d\r\n" % sum(await self.publish(words, session))
@@ -111,7 +112,7 @@ class Channels:
         rows = zip(names, *found, strict=True)
         return encode_reply([one for name, *counts in rows for one in (name, sum(counts))], 2)
 
-    # ---- of this one
+    # ---- in this io worker
 
     def _names(self, kind: str, pattern: bytes) -> list[bytes]:
         return list(filter(patterns.compiled(pattern).fullmatch, self._subscribers[kind]))

@@ -1,4 +1,4 @@
-"""About the clients of this node, of all its io workers: CLIENT LIST, KILL and REPLY."""
+"""CLIENT LIST, KILL, INFO and REPLY. LIST and KILL cover the clients of all io workers of this node."""
 
 import math
 from collections.abc import Callable
@@ -109,7 +109,7 @@ class Clients:
                 return "syntax error"
         return ""
 
-    # ---- of this io worker
+    # ---- in this io worker
 
     def _chosen(self, filters: Filters) -> list[Session]:
         return [

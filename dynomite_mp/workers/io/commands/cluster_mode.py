@@ -1,4 +1,4 @@
-"""CLUSTER and its like, for clients of Redis Cluster: served with `cluster_mode: slots`, else refused by the table."""
+"""CLUSTER and related commands, for Redis Cluster clients. They are refused unless `cluster_mode` is `slots`."""
 
 from dataclasses import replace
 from typing import Final
@@ -12,7 +12,7 @@ from dynomite_mp.proto.redis.requests import integer_of, request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
-RACK_HINT: Final = b"rack="  # at the head of a client's name
+RACK_HINT: Final = b"rack="  # prefix of a client's name
 PAGE_KEYS: Final = 1000
 
 
@@ -45,7 +45,7 @@ class ClusterCommands:
         return SlotMap(members, rack.decode())
 
     async def _keys_in(self, options: list[bytes]) -> bytes:
-        """The slot, and how many of them to name. The datastore has no list by slot, so all its keys are looked at."""
+        """Count or list the keys of a slot. The datastore has no index by slot, so this scans all its keys."""
         numbers = [number for number in map(integer_of, options) if number is not None and number >= 0]
         if len(numbers) < len(options) or numbers[0] >= SLOTS:
             return b"-ERR Invalid slot or number of keys\r\n"

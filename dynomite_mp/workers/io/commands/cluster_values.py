@@ -1,10 +1,10 @@
-"""What clients have told one node, and every datastore is to have: libraries of functions, keyspace events.
+"""Values that a client sets at one node and every datastore needs: function libraries and keyspace event flags.
 
-    tell(name, value) --hearing--> every io worker: of each name the value that was told last counts
-    now and then: "these are my times" --> whoever has older ones, or none, gets the values
+    tell(name, value) --broadcast--> every io worker: the last value of each name wins
+    periodically: a worker offers its timestamps --> workers with older values, or none, get the new ones
 
-So a node that was away or joins later has them within OFFER_TICKS seconds. They are kept in memory, beside what the
-datastores keep themselves. While nothing was told, nothing is sent.
+A node that was down or joins later therefore has the values within OFFER_TICKS seconds. They are kept in memory, in
+addition to the datastores' own copies. Nothing is sent until a value has been set.
 """
 
 import time
@@ -21,8 +21,10 @@ Entry = tuple[int, bytes]
 
 
 class ClusterValues:
-    """Of one subject. The first io worker of each node calls `apply(name, value)` for what is new to it; an empty
-    value takes the name away."""
+    """The values of one subject.
+
+    The first io worker of each node calls `apply(name, value)` for each new value. An empty value deletes the name.
+    """
 
     def __init__(self, context: CommandContext, subject: str, apply: Callable[[bytes, bytes], object]) -> None:
         self._context = context
@@ -39,7 +41,7 @@ class ClusterValues:
     async def tell(
         self, values: Mapping[bytes, bytes], session: Session | None = None, *, is_found: bool = False
     ) -> None:
-        """`is_found`: in the own datastore; whatever a client has told counts more."""
+        """Broadcast values. With `is_found` they come from the local datastore, and lose to any set by a client."""
         newest = 0 if is_found else max([time.time_ns(), *(told + 1 for told, _ in self._entries.values())])
         if values:
             entries = {name: (newest, value) for name, value in values.items()}

@@ -1,6 +1,6 @@
-"""COMMAND and its subcommands: what the datastore says of itself, less what a node does not serve, and the node's own.
+"""COMMAND and its subcommands: the datastore's reply without unsupported commands, plus the node's own commands.
 
-Where the datastore is away, or has no such subcommand, the command table answers, with less detail (connection).
+If the datastore is unreachable or does not have the subcommand, the command table answers in less detail (sessions).
 """
 
 from collections.abc import Callable
@@ -17,16 +17,16 @@ from dynomite_mp.workers.io.commands.sessions import Session
 SERVED: Final = frozenset(
     name.encode()
     for row in COMMANDS
-    if not row.refusal or row.refusal == "cluster_disabled"  # a datastore lists these, and refuses them alike
+    if not row.refusal or row.refusal == "cluster_disabled"  # a datastore also lists and refuses these
     for name in (row.name, row.container or row.name)
 )
 OWN: Final = [row.name.encode() for row in COMMANDS if row.tested_by == "dyno"]
-SUBCOMMANDS: Final = 9  # their place in a command's description
+SUBCOMMANDS: Final = 9  # their index in a command's description
 OF_THE_REQUEST: Final = (b"-ERR Invalid", b"-ERR The command", b"-ERR syntax")
 
 
 class CommandInfo:
-    """`by_table` is the session's own answer."""
+    """Filters the datastore's COMMAND replies. `by_table` builds the fallback reply from the command table."""
 
     def __init__(
         self, context: CommandContext, newer: NewerCommands, by_table: Callable[[Session, Command, list[bytes]], bytes]
@@ -69,7 +69,7 @@ class CommandInfo:
         return name in self._newer.rows and not self._newer.rows[name].refusal
 
     def _served(self, description: bytes) -> bytes:
-        """Empty, if it is not."""
+        """Return a command's description without unsupported subcommands, or empty bytes if it is unsupported."""
         parts = [] if description in NULLS else elements_of(description)
         if not parts or not self._serves(parts[0]):
             return b""

@@ -1,4 +1,4 @@
-"""What the parts of the desk say of a request, and what they can reach: keys, other io workers, the cluster's shape."""
+"""The verdicts that command handlers return, and their access to keys, other io workers and the topology."""
 
 import asyncio
 import logging
@@ -26,7 +26,7 @@ from dynomite_mp.workers.io.path.conversations import Conversations
 log = logging.getLogger("dynomite_mp.io")
 
 UNREAD_BYTES: Final = 32 << 20  # as client-output-buffer-limit of Redis
-ANSWER_S: Final = 12.0  # a datastore may be busy, and listen again only after seconds
+ANSWER_S: Final = 12.0  # a busy datastore may take seconds to respond again
 LOGGED_POLL_S: Final = 0.001
 LEADER_LOST: Final = error_line("outcome_unknown")
 
@@ -34,32 +34,36 @@ T = TypeVar("T")
 
 
 class Instead(NamedTuple):
-    """Goes its way in the place of the client's request."""
+    """A verdict: send this request in place of the client's."""
 
     request: bytes
     when_taken: Callable[[], None] | None = None
-    """Called when it is not judged again."""
+    """Called once the request is accepted and will not be dispatched again."""
 
 
 class Later(NamedTuple):
-    """Finds the reply."""
+    """A verdict: a task computes the reply."""
 
     task: Coroutine[Any, Any, bytes]
     may_overlap: bool = False
-    """With others of its kind, and with the client's next requests."""
+    """The task may run concurrently with other such tasks, and with the client's next requests."""
     is_prompt: bool = False
-    """What it asks first is ahead of all requests that come later, of any client. It runs outside of any asyncio.Task,
-    so it may await futures but set no time-out of asyncio."""
+    """The task's first requests go ahead of all later requests of any client.
+
+    It runs outside any asyncio.Task, so it may await futures but cannot use asyncio time-outs.
+    """
 
 
 Verdict = bytes | Instead | Later | None
-"""The reply, or one of the above, or None: as the table of commands says. Only who gives the reply itself may have
-changed anything by then: a request that has to wait is judged again."""
+"""A handler's result: the reply, an `Instead`, a `Later`, or None to follow the command table.
+
+A request that has to wait is dispatched again, so a handler may have side effects only if it returns the reply itself.
+"""
 Handlers = dict[str, Callable[[Session, list[bytes]], Verdict]]
 
 
 class CommandContext:
-    """One an io worker."""
+    """The services that all command handlers of one io worker share."""
 
     def __init__(self, conversations: Conversations, broadcasts: Broadcasts, config: Config) -> None:
         self.conversations = conversations
@@ -67,9 +71,9 @@ class CommandContext:
         self.config = config
         self.loop = asyncio.get_running_loop()
         self.is_alone = True
-        self.has_one_owner = True  # in every rack
+        self.has_one_owner = True  # every rack has a single node
         self.nodes = 1
-        self.near: list[Node] = []  # those of this datacenter
+        self.near: list[Node] = []  # the nodes of this datacenter
         self.positions = 0  # the keys of the replication log in this node's datastore
         broadcasts.handlers["copies"] = lambda _serial: None
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -98,33 +102,35 @@ class CommandContext:
         return self.config.has_log and level is not Consistency.DC_EACH_SAFE_QUORUM
 
     def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
-        """With that client's protocol and levels."""
+        """Send a request with the session's protocol and consistency levels, and return a future for the reply."""
         future: asyncio.Future[bytes] = self.loop.create_future()
         self.conversations.ask(asked, database, session, future)
         return future
 
     def ask(self, session: Session, *words: bytes | str | int) -> asyncio.Future[bytes]:
-        """The same, in its database."""
+        """Send a command like `send`, in the session's database."""
         return self.send(session, request(*words), session.database)
 
     async def send_transaction(
         self, session: Session, keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watch: bytes = b""
     ) -> bytes:
-        """A lone datastore has all keys, whichever io worker asks it."""
+        """Send a transaction to the owner of `keys`. A single node routes by the first key, as it has all keys."""
         if self.conversations.has_older_nodes:
             return error_line("older_nodes")
         return await self.send(session, transactions.unit(keys[:1] if self.is_alone else keys, how, requests, watch))
 
     async def at_leader(self, session: Session, asked: bytes) -> bytes:
-        """As it is, in the datastore of its keys' lead; without keys, in that of its database."""
+        """Run a request unchanged at the leader of its keys, or at the leader of its database if it has no keys."""
         keys, row = self.keys_of(session, asked), command_of(transactions.words_of(asked))
         if row is not None and row.access == "read":
             return await self.read_at_leader(session, keys, asked)
         return await self.send_transaction(session, keys, transactions.SINGLE, [asked])
 
     async def read_at_leader(self, session: Session, keys: Sequence[bytes], asked: bytes) -> bytes:
-        """Again whenever the lead is lost meanwhile, for `timeout` from the first loss. One loss can take several
-        attempts with it: every connection, and every node that relays, learns of it by itself."""
+        """Run a read at the leader. If the leader is lost, retry for up to `timeout` from the first loss.
+
+        One loss can fail several attempts, because each connection and each relaying node detects it separately.
+        """
         until_s = math.inf
         while (reply := await self.send_transaction(session, keys, transactions.READ, [asked])) == LEADER_LOST:
             until_s = min(until_s, self.loop.time() + self.config.timeout / 1000)
@@ -175,7 +181,7 @@ class CommandContext:
 
     @staticmethod
     def keys_of(session: Session, asked: bytes) -> list[bytes]:
-        """That say the way of a unit."""
+        """Return the keys that route a request as a transaction: its own keys, or else its database's anchor."""
         return [named(session.database, key) for key in frame_keys(asked).keys] or [anchor(session.database)]
 
     async def reply_by(self, session: Session, verdict: bytes | Instead | Later) -> bytes:
@@ -188,7 +194,7 @@ class CommandContext:
         return await self.send(session, verdict.request, session.database)
 
     def push(self, session: Session, message: bytes) -> None:
-        """Behind the replies that it is owed; one that leaves too much unread is closed."""
+        """Queue a message behind the client's pending replies. Close a client that leaves too much unread."""
         if session.conn is None:
             return
         if session.conn.unread_bytes > UNREAD_BYTES:
@@ -198,7 +204,7 @@ class CommandContext:
             self.conversations.push(session.conn, message)
 
     def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
-        """Of a Later: its client gets a reply whatever happens."""
+        """Start the task of a `Later`. The client gets a reply even if the task fails."""
 
         async def run() -> None:
             try:
@@ -210,7 +216,7 @@ class CommandContext:
         self.spawn(run())
 
     def start_promptly(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
-        """The same, and it has run up to its first wait when this returns. Its reply comes later."""
+        """Start a task like `start`, but run it up to its first wait before returning. The reply is given later."""
 
         def go_on(awaited: object = None) -> None:
             try:

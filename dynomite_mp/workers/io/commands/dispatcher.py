@@ -1,10 +1,10 @@
-"""Where a client's request goes when it does not simply go to the owner of its key: one table of handlers, by name.
+"""Dispatches, by command name, the client requests that do not simply go to the owner of their key.
 
-    attend: allowed? -> busy? -> paused? -> has it woken somebody? -> logged, or no reply wanted? -> subscribed?
+    attend: allowed? -> busy? -> paused? -> has it woken a blocked client? -> logged, or no reply wanted? -> subscribed?
             -> within MULTI? -> handler -> watching?
 
-What it is not: it carries out no command; the modules beside it do. A GET of a client that is in none of these states
-does not come here (path.conversations).
+The other modules of this package execute the commands. A GET from a client in none of these states never reaches the
+dispatcher (path.conversations).
 """
 
 from collections.abc import Callable, Coroutine
@@ -54,7 +54,7 @@ REFUSED_IN_MULTI: Final = frozenset({"save", "shutdown", "sync", "psync"})
 
 
 class Dispatcher:
-    """One an io worker; it makes itself known to the path and to the sessions."""
+    """The command dispatcher of one io worker. It registers itself with the path and the sessions."""
 
     def __init__(
         self,
@@ -117,7 +117,7 @@ class Dispatcher:
         return self._attend(session, COMMANDS[command_id - 1], words)
 
     def attend_unknown(self, session: Session, words: list[bytes], refusal: bytes) -> Verdict:
-        """`refusal`: what the table says of it."""
+        """Dispatch a request that fits no row of the command table. `refusal` is the table's error for it."""
         name = words[0].lower()
         row = self._newer.rows.get(name)
         if row is None and self._newer.is_due and session.user and name.decode("latin-1") not in COMMAND_BY_NAME:
@@ -151,7 +151,7 @@ class Dispatcher:
         return self._judge(session, row, words)
 
     def taken(self, session: Session, command_id: int, words: list[bytes]) -> None:
-        """Of a client that is tracked, and of all during a MONITOR; 0: it is not in the table."""
+        """Report an accepted request to client tracking and MONITOR. `command_id` is 0 if the table has no row."""
         row = COMMANDS[command_id - 1] if command_id else self._newer.rows.get(words[0].lower())
         if row is not None and self.context.conversations.attends_all:
             self._monitor_pause.show(session, row, words)
@@ -162,7 +162,7 @@ class Dispatcher:
         self.context.start(task, give)
 
     def tick(self) -> None:
-        """Once a second."""
+        """Do the periodic work of all parts. Called once a second."""
         self._blocked.look_again()
         self._execution.forget_old()
         self._events.tick()
@@ -204,7 +204,7 @@ class Dispatcher:
 
     async def _after_pause(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         await self._monitor_pause.wait(session, row, words)
-        if session.conn is None or session.is_leaving:  # it has given up, and may have asked another node
+        if session.conn is None or session.is_leaving:  # the client has given up, and may have asked another node
             session.close()
             return b""
         return await self._late_reply(session, row, words)
@@ -248,7 +248,7 @@ class Dispatcher:
         return verdict
 
     async def _reply_to(self, session: Session, row: Command, words: list[bytes]) -> bytes:
-        """As if the client asked now."""
+        """Execute a command as if the client had just sent it, and return the reply."""
         verdict = self._judge(session, row, words)
         if verdict is not None:
             return await self.context.reply_by(session, verdict)
@@ -265,10 +265,10 @@ class Dispatcher:
     async def _without_reply(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         session.unanswered -= 1
         reply = await self._reply_to(session, row, words)
-        return reply if row.name.endswith("subscribe") else b""  # those are messages
+        return reply if row.name.endswith("subscribe") else b""  # confirmations are messages, not replies
 
     def _reset(self, session: Session, _words: list[bytes]) -> None:
-        """The session itself answers, at once."""
+        """Clear the client's subscriptions, tracking, monitor and transaction. The session then answers RESET."""
         self._channels.forget(session)
         self._tracked.forget(session)
         self._monitor_pause.forget(session)

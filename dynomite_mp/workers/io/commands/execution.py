@@ -1,9 +1,11 @@
-"""Units and scripts at the node whose datastore executes them: what that is sent, and what they have done.
+"""Executes transactions and scripts at the node that has their datastore, and works out what they wrote.
 
-    plan(request) --> Plan: parts, gate, request --path.store_forms--> datastore --> finish(reply) --> units.Done
+    plan(request) --> Plan: parts, gate, request --path.store_forms--> datastore --> finish(reply) --> transactions.Done
 
-Here is also who wants to hear of the next write of a key, for clients that wait (blocking).
-A lone io worker with nobody who waits or subscribes needs no notes, and leaves scripts as they are.
+This module also records which nodes want a notification of a key's next write, for blocked clients (blocking).
+
+A single node with one io worker needs no record of writes while no client is blocked or subscribed. It then sends
+scripts unchanged.
 """
 
 import secrets
@@ -28,27 +30,27 @@ from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.io.commands.watches import Watches
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
-DISCARD: Final = b"DISCARD".ljust(len(EXEC) - 2) + b"\r\n"  # as typed by hand, to fit into the place of EXEC
+DISCARD: Final = b"DISCARD".ljust(len(EXEC) - 2) + b"\r\n"  # an inline command, padded to the length of EXEC
 APPLIED: Final = Done(OK_LINE)
-AWAITED_S: Final = 60.0  # who still waits has looked again by then
+AWAITED_S: Final = 60.0  # a node that still waits has asked again by then
 
 Opener = Callable[[bytes], None]
 
 
 class Plan(NamedTuple):
-    """What a datastore is sent for one request."""
+    """The commands that a datastore is sent for one request."""
 
     request: bytes
     finish: Callable[[bytes, bytes | None], Done]
-    """Of its reply, and the first refusal among those to the parts."""
+    """Computes the result from the request's reply and the first error among the replies to the parts."""
     parts: Sequence[bytes] = ()
-    """They go before it."""
+    """The commands that are sent before the request."""
     gate: Callable[[Opener], None] | None = None
-    """Called when the parts are answered; the request waits until it is let through, or replaced."""
+    """Called when the parts are answered. The request waits until the gate lets it through or replaces it."""
 
 
 class Execution:
-    """Of one io worker; `woken(source, key)` hears who has written a key that is awaited."""
+    """Plans requests for one io worker. `woken(source, key)` is called with the writer of an awaited key."""
 
     def __init__(
         self,
@@ -68,7 +70,7 @@ class Execution:
         context.broadcasts.handlers["written"] = self.changed
 
     def plan(self, command_id: int, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan | None:
-        """None: as it is. `is_once`: no other replica executes the same request."""
+        """Return the plan for a request, or None to send it unchanged. `is_once`: no other replica executes it."""
         name = COMMANDS[command_id - 1].name
         if name == "eval":
             return self._single(words, database, protocol) if is_once and self._needs_notes() else None
@@ -102,7 +104,7 @@ class Execution:
             self.changed(key)
 
     def changed_elsewhere(self, key: bytes) -> None:
-        """One that another io worker serves."""
+        """Notify this node's io workers of a write to a key that another worker serves."""
         self._context.broadcasts.ask(OWN_NODE, "written", key)
 
     def forget_old(self) -> None:
@@ -166,7 +168,7 @@ class Execution:
         return Plan(_noting(words) if _is_script(words) else request(*words), finish)
 
     def _watch(self, watch: bytes, database: int, requests: list[bytes]) -> Plan:
-        """It begins behind the writes that came before it, and is answered when the datastore watches."""
+        """Plan a WATCH. It starts after all earlier writes, and is answered once the datastore is watching."""
         done = Done(b"")
 
         def replied(let_through: Opener, reply: bytes) -> None:
@@ -196,7 +198,7 @@ def _noting(words: list[bytes]) -> bytes:
 
 
 def _noted(done: Done, words: list[bytes], reply: bytes, protocol: int, rules: bytes = b"") -> bytes:
-    """The reply of one command for the client. What had to keep to `rules` here has to at the replicas."""
+    """Record one command's writes in `done`, and return the client's reply. Replicas enforce the same `rules`."""
     now_ms = int(time.time() * 1000)
     if not _is_script(words):
         before = len(done.writes)
@@ -209,7 +211,10 @@ def _noted(done: Done, words: list[bytes], reply: bytes, protocol: int, rules: b
 
 
 def _why_not(reply: bytes, refusal: bytes | None) -> bytes:
-    """Of a transaction that was not executed. Nodes go by the datastore's own words where it may take it later."""
+    """Return the error for a transaction that was not executed.
+
+    If a retry may succeed, the datastore's own error is kept, because nodes recognise it by its text.
+    """
     why = refusal or reply.replace(BECAUSE, b"-", 1)
     return why if fate(why) & Fate.UNDONE else BECAUSE + why[1:]
 
@@ -241,8 +246,11 @@ def _plain(requests: Sequence[bytes], database: int, reply: bytes, refusal: byte
 
 
 def _applied(reply: bytes, refusal: bytes | None) -> Done:
-    """None of them has failed at the lead: an error here means that the keys differ. The others were executed, so it
-    must not say that nothing was."""
+    """Return the result of applying a leader's writes at a replica.
+
+    None of the writes failed at the leader, so an error here means that the keys differ. The other writes were
+    executed, so the error must not claim that nothing was.
+    """
     if is_error(reply):
         return Done(_why_not(reply, refusal))
     failed = next(filter(is_error, elements_of(reply)), None) if b"\n-" in reply else None

@@ -1,7 +1,8 @@
-"""Libraries of functions: the own datastore judges what a client asks for, and all others get what came of it.
+"""Function libraries. The local datastore executes a client's change, and all other datastores get the result.
 
-They travel as their code, which datastores of any version read (standing). In a cluster a function that writes runs as
-a script (proto.redis.function_scripts), made of what the own datastore has had within the last second.
+Libraries travel as source code, which datastores of any version can load (cluster_values). In a cluster, a function
+that writes runs as a script (proto.redis.function_scripts). The script is built from a listing of the local datastore's
+functions that is at most a second old.
 """
 
 import asyncio
@@ -21,7 +22,7 @@ from dynomite_mp.workers.io.commands.sessions import Session
 log = logging.getLogger("dynomite_mp.io")
 
 Function = tuple[bytes, bytes, list[bytes]]
-"""The code of its library, its name, its flags."""
+"""The source code of the function's library, the function's name, and its flags."""
 
 
 class Functions:
@@ -29,7 +30,7 @@ class Functions:
         self._context = context
         self._libraries = ClusterValues(context, "libraries", self._load)
         self._turn = asyncio.Lock()
-        self._unloaded: set[bytes] = set()  # the datastore was not there for them
+        self._unloaded: set[bytes] = set()  # libraries to load again, because the datastore was unavailable
         self._has_looked = False
         self._listing: asyncio.Task[None] | None = None
         self._functions: dict[bytes, Function] = {}
@@ -59,7 +60,7 @@ class Functions:
             await self._listing
 
     def as_script(self, words: list[bytes]) -> list[bytes]:
-        """Of FCALL; as it is where replicas cannot be told what it did, or need not."""
+        """Turn FCALL into a script. Return it unchanged if its writes cannot be replicated, or need not be."""
         if self._context.is_alone or self._context.conversations.has_older_nodes or words[0].lower() == b"fcall_ro":
             return words
         function = self._functions.get(words[1].lower())
@@ -75,13 +76,13 @@ class Functions:
         return [b"EVAL_RO" if is_read_only else b"EVAL", text, *words[2:]] if text else words
 
     async def says_no_writes(self, name: bytes) -> bool:
-        """As the own datastore has it now."""
+        """Return whether the function currently has the flag no-writes in the local datastore."""
         listed = await self._listed()
         function = None if is_error(listed) else _functions(listed).get(name.lower())
         return function is not None and b"no-writes" in function[2]
 
     def counts(self) -> tuple[int, int]:
-        """Of libraries and of functions, at the last look."""
+        """Return the numbers of libraries and of functions in the last listing."""
         return len({code for code, _, _ in self._functions.values()}), len(self._functions)
 
     def _outdate(self) -> None:

@@ -1,7 +1,7 @@
-"""INFO: that of the own datastore, with this node's clients in the place of its processes, and the keys of a rack.
+"""INFO: the local datastore's reply, with this node's client counts and the key counts of a whole rack.
 
-Figures of commands that a client of a database from 1 up asks for by name are those of the datastore that leads it: its
-commands run there, and CONFIG RESETSTAT goes there.
+If a client of a database other than 0 asks for command statistics by section name, the leader of that database answers.
+The client's commands run there, and so does CONFIG RESETSTAT.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from dynomite_mp.workers.io.commands.sessions import Session
 
 KEYSPACE: Final = re.compile(rb"(?<=# Keyspace\r\n)(db.*\r\n)*")
 OF_COMMANDS: Final = frozenset({b"commandstats", b"errorstats", b"latencystats"})
-RACK_S: Final = 0.5  # clients ask for INFO when they connect: a node that is away must not keep them out
+RACK_S: Final = 0.5  # clients send INFO when they connect, so a node that is down must not delay them
 
 
 class Info:

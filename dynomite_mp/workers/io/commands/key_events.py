@@ -1,9 +1,9 @@
-"""Keyspace events: each node listens to its datastore, and tells its datacenter of the keys that it leads.
+"""Keyspace events. Each node listens to its datastore, and broadcasts the events of keys that it leads.
 
-    CONFIG SET notify-keyspace-events --standing--> every datastore --events--> its node --the lead's--> channels
+    CONFIG SET notify-keyspace-events --cluster_values--> every datastore --events--> its node --if leader--> channels
 
-So a subscriber has each event once, but for those of the moment in which a lead changes. Nobody listens while no client
-has set the flags through a node.
+A subscriber in the same datacenter therefore gets each event once, except during a change of leader. No node listens
+until a client has set the flags through a node.
 """
 
 import asyncio
@@ -75,7 +75,7 @@ class KeyEvents:
         async for said in replies_to(asked, store, DIALECTS[self._context.config.data_store]):
             self._has_begun.set()
             events = [one[2:] for one in said if one[0] == b"pmessage" and self._is_led(*one[2:])]
-            # What comes faster than that waits in the datastore.
+            # While these are being broadcast, further events wait in the datastore.
             await asyncio.gather(*(ask(OWN_DATACENTER, "message", CHANNEL, *event) for event in events))
 
     def _is_led(self, channel: bytes, message: bytes) -> bool:

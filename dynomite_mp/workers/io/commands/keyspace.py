@@ -1,8 +1,8 @@
-"""Commands about all keys of a database, or about two databases.
+"""Commands that cover all keys of a database, or that involve two databases.
 
-A lone node's datastore answers them itself. In a cluster the replication process asks a rack (cluster_scan);
-what writes is made of ordinary writes, so that a replica that is away misses none. With `cluster_mode: slots` what
-reads database 0 is of this node's datastore.
+On a single node, the datastore answers them. In a cluster, the replication process asks a whole rack (cluster_scan).
+Commands that write are turned into ordinary writes, so that a replica that is down misses none. With
+`cluster_mode: slots`, reads of database 0 cover only this node's datastore.
 """
 
 import asyncio
@@ -39,10 +39,10 @@ class Keyspace:
         context = self._context
         if context.is_alone:
             return Later(context.at_leader(session, request(*words))) if session.database else None
-        if self._sessions.has_slots and not session.database:  # its clients ask every primary, and add up
+        if self._sessions.has_slots and not session.database:  # its clients ask every primary and add up
             return Later(self._here(session, words))
         if context.has_one_owner and word != "page" and not session.database and context.conversations.is_whole():
-            return Later(self._here(session, words))  # a cursor has to be one that other nodes understand
+            return Later(self._here(session, words))  # not for SCAN, whose cursor other nodes must understand
         return Later(self._context.ask_all(word, session.protocol, session.database, words[1:]))
 
     async def _here(self, session: Session, words: list[bytes]) -> bytes:
@@ -58,7 +58,7 @@ class Keyspace:
         return encode_reply(None, session.protocol)
 
     async def _alone(self, session: Session, words: list[bytes]) -> bytes:
-        """A write whose keys nobody is told of."""
+        """Run a write on a single node, then poll for blocked clients, because its keys are not reported."""
         reply = await self._context.at_leader(session, request(*words))
         self._context.broadcasts.ask(OWN_NODE, "look")
         return reply
@@ -90,7 +90,7 @@ class Keyspace:
         return OK_LINE
 
     def _sort(self, session: Session, words: list[bytes]) -> Verdict:
-        """BY and GET read any key."""
+        """Send SORT with BY or GET, which may read any key, to the leader if one datastore has all the keys."""
         asked = request(*words)
         if frame_keys(asked).refusal and (session.database or self._context.has_one_owner):
             return Later(self._context.at_leader(session, asked))
@@ -112,7 +112,7 @@ class Keyspace:
         return Later(self._carry(session, words, words[2], options[-1]))
 
     async def _carry(self, session: Session, words: list[bytes], target: bytes, where: bytes) -> bytes:
-        """MOVE and COPY to another database: read, written there, and then removed. Not as one unit."""
+        """Run MOVE, or COPY to another database, as a read, a write and for MOVE a delete. This is not atomic."""
         context, source = self._context, words[1]
         database = self._sessions.database_of(where)
         if not isinstance(database, int):

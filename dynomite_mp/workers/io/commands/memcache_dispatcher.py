@@ -1,8 +1,9 @@
-"""What memcached's clients ask that does not simply go to the owner of a key: stats, flush_all, quit, a very long gat.
+"""Dispatches the memcached requests that do not simply go to a key's owner: stats, flush_all, quit, a very long gat.
 
-It stands where desk does for Redis. A datastore empties itself at once, but one that is away does not hear of it, and
-writes that are on their way would come behind it. So where that may be, flush_all first deletes key by key: these are
-writes like others, which nobody misses. With the replication log, flush_all is an entry in the log of every shard.
+This is the memcached counterpart of dispatcher.py. A datastore executes flush_all at once, but one that is down misses
+it, and writes in flight could arrive after it. If either can happen, flush_all first deletes the keys one by one. Those
+deletions are ordinary writes, which no replica misses. With the replication log, flush_all is an entry in the log of
+every shard.
 """
 
 import asyncio
@@ -34,14 +35,14 @@ from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
 OK, END = b"OK\r\n", b"END\r\n"
-KEYS_A_LINE: Final = 7  # of the longest ones: more may close the datastore's connection
+KEYS_A_LINE: Final = 7  # of maximum length; a longer line may close the datastore's connection
 ARRIVAL_S, FLUSH_S, LOOK_S = 0.2, 2.0, 0.005
-PAGE_S: Final = 600.0  # the first one waits for the list of all keys of a datastore
+PAGE_S: Final = 600.0  # the first page waits for a datastore to list all its keys
 FLUSHES_KEPT: Final = 1024
 
 
 class MemcacheDispatcher:
-    """One an io worker; it makes itself known to the path."""
+    """The memcached dispatcher of one io worker. It registers itself with the path."""
 
     def __init__(
         self,
@@ -53,7 +54,7 @@ class MemcacheDispatcher:
     ) -> None:
         self.context = context = CommandContext(path.conversations, broadcasts, config)
         self._ids = path.forms.ids = CasIds(_mark())
-        self._replicas = Wait(context)  # it says who lags
+        self._replicas = Wait(context)  # reports which nodes lag
         self._flushes: dict[int, asyncio.Future[bytes]] = {}
         self._serials: dict[int, int] = {}  # for each flush, the last overwrite that this node had acknowledged
         self._service: LogService | None = None
@@ -97,7 +98,7 @@ class MemcacheDispatcher:
                 del kept[number]
 
     def on_slow_store(self) -> None:
-        """Nothing keeps memcached busy for long."""
+        """Do nothing: no command keeps memcached busy for long."""
 
     def drain(self) -> None:
         self._replicas.drain()
@@ -213,7 +214,10 @@ class MemcacheDispatcher:
         return self._flushes[number].result() if self._flushes[number].done() else b""
 
     async def _have_all_writes(self) -> bool:
-        """All nodes; what is on its way to another datacenter, no io worker knows."""
+        """Wait briefly for all nodes to have all earlier writes, and return whether they do.
+
+        Return False with remote datacenters, because no io worker knows which writes are in flight to them.
+        """
         context, began_ns = self.context, time.monotonic_ns()
         while len(context.near) == context.nodes and time.monotonic_ns() - began_ns < ARRIVAL_S * 1e9:
             said = await context.broadcasts.ask(ALL_NODES, "lagging", time.monotonic_ns() - began_ns)
@@ -224,7 +228,7 @@ class MemcacheDispatcher:
         return False
 
     async def _delete_each(self, session: Session) -> bytes:
-        """Why not, or nothing."""
+        """Delete all keys one by one. Return an error, or empty bytes on success."""
         cursor = b""
         while cursor != b"0":
             told: asyncio.Future[bytes] = self.context.loop.create_future()
@@ -239,7 +243,7 @@ class MemcacheDispatcher:
         return b""
 
     def _flush_here(self, number: int, delay_s: int) -> bytes | None:
-        """It begins when it is asked first; empty until the datastore has answered."""
+        """Flush the local datastore at the first call with this number. Return empty bytes until it has answered."""
         if not self.context.conversations.is_first_worker:
             return None
         if number not in self._flushes:

@@ -1,7 +1,7 @@
-"""MONITOR and CLIENT PAUSE: while one of them lasts, every request of this node's clients comes to the desk.
+"""MONITOR and CLIENT PAUSE. While either is active, the dispatcher sees every request of this node's clients.
 
-Invariant: it ends by itself. An io worker that has monitors says so once a second, and a pause has its end from the
-start. An io worker that starts during a pause does not know of it.
+Invariant: both states expire automatically. An io worker that has monitors renews that state once a second, and a pause
+has a fixed end. An io worker that starts during a pause does not know of it.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from dynomite_mp.workers.links.store_stream import replies_to
 log = logging.getLogger("dynomite_mp.io")
 
 MONITORED_S: Final = 3.0
-BEGIN_S: Final = 0.5  # a datastore that is busy must not keep the monitor out
+BEGIN_S: Final = 0.5  # a busy datastore must not delay MONITOR for longer
 OF_SCRIPT: Final = re.compile(rb"[\d.]+ \[\d+ lua\] ")
 SHOWN_BYTES: Final = 64 * 1024  # of a request: more would hold up other clients
 LIKE_WRITES: Final = frozenset({"publish", "spublish", "pfcount"})
@@ -40,7 +40,7 @@ ESCAPES: Final = {
 
 
 class MonitorPause:
-    """Of one io worker; `follow` is called when `is_on` may have changed."""
+    """The monitors and the pause of one io worker. `follow` is called when `is_on` may have changed."""
 
     def __init__(
         self, context: CommandContext, scripts: Scripts, store: DatastoreAddress | None, follow: Callable[[], None]
@@ -103,7 +103,7 @@ class MonitorPause:
         return await self._tell("monitored")
 
     async def _show_calls(self, store: DatastoreAddress, has_begun: asyncio.Event) -> None:
-        """Of the scripts that run in the own datastore, whoever has sent them."""
+        """Show the monitors the commands of all scripts that run in the local datastore, whoever sent them."""
         try:
             async for said in replies_to(request(b"MONITOR"), store, DIALECTS[self._context.config.data_store]):
                 has_begun.set()
@@ -154,7 +154,7 @@ class MonitorPause:
         return await self._tell("pause", lasts_ms / 1000, mode != b"write")
 
     def _on_pause(self, lasts_s: float, with_reads: bool) -> None:
-        """Of two pauses the longer and the stricter one holds."""
+        """Start a pause. If one is already active, the later end and the stricter mode apply."""
         now_s = self._context.loop.time()
         self._pauses_reads = with_reads or (self._pauses_reads and now_s < self._paused_until_s)
         self._paused_until_s = max(self._paused_until_s, now_s + lasts_s)
@@ -163,7 +163,7 @@ class MonitorPause:
 
 
 def _writes(session: Session, row: Command, words: list[bytes]) -> list[list[bytes]]:
-    """What a request has that may write."""
+    """Return the commands of a request that may write. For EXEC, these come from the queued commands."""
     commands = session.queued.commands if row.name == "exec" and session.queued else [(row, words)]
     return [its_words for one, its_words in commands if one.access == "write" or one.name in LIKE_WRITES]
 

@@ -1,7 +1,8 @@
-"""Commands that the own datastore has and the table lacks (proto.redis.key_specs); it is asked when the first comes.
+"""Commands that the local datastore has but the command table does not (proto.redis.key_specs).
 
-Each travels as a unit to its keys' lead. A write runs again at the other replicas, and as nobody knows whether it does
-the same there, its keys are compared afterwards (units.Done).
+The datastore is asked for its commands when the first unknown one arrives. Each such command travels as a transaction
+to the leader of its keys. A write runs again at the other replicas. It may not be deterministic, so its keys are
+repaired afterwards (transactions.Done).
 """
 
 import asyncio
@@ -20,7 +21,7 @@ REFUSED_S: Final = 1.0
 
 
 class NewerCommands:
-    """Of one io worker."""
+    """The additional commands that one io worker has learned from the datastore."""
 
     def __init__(self, context: CommandContext) -> None:
         self._context = context
@@ -36,7 +37,7 @@ class NewerCommands:
         self._good_until_s = -math.inf
 
     async def learn(self) -> None:
-        """While the datastore does not say, what it has said before holds."""
+        """Refresh the commands from the datastore if that is due. After an error, the old ones stay in use."""
         context = self._context
         async with self._turn:
             if not self.is_due:
@@ -51,6 +52,6 @@ class NewerCommands:
     def carry_out(self, row: Described, words: list[bytes]) -> Verdict:
         if self._context.conversations.has_older_nodes:
             return error_line("older_nodes")
-        keys = row.keys_of(words) or [b"*"]  # for any datastore, which refuses it
+        keys = row.keys_of(words) or [b"*"]  # malformed: any datastore will refuse it
         how = transactions.SINGLE if row.access == "write" else transactions.READ
         return Instead(transactions.unit(keys[:1] if self._context.is_alone else keys, how, [request(*words)]))

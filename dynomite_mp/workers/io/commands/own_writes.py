@@ -1,7 +1,9 @@
-"""What clients with NOLOOP have just written (tracking). A datastore does not say who has changed a key, and tells of
-several changes as one, so news are kept from a client only if the key still holds what that client knows.
+"""The recent writes of clients that track keys with NOLOOP.
 
-Invariant: what is not known here is told.
+A datastore does not report who changed a key, and it may report several changes as one. An invalidation is therefore
+suppressed only if the key still holds the value that the client wrote.
+
+Invariant: if no write is recorded here, the invalidation is sent.
 """
 
 import time
@@ -14,20 +16,20 @@ from dynomite_mp.proto.redis.replies import encode_reply
 
 KEPT_S: Final = 1.0
 KEPT_MOST: Final = 10_000
-VALUE_BYTES: Final = 64 * 1024  # each piece of news costs a GET of it
+VALUE_BYTES: Final = 64 * 1024  # each notification costs a GET of the value
 GONE: Final = encode_reply(None, 2)
 VALUE_AT: Final = {"set": 2, "getset": 2, "setex": 3, "psetex": 3}
 EXPIRIES: Final = frozenset({b"ex", b"px", b"exat", b"pxat", b"keepttl", b"get"})
 
 
 class OwnWrites:
-    """By the id of the client, and the key."""
+    """Recent writes, by client id and key."""
 
     def __init__(self) -> None:
         self._known: OrderedDict[tuple[int, bytes], tuple[float, int, int]] = OrderedDict()  # until, database, hash
 
     def note(self, client: int, database: int, row: Command, words: Sequence[bytes], keys: Sequence[bytes]) -> None:
-        """Of each command with keys: after a read the client may know any value."""
+        """Record a command with keys. A read clears the record, because the client may then cache any value."""
         for key in keys:
             self._known.pop((client, key), None)
         for key, value in _left_by(row, words):
@@ -36,16 +38,16 @@ class OwnWrites:
         self.forget_old()
 
     def database_of(self, client: int, key: bytes) -> int | None:
-        """In which it has just written that key; None: it has not."""
+        """Return the database in which the client has just written this key, or None if it has not."""
         known = self._known.get((client, key))
         return None if known is None else known[1]
 
     def is_news(self, client: int, key: bytes, reply: bytes) -> bool:
-        """Of the reply to a GET that was sent after the datastore had told of a change."""
+        """Return whether the client needs an invalidation. `reply` is from a GET sent after the notification."""
         known = self._known.get((client, key))
         if known is not None and known[2] == hash(reply):
             return False
-        if known is not None and reply == GONE:  # that GET may have made it expire, which is told once more
+        if known is not None and reply == GONE:  # the GET may have expired the key, which notifies again
             self._known[client, key] = known[0], known[1], hash(GONE)
         else:
             self._known.pop((client, key), None)

@@ -1,7 +1,9 @@
-"""SCRIPT KILL, FUNCTION KILL and FUNCTION STATS. In a cluster the datastore takes a function that writes for a script
-(proto.redis.function_scripts); which it is knows the io worker that waits for it.
+"""SCRIPT KILL, FUNCTION KILL and FUNCTION STATS.
 
-Invariant: one of the two commands ends whatever runs, also where scripts and functions wait behind each other.
+In a cluster, a function that writes runs as a script (proto.redis.function_scripts). Only the io worker that waits for
+its reply knows that it is a function.
+
+Invariant: one of the two KILL commands stops whatever runs, even if scripts and functions are queued behind each other.
 """
 
 from typing import Final
@@ -22,11 +24,11 @@ SCRIPTS: Final = (b"eval", b"eval_ro")
 SEARCHED_BYTES: Final = 1 << 20  # of a transaction of the replication log
 
 Running = tuple[list[bytes], int]
-"""The FCALL, empty for a script, and for how many milliseconds it is owed."""
+"""The FCALL (empty for a script), and how many milliseconds it has been unanswered."""
 
 
 class RunningScripts:
-    """Of one io worker."""
+    """Finds the running scripts and functions, for one io worker."""
 
     def __init__(self, context: CommandContext, functions: Functions) -> None:
         self._context = context
@@ -38,11 +40,11 @@ class RunningScripts:
         }
 
     async def refusal(self, said: bytes) -> bytes:
-        """For the BUSY of the own datastore: one that names the command which helps."""
+        """Return the datastore's BUSY error, changed if necessary to name the KILL command that works."""
         return BUSY_WITH_FUNCTION if _are_functions(await self._running(OWN_NODE)) else said
 
     async def stats(self, session: Session) -> bytes:
-        """Empty unless a function keeps the own datastore busy as a script."""
+        """Return the reply to FUNCTION STATS if a function runs as a script in the local datastore, or else b""."""
         running = await self._running(OWN_NODE)
         if not _are_functions(running):
             return b""

@@ -1,9 +1,9 @@
-"""Scripts by their names. A script travels as its text, so the node that runs it never lacks it.
+"""The script cache, and EVAL, EVALSHA and FCALL. A script travels as its text, so the executing node always has it.
 
-    EVALSHA --> the text, from this io worker, or else from any other of the cluster --> EVAL, to its keys' lead
+    EVALSHA --> the text, from this io worker or any other of the cluster --> EVAL, to the leader of its keys
 
-Texts are kept in memory, as a Redis keeps them; those used longest ago make room.
-What it is not: what a script has written finds execution.
+Texts are kept in memory, as in Redis, and the least recently used are evicted. execution.py finds out what a script has
+written.
 """
 
 from collections import OrderedDict
@@ -20,13 +20,13 @@ from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.sessions import Session
 
 KEPT_BYTES: Final = 64 << 20
-ENTRY_BYTES: Final = 300  # beside its text
+ENTRY_BYTES: Final = 300  # overhead per script, in addition to its text
 NO_SCRIPT: Final = b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
 WITH_TEXT: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
 
 
 class Scripts:
-    """Those that one io worker knows."""
+    """The script cache of one io worker."""
 
     def __init__(self, context: CommandContext, functions: Functions) -> None:
         self._functions = functions
@@ -52,7 +52,7 @@ class Scripts:
             self._size_bytes += len(text) + ENTRY_BYTES
 
     async def with_text(self, words: list[bytes]) -> list[bytes]:
-        """Any request; one that names a script which no node knows is left to the datastore."""
+        """Replace a script's hash or a function's name with its text. Other requests and unknown hashes are kept."""
         if words[0].lower() in (b"fcall", b"fcall_ro"):
             await self._functions.learn()
             return self._functions.as_script(words)
@@ -61,7 +61,7 @@ class Scripts:
         return words if command is None or text is None else [command, text, *words[2:]]
 
     async def says_no_writes(self, words: list[bytes]) -> bool:
-        """Of any request: whether it is a script or a function with that flag."""
+        """Return whether a request is a script or a function with the flag no-writes."""
         if words[0].lower() == b"fcall":
             return await self._functions.says_no_writes(words[1])
         words = await self.with_text(words)
@@ -83,7 +83,7 @@ class Scripts:
         return [script[0], guarded(script[1], database, config.hash_tag or b""), *script[2:]]
 
     def _with_rights(self, session: Session, words: list[bytes]) -> bytes:
-        """Its request, with the rights of the client; or an error."""
+        """Return the request for a script, limited to the client's permissions, or an error."""
         if session.user is None:  # it was deleted meanwhile
             return error_line("no_auth")
         if not self._is_limited(session):
@@ -138,8 +138,11 @@ class Scripts:
         return await (later.task if later else self._context.ask(session, *words))
 
     def _run(self, session: Session, words: list[bytes]) -> Later | None:
-        """As a unit where it takes its user's rights along, or its keys do not say the way: it has none, or a lone
-        node's io workers share them out."""
+        """Return a task that runs the script as a transaction, or None if it can be sent as it is.
+
+        A transaction is needed if the script carries its user's permissions, or if its keys cannot route it. That is so
+        if it has no keys, or if they may belong to several io workers of a single node.
+        """
         context = self._context
         if self._is_limited(session):
             return Later(self._run_limited(session, words))
@@ -150,7 +153,7 @@ class Scripts:
         return Later(context.at_leader(session, request(*words))) if is_transaction else None
 
     async def _everywhere(self, session: Session, words: list[bytes], verb: str, *args: bytes) -> bytes:
-        """The datastores judge it, and have it for clients of older nodes."""
+        """Run a SCRIPT command, and broadcast it if it succeeds. Datastores get it for clients of older nodes."""
         reply = await self._context.ask(session, *words)
         if not is_error(reply):
             await self._context.broadcasts.ask(self._context.whom_to_tell(session), verb, *args)

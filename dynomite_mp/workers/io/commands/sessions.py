@@ -1,10 +1,10 @@
-"""What a client's connection is beyond its bytes, and the commands that are answered from it.
+"""The session state of a client connection, and the commands that are answered from it.
 
-What it is: protocol, name, library and consistency of a client, and the answers to HELLO, CLIENT, COMMAND, SELECT, AUTH
-and their like, so that default clients connect. A session exists from the first such command on; most connections of
-a plain benchmark never have one.
+A session holds the client's protocol, name, library and consistency levels. It answers HELLO, CLIENT, COMMAND, SELECT,
+AUTH and similar commands, so that clients connect with their default settings. The first such command creates the
+session, so most connections of a plain benchmark never have one.
 
-What it is not: nothing here reaches a datastore, and nothing here is on the path of a GET.
+Nothing here reaches a datastore, and nothing here is on the path of a GET.
 """
 
 import itertools
@@ -32,7 +32,7 @@ DYNO_HELP: Final = (
     "    This text.",
 )
 DATABASES: Final = 16
-# The order matters: the level is matched by prefix, as by C Dynomite.
+# The order matters: the level is matched by prefix, as in Netflix Dynomite.
 _LEVELS: Final = (
     (b"dc_one", Consistency.DC_ONE),
     (b"dc_safe_quorum", Consistency.DC_SAFE_QUORUM),
@@ -43,7 +43,7 @@ _LEVELS: Final = (
 
 @dataclass(slots=True)
 class Queued:
-    """What has come since MULTI."""
+    """The commands that were queued since MULTI."""
 
     commands: list[tuple[Command, list[bytes]]] = field(default_factory=list)
     size_bytes: int = 0
@@ -60,7 +60,7 @@ class Session:
     write_consistency: Consistency
     conn: ClientConn | None = None
     user: User | None = None
-    """None until it has logged in."""
+    """None until the client has logged in."""
     protocol: int = 2
     database: int = 0
     name: bytes = b""
@@ -69,7 +69,7 @@ class Session:
     no_evict: bool = False
     no_touch: bool = False
     can_redirect: bool = False
-    """It has sent CLIENT CAPA redirect. Only the CAPA filter of CLIENT LIST and KILL reads this."""
+    """The client has sent CLIENT CAPA redirect. Only the CAPA filter of CLIENT LIST and KILL reads this."""
     is_closing: bool = False
     queued: Queued | None = None
     tracking: Tracking | None = None
@@ -78,15 +78,15 @@ class Session:
     is_monitor: bool = False
     is_leaving: bool = False
     has_woken: tuple[bytes, ...] = ()
-    """Keys whose blocked clients its last write may serve."""
+    """The keys with blocked clients that this client's last write may have woken."""
     unanswered: float = 0
-    """So many of its next requests get no reply: CLIENT REPLY."""
+    """How many of the next requests get no reply (CLIENT REPLY)."""
     subscriptions: dict[str, dict[bytes, None]] = field(default_factory=dict)
-    """By kind, "", "p" or "s"; none is empty."""
+    """Names by kind: "" for channels, "p" for patterns, "s" for shard channels. Empty kinds are removed."""
 
     @property
     def is_attended(self) -> bool:
-        """Whether any command may mean something else to it than to others."""
+        """Whether the dispatcher must see every request of this client."""
         may_all = self.user is not None and self.user.may_all
         if self.queued or not may_all:
             return True
@@ -94,7 +94,7 @@ class Session:
 
     @property
     def is_in_the_middle(self) -> bool:
-        """Of something that it was allowed when it began."""
+        """Whether the client is in a lasting state whose permissions were checked only at its start."""
         return bool(self.queued or self.subscriptions or self.is_blocked or self.is_monitor or self.tracking)
 
     @property
@@ -126,7 +126,7 @@ Answer = Callable[["Sessions", Session, list[bytes]], Reply]
 
 
 class Sessions:
-    """All sessions of an io worker; `answer` is the one entry."""
+    """All sessions of an io worker. `answer` is the entry point for their commands."""
 
     def __init__(
         self,
@@ -143,7 +143,7 @@ class Sessions:
         self.listen = listen
         self.read_consistency = read_consistency
         self.write_consistency = write_consistency
-        self.server_version = "7.0.0"  # of the datastore, once it has told
+        self.server_version = "7.0.0"  # the datastore's, once it has answered HELLO
         self.resp3 = True
         self.ignores_select = False  # the datastore accepts SELECT and stays in database 0
         self.has_slots = False  # cluster_mode
@@ -151,11 +151,11 @@ class Sessions:
         self._topology = topology
         self._databases = databases
         self.users = {DEFAULT: default_user(None)}
-        self.on_leaving: Callable[[Session], None] = lambda _session: None  # it has sent its last byte
+        self.on_leaving: Callable[[Session], None] = lambda _session: None  # the client has sent EOF
         self.on_closed: Callable[[Session], None] = lambda _session: None
         # A login has failed: reason, object and user name, as in ACL LOG.
         self.on_denied: Callable[[Session, str, bytes, bytes], None] = lambda *_: None
-        # Ids of different workers never meet.
+        # Each worker uses its own series, so ids are unique within the node.
         self._ids = itertools.count(worker_count + worker_index, worker_count)
         self.open_sessions: dict[int, Session] = {}
 
@@ -164,7 +164,7 @@ class Sessions:
         return guest_of(self.users)
 
     def open(self, address: str, read_level: int, write_level: int, conn: ClientConn | None = None) -> Session:
-        """With the levels that the connection has: those of all others may have changed since it began."""
+        """Create a session with the connection's own levels. The defaults may have changed since it was opened."""
         session = Session(next(self._ids), address, Consistency(read_level), Consistency(write_level), conn)
         session.user = self.guest
         self.open_sessions[session.id] = session
@@ -176,13 +176,13 @@ class Sessions:
         self.on_closed(session)
 
     def note_server(self, hello: bytes) -> None:
-        """The datastore's own answer to HELLO: its version is what clients are told."""
+        """Take the version that clients are told from the datastore's reply to HELLO."""
         words = hello.split(b"\r\n")
         if b"version" in words:
             self.server_version = words[words.index(b"version") + 2].decode(errors="replace")
 
     def answer(self, session: Session, local_code: int, args: list[bytes]) -> bytes:
-        """The reply of a command that the table says is answered here; `args[0]` is its name."""
+        """Return the reply to a command that the table assigns to the session. `args[0]` is the command's name."""
         reply = _ANSWERS[local_code](self, session, args)
         return encode_reply(reply, session.protocol)
 
@@ -335,7 +335,7 @@ class Sessions:
         return self.line_of(session)
 
     def line_of(self, session: Session) -> str:
-        """In CLIENT LIST."""
+        """Return the session's line in CLIENT LIST."""
         conn = session.conn
         fd, age_s, idle_s, asked, room, reply_room = conn.figures() if conn else (-1, 0, 0, 0, 0, 0)
         last = commands.COMMANDS[conn.last_command - 1].name if conn and conn.last_command else "NULL"
@@ -346,7 +346,7 @@ class Sessions:
             f"name={session.name.decode(errors='replace')} "
             f"age={age_s} idle={idle_s} flags={session.flags} db={session.database} {subscribed} "
             f"multi={len(session.queued.commands) if session.queued else -1} "
-            f"qbuf={asked} qbuf-free={room} argv-mem=0 "  # redis-py 5 wants them all
+            f"qbuf={asked} qbuf-free={room} argv-mem=0 "  # redis-py 5 needs all these fields
             f"multi-mem={session.queued.size_bytes if session.queued else 0} rbs={reply_room} rbp={unread} "
             f"obl=0 oll=0 omem={unread} tot-mem={asked + room + reply_room} events=r cmd={last} "
             f"user={session.user_name.decode(errors='replace')} "
@@ -432,7 +432,7 @@ def _is_integer(word: bytes) -> bool:
 
 
 def _is_name(word: bytes) -> bool:
-    """Printable, no spaces: it goes into a line of CLIENT INFO."""
+    """Return whether a name is printable and has no spaces, as a line of CLIENT INFO requires."""
     return all(0x21 <= byte <= 0x7E for byte in word)
 
 

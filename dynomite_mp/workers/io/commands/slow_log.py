@@ -1,10 +1,12 @@
-"""SLOWLOG: that of the own datastore, which knows how long a command has run, with the clients, which it does not know.
+"""SLOWLOG: the local datastore's log, which has the execution times, with the real clients filled in.
 
-    the datastore stands still --> who waits for what is noted --> an entry of these words and that time is theirs
+    the datastore stalls --> the waiting requests and their clients are recorded --> entries match by arguments and time
 
-A threshold of 0 asks for all that clients send. The datastore sees other commands than these, so the node keeps that
-log itself, with the time that each has taken here.
-Invariant: the node's entries are older than the datastore's, whose log is emptied when the node ends its own.
+A threshold of 0 asks for every command that clients send. The datastore sees different commands, so the node then keeps
+the log itself, with the time that each command took at the node.
+
+Invariant: the node's entries are older than the datastore's, because the datastore's log is reset when the node stops
+logging.
 """
 
 import itertools
@@ -23,27 +25,27 @@ from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, La
 from dynomite_mp.workers.io.commands.sessions import Session
 
 THRESHOLD, LENGTH = b"slowlog-log-slower-than", b"slowlog-max-len"
-STANDSTILL_S: Final = 0.04  # a shorter one is never noticed
+STANDSTILL_S: Final = 0.04  # a shorter stall is never noticed
 WAITED_MOST: Final = 16_384
 SHOWN: Final = 10  # unless the client says how many
 
 Sender = tuple[bytes, bytes]
-"""Address and name."""
+"""A client's address and name."""
 Logged = tuple[bytes, int, float]
-"""By the datastore: words, the second in which it ended, seconds that it took."""
+"""A datastore's entry: the arguments, the second in which the command ended, and its duration in seconds."""
 Entry = list[Any]
-"""Nanoseconds since 1970, microseconds that it took, words, address, name."""
+"""The node's entry: nanoseconds since 1970, duration in microseconds, arguments, client address, client name."""
 
 
 class SlowLog:
-    """Of one io worker; `follow` is called when `logs_all` has changed."""
+    """The slow log of one io worker. `follow` is called when `logs_all` has changed."""
 
     def __init__(self, context: CommandContext, follow: Callable[[], None]) -> None:
         self.logs_all = False
         self._context = context
         self._follow = follow
         self._slow_s = 0.0
-        self._waited: deque[tuple[int, float, Sender]] = deque(maxlen=WAITED_MOST)  # hash of the words, and when
+        self._waited: deque[tuple[int, float, Sender]] = deque(maxlen=WAITED_MOST)  # hash of the arguments, time
         self._entries: deque[Entry] = deque(maxlen=128)
         context.broadcasts.handlers |= {"slow_log": self._own, "empty_slow_log": lambda: self._entries.clear()}
         self.handlers: Handlers = {
@@ -52,10 +54,10 @@ class SlowLog:
             "slowlog|reset": lambda session, words: Later(self._reset(session, words)),
         }
 
-    # ---- whose the datastore's entries are
+    # ---- matching the datastore's entries to clients
 
     def on_slow(self) -> None:
-        """Every few milliseconds, for as long as the datastore stands still."""
+        """Record the waiting requests at the start of a stall. Called every few milliseconds while it lasts."""
         before_s, self._slow_s = self._slow_s, self._context.loop.time()
         if self._slow_s - before_s > STANDSTILL_S:
             for asked, session, _ in self._context.conversations.unanswered():
@@ -63,7 +65,7 @@ class SlowLog:
                     self._waited.append((hash(request(*shortened(words_of(asked)))), time.time(), _sender(session)))
 
     def _senders(self, logged: list[Logged]) -> list[Sender | None]:
-        """Of entries, the newest first. The datastore tells the time in whole seconds."""
+        """Return the client of each entry, newest first. The datastore's times are in whole seconds."""
         waited: dict[int, list[tuple[float, Sender]]] = {hash(words): [] for words, _, _ in logged}
         for name, at_s, sender in self._waited:
             if name in waited:
@@ -77,10 +79,10 @@ class SlowLog:
             found.append(same.pop()[1] if is_seen else None)
         return found
 
-    # ---- all that clients send
+    # ---- logging every command at the node
 
     def configured(self, settings: dict[bytes, bytes]) -> None:
-        """Of the datastore."""
+        """Follow the slow log settings that the datastore has accepted."""
         if LENGTH in settings:
             self._entries = deque(self._entries, int(settings[LENGTH]))
         if THRESHOLD in settings and self.logs_all != (int(settings[THRESHOLD]) == 0):
@@ -97,7 +99,11 @@ class SlowLog:
             self.configured({LENGTH: text_of(found[1])})
 
     async def timed(self, session: Session, row: Command, words: list[bytes], reply: Awaitable[bytes]) -> bytes:
-        """A transaction is logged as its commands, each with the time of all, and beforehand: one may empty the log."""
+        """Await a reply, and log the command with its duration.
+
+        A transaction is logged as its commands, each with the total time. They are logged first, because one of them
+        may reset the log.
+        """
         begun_ns, queued = time.monotonic_ns(), session.queued
         is_transaction = queued is not None and row.name == "exec" and not queued.is_spoilt
         entries = [self._add(session, *command) for command in queued.commands] if queued and is_transaction else []
@@ -113,13 +119,13 @@ class SlowLog:
         self._entries.append(entry)
         return entry
 
-    # ---- what clients ask
+    # ---- the SLOWLOG commands
 
     def _own(self, logged: list[Logged]) -> tuple[list[Sender | None], list[Entry]]:
         return self._senders(logged), list(self._entries)
 
     async def _all(self, newest: bytes) -> list[bytes]:
-        """The entries of the node, the newest first, with those that its datastore has given."""
+        """Merge the datastore's entries in `newest` with the node's own, newest first."""
         entries = [] if self.logs_all else [elements_of(entry) for entry in elements_of(newest)]
         logged = [(words, int(ended[1:]), int(took[1:]) / 1e6) for _, ended, took, words, *_ in entries]
         workers = await self._context.broadcasts.ask(OWN_NODE, "slow_log", logged)

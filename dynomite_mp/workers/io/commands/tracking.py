@@ -1,8 +1,8 @@
-"""Client-side caching: which clients of this io worker keep which keys, and are told when these change (changed_keys).
+"""Client-side caching: records which clients cache which keys, and sends them invalidations (changed_keys).
 
-Invariant: a key is remembered before it is read, and a client is told behind the replies that it is owed. So news of an
-earlier change may come in the place of the next one, but never before the value that they call back. News from afar
-count only for keys that may have been read there.
+Invariant: a key is recorded before it is read, and an invalidation is queued behind the client's pending replies. The
+invalidation for an earlier change may therefore take the place of the next one, but it never arrives before the value
+that it invalidates. Notifications from other racks count only for keys that may have been read there.
 """
 
 import asyncio
@@ -25,8 +25,8 @@ from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, La
 from dynomite_mp.workers.io.commands.own_writes import OwnWrites
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
-KEPT_BYTES: Final = 128 << 20  # beyond it the oldest keys count as changed
-ENTRY_BYTES: Final = 200  # beside the key, for each client
+KEPT_BYTES: Final = 128 << 20  # above this, the oldest keys are invalidated
+ENTRY_BYTES: Final = 200  # overhead per key and per client
 LIMIT: Final = b"tracking-table-max-keys"
 NEEDS: Final = {b"yes": b"optin", b"no": b"optout"}
 
@@ -39,11 +39,11 @@ class TrackedClients:
         self._own = OwnWrites()
         self._clients: set[Session] = set()
         self._prefixes: dict[Session, tuple[bytes, ...]] = {}
-        self._readers: OrderedDict[bytes, set[int]] = OrderedDict()  # ids, also of those that have left
-        self._read_afar: set[bytes] = set()  # of those keys
-        self._items = 0  # ids in these
+        self._readers: OrderedDict[bytes, set[int]] = OrderedDict()  # key -> client ids, including closed ones
+        self._read_afar: set[bytes] = set()  # the keys that may have been read from another rack
+        self._items = 0  # the number of ids in _readers
         self._keys_bytes = 0
-        self._keys_most = 0  # 0: any number
+        self._keys_most = 0  # 0: unlimited
         context.broadcasts.handlers |= {"has_client": self._sessions.__contains__, "invalid": self._on_redirected}
         context.broadcasts.handlers["flushing"] = lambda: self._changed(None)
         self.handlers: Handlers = {
@@ -58,7 +58,7 @@ class TrackedClients:
         self._own.forget_old()
 
     def figures(self) -> dict[str, int]:
-        """By their names in INFO."""
+        """Return the tracking metrics, by their names in INFO."""
         return {
             "tracking_clients": len(self._clients),
             "tracking_total_keys": len(self._readers),
@@ -67,7 +67,7 @@ class TrackedClients:
         }
 
     def configured(self, settings: dict[bytes, bytes]) -> None:
-        """Of the datastore: its limit holds for each io worker."""
+        """Follow the datastore's tracking-table-max-keys. The limit applies to each io worker."""
         if LIMIT in settings:
             self._keys_most = int(settings[LIMIT])
             self._make_room()
@@ -86,13 +86,13 @@ class TrackedClients:
             self._changed(None)
 
     def taken(self, session: Session, tracking: Tracking, row: Command, words: list[bytes]) -> None:
-        """A request is on its way, and nothing has been read for it yet."""
+        """Record the keys of a request that has been accepted, before anything is read for it."""
         if session.queued and row.name != "exec":
             return
         written: dict[bytes, None] = {}
         for one, its_words in session.queued.commands if session.queued else [(row, words)]:
             if b"noloop" in tracking.flags and one.access != "none":
-                # Within a transaction it reads what it has written there.
+                # Within a transaction, a read of a key that it has written returns the client's own value.
                 keys = [key for key in keys_in(one, its_words) if one.access == "write" or key not in written]
                 self._own.note(session.id, session.database, one, its_words, keys)
             if one.name == "client|caching":
@@ -103,7 +103,7 @@ class TrackedClients:
                 self._remember(session, one, keys_in(one, its_words))
         if row.container != "client":
             tracking.flags -= FOR_NEXT
-        # It would read its own old value until the datastore's word has come.
+        # Invalidate at once, or the client would use its cached old value until the datastore's notification came.
         for key in written if b"noloop" not in tracking.flags else ():
             self._call_back_from(session, key)
 
@@ -162,7 +162,7 @@ class TrackedClients:
         for key in filter((self._read_afar if is_from_afar else self._readers).__contains__, keys):
             writers = [reader for reader in self._readers[key] if self._looks_first(reader, key)]
             self._call_back(key, writers)
-            if writers:  # the next news may come before the look has ended
+            if writers:  # the next notification may arrive before the GET returns
                 self._keys_bytes += len(key) + ENTRY_BYTES
                 self._items += len(writers)
                 self._readers[key] = set(writers)
@@ -174,7 +174,7 @@ class TrackedClients:
                     self._tell(session, found)
 
     def _looks_first(self, client: int, key: bytes) -> bool:
-        """Whether the change may be that client's own; it is told when the key's value says otherwise."""
+        """Return whether the change may be the client's own. If so, a GET decides whether to invalidate the key."""
 
         def looked(reply: asyncio.Future[bytes]) -> None:
             if (session := self._sessions.get(client)) and self._own.is_news(client, key, reply.result()):

@@ -1,10 +1,10 @@
-"""MULTI, EXEC and WATCH at the client's node: commands are queued here, and leave together (proto.redis.transactions).
+"""MULTI, EXEC and WATCH at the client's node. Commands are queued here and sent together (proto.redis.transactions).
 
-    queued commands --+--> those for a datastore: a unit for each owner, of which there is one unless they may be split
-                      +--> the others (PUBLISH, PING, CLIENT ..): here, afterwards, in their order
+    queued commands --+--> datastore commands: one transaction per owner; a single owner unless splitting is allowed
+                      +--> the others (PUBLISH, PING, CLIENT ..): executed here afterwards, in order
 
-A watch is kept by the keys' lead (watches). While a client watches, it reads there too: its own rack may still lack a
-write that came before the watch.
+The leader of the keys holds a watch (watches). While a client watches keys, it also reads from the leader, because its
+own rack may still be missing a write from before the WATCH.
 """
 
 import asyncio
@@ -29,28 +29,28 @@ from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext,
 from dynomite_mp.workers.io.commands.scripts import Scripts
 from dynomite_mp.workers.io.commands.sessions import Queued, Session, Sessions
 
-WORD_BYTES: Final = 48  # beside its own
+WORD_BYTES: Final = 48  # overhead per argument
 OF_DATABASE: Final = frozenset({"dbsize", "keys", "randomkey"})
 OF_ALL_KEYS: Final = frozenset({"flushdb", "flushall", "move", "swapdb", "copy", "migrate"})
-"""Writes that may be left to the node: they cannot keep their place among those of a unit then."""
+"""Writes that the node may have to execute itself. They then cannot keep their position within a transaction."""
 
 Owner = tuple[int, int]
 Place = tuple[int, int]
-"""Of a command in its transaction, and of a piece in a command that is cut by key."""
+"""A command's index in its transaction, and a piece's index in a command that is split by key."""
 NOBODYS: Final = (-1, 0)
 
 
 @dataclass(slots=True)
 class Part:
-    """What one owner has of a transaction; `database` is that of its first key."""
+    """The part of a transaction that goes to one owner. `database` is the database of its first key."""
 
     database: int
     keys: dict[bytes, None] = field(default_factory=dict)
     commands: list[tuple[Place, int, bytes]] = field(default_factory=list)
-    """With the database of each."""
+    """The position, database and request of each command."""
     watch_id: bytes = b""
     watched: int = 0
-    """Times: a lead that has not seen them all has not watched throughout."""
+    """The number of WATCH commands. A leader that has not seen them all has not watched throughout."""
 
     @property
     def first_key(self) -> list[bytes]:
@@ -62,7 +62,7 @@ class Part:
 
 
 class Transactions:
-    """`reply_to` carries out a command as if the client asked now."""
+    """The transactions of one io worker. `reply_to` executes a command as if the client had just sent it."""
 
     def __init__(
         self,
@@ -100,7 +100,7 @@ class Transactions:
         return OK_LINE
 
     async def read(self, session: Session, row: Command, words: list[bytes]) -> bytes:
-        """For a client that watches."""
+        """Run a read at the leader, for a client that watches keys."""
         reply = await self._context.at_leader(session, request(*words))
         if reply != error_line("keys_span_nodes") or row.split == "none":
             return reply
@@ -133,7 +133,7 @@ class Transactions:
         replies = await asyncio.gather(*asked)
         if session.conn is None:
             self.forget(session)
-        # A watch that went with its lead has seen a change, as EXEC will say.
+        # A watch that was lost with its leader counts as having seen a change, which EXEC will report.
         return next((reply for reply in replies if is_error(reply) and reply != LEADER_LOST), OK_LINE)
 
     def _take_watches(self, session: Session) -> dict[Owner, Part]:
@@ -169,11 +169,14 @@ class Transactions:
         return self._as_plain_transaction(session, session.queued) or Later(self._execute(session, session.queued))
 
     def _as_plain_transaction(self, session: Session, queued: Queued) -> Instead | None:
-        """Most transactions need nothing of this node but the way. Not where the desk wants to see what was queued."""
+        """Return the transaction as one request if this node only has to route it, which is the usual case.
+
+        Return None if the dispatcher needs to see the queued commands or the reply.
+        """
         context, conversations = self._context, self._context.conversations
         if session.is_watching or session.tracking or conversations.attends_all or conversations.has_older_nodes:
             return None
-        if context.config.distinct_errors:  # the reply has to be looked at
+        if context.config.distinct_errors:  # the reply must be inspected
             return None
         keys, requests = packed(queued.commands, int(time.time() * 1000) if self._sets_deadlines else 0) or ((), ())
         if len(keys) != 1 and len({conversations.group_of(named(session.database, key)) for key in keys}) != 1:
@@ -189,7 +192,7 @@ class Transactions:
         self._let_go(session, parts)
         is_distinct = self._context.config.distinct_errors
         if is_distinct and queued.commands and distinct(refusal) != refusal:
-            # In a pipeline phpredis passes over an error for EXEC; it throws for those among its replies.
+            # In a pipeline, phpredis ignores an error reply to EXEC, but throws for errors inside the array.
             return array_of([distinct(refusal)] * len(queued.commands))
         if refusal:
             return no_array(session.protocol) if refusal in NULLS else transactions.aborted(refusal)
@@ -204,7 +207,7 @@ class Transactions:
         return array_of(list(map(distinct, each)) if is_distinct else each)
 
     async def _share_out(self, session: Session, queued: Queued, parts: dict[Owner, Part]) -> bytes:
-        """Each command for a datastore to its owner's part; why that cannot be, or nothing."""
+        """Assign each datastore command to its owner's part. Return an error, or empty bytes on success."""
         database, now_ms = session.database, int(time.time() * 1000)
         of_all_keys = b""
         for place, (row, words) in enumerate(queued.commands):
@@ -238,7 +241,7 @@ class Transactions:
         return b""
 
     def _names_of(self, row: Command, asked: bytes, database: int) -> list[bytes] | None:
-        """The keys that say which datastore executes a command; None: the node does, or refuses it."""
+        """Return the keys that select a command's datastore, or None if the node executes or refuses the command."""
         context = self._context
         if row.access == "none" and not (row.refusal and context.is_alone and context.config.admin_commands):
             return None
@@ -258,7 +261,10 @@ class Transactions:
         return None if found.refusal == "sort_by_other_keys" and not has_all else names or None
 
     async def _send_all(self, session: Session, parts: dict[Owner, Part], replies: dict[Place, bytes]) -> bytes:
-        """The first part decides, behind a look at the watches of the others; its refusal, or nothing."""
+        """Check the other parts' watches, run the first part, and run the others only if the first succeeded.
+
+        Return the refusal, or empty bytes on success.
+        """
         if not parts:
             return b""
         first, *others = parts.values()
@@ -286,7 +292,7 @@ class Transactions:
 
 
 def _in_turn(first: int, commands: list[tuple[Place, int, bytes]]) -> tuple[list[Place], list[bytes]]:
-    """Places and requests, each in its database, and the first one selected again at the end."""
+    """Return the positions and requests, with SELECT wherever the database changes and back to `first` at the end."""
     found: list[tuple[Place, bytes]] = []
     selected = first
     for place, database, asked in (*commands, (NOBODYS, first, b"")):

@@ -1,8 +1,10 @@
-"""WAIT: how many racks of this datacenter, beyond one, have taken all that was written before it.
+"""WAIT: counts the racks of this datacenter that have all earlier writes, minus one.
 
-Every io worker says for which nodes it still has a write of that time, on its way or missed. A rack counts when all of
-its io workers answer and none of its nodes is named. So no write pays for a WAIT that may follow, and the number may be
-too low: it is about the writes of all clients. With the replication log, the count is that of the in-sync replicas.
+Every io worker reports the nodes for which such a write is still in flight or was missed. A rack counts if all of its
+io workers answer and none of its nodes is reported. Writes therefore pay nothing for a WAIT that may follow. The count
+may be too low, because it covers the writes of all clients.
+
+With the replication log, WAIT counts the in-sync replicas.
 """
 
 import asyncio
@@ -24,7 +26,7 @@ NO_TIMEOUT: Final = b"-ERR timeout is not an integer or out of range\r\n"
 
 
 class Wait:
-    """Of one io worker."""
+    """The WAIT command of one io worker."""
 
     def __init__(self, context: CommandContext) -> None:
         self._context = context

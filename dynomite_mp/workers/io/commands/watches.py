@@ -1,11 +1,12 @@
-"""WATCH at the keys' lead: the datastore itself watches, on a connection that is lent to the client until its EXEC.
+"""WATCH at the leader of the keys. The datastore does the watching, on a connection lent to the client until EXEC.
 
-    lent connection     WATCH k ................................ MULTI, EXEC: has k changed?
-    shared connection                  WATCH k, MULTI, commands  | gate |  EXEC, or DISCARD
+    lent connection      WATCH k ................................ MULTI, EXEC: has k changed?
+    shared connection                     WATCH k, MULTI, commands | gate | EXEC, or DISCARD
 
-The two watches overlap, so nothing is missed, be it an expiry or a script's write. The commands run on the shared
-connection, since replicas get writes in its order.
-Invariant: a watch that is lost, too old or has made room counts as one that has seen a change.
+The two watches overlap, so no change is missed, including an expiry or a write by a script. The commands run on the
+shared connection, because replicas get writes in the order of that connection.
+
+Invariant: a watch that is lost, has expired or was evicted counts as having seen a change.
 """
 
 import logging
@@ -28,7 +29,7 @@ from dynomite_mp.workers.links.security import SECURITY
 log = logging.getLogger("dynomite_mp.io")
 
 WATCHES_MOST: Final = 4096
-WATCH_S: Final = 600.0  # the client's node may have gone without a word
+WATCH_S: Final = 600.0  # the client's node may have died without ending the watch
 SPARE_S: Final = 10.0
 ANSWER_S: Final = 1.0
 
@@ -36,7 +37,7 @@ Replied = Callable[[bytes], object]
 
 
 class LentConnection:
-    """To the own datastore; it is not made again."""
+    """An extra connection to the local datastore. It does not reconnect after a loss."""
 
     def __init__(self, context: CommandContext, path: RequestPath, store: DatastoreAddress) -> None:
         self._clock = context.loop.time
@@ -56,7 +57,7 @@ class LentConnection:
         return bool(self._awaited) and self._clock() > self.asked_s + ANSWER_S
 
     def ask(self, requests: Sequence[bytes], replied: Replied | None) -> None:
-        """Who is told gets the last reply, or an error."""
+        """Send requests. `replied` gets the reply to the last one, or an error."""
         self.asked_s = self._clock()
         self._awaited += [*[None] * (len(requests) - 1), replied]
         if self.is_lost:
@@ -112,7 +113,7 @@ class Watch:
 
 
 class Watches:
-    """Those that one io worker keeps; each is named `id:times that the client has said WATCH`."""
+    """The watches of one io worker. A watch is named `id:count`, where count is the number of WATCH commands."""
 
     def __init__(self, context: CommandContext, path: RequestPath, store: DatastoreAddress | None) -> None:
         self._context = context
@@ -134,13 +135,13 @@ class Watches:
         watch.connection.ask(requests, replied)
 
     def requests_of(self, name: bytes) -> list[bytes]:
-        """That watch the same; none, if it has not been kept here from its begin."""
+        """Return the requests that repeat a watch, or none if this worker has not held it from its start."""
         number, _, times = name.partition(b":")
         watch = self._watches.get(number)
         return watch.requests if watch and watch.times == int(times) else []
 
     def end(self, name: bytes, told: Callable[[bool], object] = bool) -> None:
-        """`told` whether nothing has changed."""
+        """End a watch, and call `told` with whether its keys are unchanged."""
         watch = self._watches.pop(name.partition(b":")[0], None)
         if watch is None:
             told(False)
@@ -159,7 +160,7 @@ class Watches:
         self._watches = {name: watch for name, watch in self._watches.items() if not watch.connection.is_lost}
 
     def _lend(self, database: int) -> LentConnection:
-        assert self._store is not None  # the request has come as far as a connection to it
+        assert self._store is not None  # the request has already reached a connection to it
         while self._spare and self._spare[-1].is_lost:
             self._spare.pop()
         connection = self._spare.pop() if self._spare else LentConnection(self._context, self._path, self._store)

@@ -1,4 +1,4 @@
-# The face of answers.pyx: how requests end, and how they wait to begin.
+# Declarations of answers.pyx: completes requests, and holds sources whose next request must wait.
 cimport cython
 from libc.stdint cimport uint16_t, uint32_t
 

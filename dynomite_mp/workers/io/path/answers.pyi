@@ -2,8 +2,8 @@ from typing import final
 
 @final
 class Answers:
-    """How requests end, and how they wait to begin."""
+    """Completes requests, and holds sources whose next request must wait."""
 
     def part(self) -> None:
-        """Before a drain: each client is let go of behind its next answer."""
+        """Prepare for a drain: close each client after its next reply."""
     def begin_drain(self) -> None: ...

@@ -1,13 +1,12 @@
-"""How requests end, and how they wait to begin: completion, errors, answers of our own, held sources.
+"""Completes requests with a reply or an error, and holds sources whose next request must wait.
 
-What it is: (h) of the picture in request_path. A request is completed once, whatever its replicas still send: towards
-the client or peer that asked, the io worker it came from, or the split request it is a part of.
-
-What it is not: it does not decide which reply is the answer; outcomes does.
+This is step (h) of the diagram in request_path. A request is completed once, whatever its replicas send later. The
+reply goes to the client or peer that asked, to the io worker that the request came from, or to the split request that
+it is a part of. outcomes decides which replica's reply is used.
 
 Invariants:
 - `complete` and `fail` do nothing for a request that has been answered;
-- a held source (its next request waits for a condition) is not read; it is tried again at the end of every turn, the
+- a held source (its next request waits for a condition) is not read. Held sources are retried at the end of every turn,
   oldest first.
 """
 
@@ -44,7 +43,7 @@ cdef class Answers:
         buf_free(&self.merged)
 
     cdef int complete(self, Request* request, const char* p, size_t n) except -1:
-        """The reply of a request; what replicas send later is swallowed."""
+        """Deliver the reply to a request. Later replies from replicas are discarded."""
         cdef size_t quote = 0
         if request.state != REQUEST_WAITING:
             return 0
@@ -61,8 +60,10 @@ cdef class Answers:
         return (<SourceConn>request.client).deliver(request, p + quote, n - quote)
 
     cdef int fail(self, Request* request, uint16_t code) except -1:
-        """Complete it with a row of the wire-error table. A client whose write may have been executed is told so; other
-        nodes go by the code."""
+        """Complete a request with an error from the wire-error table.
+
+        A client whose write may have been executed is told that the outcome is unknown. Peers get the original code.
+        """
         if request.state != REQUEST_WAITING:
             return 0
         if request.is_write and not (request.is_local_only or request.is_forwarded or request.is_lead_asked) and (
@@ -74,7 +75,7 @@ cdef class Answers:
         return self.complete(request, buf_ptr(&self.scratch), buf_len(&self.scratch))
 
     cdef int part_complete(self, Request* part, const char* p, size_t n) except -1:
-        """A part of a split request; the last one completes the whole."""
+        """Take the reply to one part of a split request. The last part completes the whole request."""
         cdef Request* whole = part.parent
         part.state = REQUEST_ANSWERED
         if whole.state != REQUEST_WAITING or (<SplitRequest>whole.fragments).accept(part.part, p, n) != 1:
@@ -97,7 +98,7 @@ cdef class Answers:
         return self.answer(source, buf_ptr(&self.scratch), buf_len(&self.scratch))
 
     cdef int answer(self, SourceConn source, const char* p, size_t n) except -1:
-        """A reply made here takes its turn behind those still awaited."""
+        """Queue a locally made reply behind the replies that the source still awaits."""
         cdef Request* request
         self.path.mark_dirty(source)
         if queue_len(&source.queue) == 0 and not source.frames_replies:
@@ -126,8 +127,8 @@ cdef class Answers:
         return TAKEN
 
     cdef int hold(self, SourceConn source, uint32_t bucket, bint is_order) except -1:
-        """The source's next request waits; it is tried again at the end of every turn."""
-        # A claim for an earlier request would stop another io worker's ring, and with it the reply that is awaited.
+        """Hold the source's next request. It is retried at the end of every turn."""
+        # An earlier request's claim would block another io worker's ring buffer, and with it the awaited reply.
         self.stop_waiting(source)
         if is_order:
             source.wait_bucket = 1 + bucket
@@ -166,16 +167,16 @@ cdef class Answers:
             source.wait_bucket = 0
 
     def part(self):
-        """Before a drain: each client is let go of behind its next answer."""
+        """Prepare for a drain: close each client after its next reply."""
         cdef SourceConn source
         for item in self.path.connections():
             if isinstance(item, SourceConn):
                 source = <SourceConn>item
-                if not source.frames_replies:       # peers have others to ask
+                if not source.frames_replies:       # peers can fail over to other nodes
                     source.part()
 
     def begin_drain(self):
-        """No further request is read; clients close as soon as they have their replies."""
+        """Stop reading requests, and close each source as soon as it has its replies."""
         self.path.read_clock()
         for item in self.path.connections():
             if isinstance(item, SourceConn):

@@ -1,4 +1,4 @@
-# The face of budgets.pyx: what the process holds in its buffers, and who is paused or closed for it.
+# Declarations of budgets.pyx: enforces the memory budget of the process.
 cimport cython
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder

@@ -2,9 +2,9 @@ from typing import final
 
 @final
 class Budgets:
-    """What the process holds in its buffers and queues."""
+    """Enforces the memory budget of the process, and measures its queues."""
 
     def relieve_pressure(self) -> int:
-        """Returns the bytes in buffers; pauses, resumes or closes clients by them."""
+        """Pause, resume or close clients according to the buffered bytes, and return that number."""
     def figures(self) -> dict[str, int]:
         """Gauges measured now, by the names of ipc.counter_table."""

@@ -1,8 +1,6 @@
-"""What the process holds in its buffers and queues, and which clients are paused or closed for it.
+"""Enforces `process_budget_bytes` by pausing or closing clients, and measures the gauges of all queues.
 
-What it is: process_budget_bytes, looked at several times a second, and the gauges of all queues.
-
-What it is not: the budgets of single connections act where these are (source_conn, fanout).
+The budget is checked several times a second. source_conn and fanout enforce the budgets of single connections.
 """
 
 import logging
@@ -26,8 +24,10 @@ cdef class Budgets:
         self.owners = owners
 
     def relieve_pressure(self):
-        """Several times a second. Over the process budget clients between two requests are not read; far over it, the
-        largest is closed. What only matters while both protocol groups write is given up as well."""
+        """Pause idle clients while the process is over its budget, and close the largest if it is far over.
+
+        Called several times a second. It also drops the state that matters only while both protocol groups write.
+        """
         cdef ClientConn client
         cdef ClientConn largest = None
         cdef size_t most = 0
@@ -53,7 +53,7 @@ cdef class Budgets:
         return total
 
     def figures(self):
-        """Gauges as {cell of the counter table: value}, measured now; feeds the queue length histograms too."""
+        """Measure the gauges, return them by counter name, and record the queue lengths in the histograms."""
         cells = {
             "process_budget_used_bytes": self.path.buffered_bytes(), "datastore_budget_used_bytes": 0,
             "loop_turns": self.path.turns, "loop_busy_ns": self.path.busy_ns,

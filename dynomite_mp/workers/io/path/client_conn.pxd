@@ -1,4 +1,4 @@
-# The face of client_conn.pyx: a client's connection.
+# Declarations of client_conn.pyx: a client's connection.
 cimport cython
 from libc.stdint cimport uint64_t
 
@@ -10,16 +10,16 @@ from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 @cython.final
 cdef class ClientConn(SourceConn):
     cdef RequestScan scan
-    cdef bint is_attended           # the desk sees each of its requests
+    cdef bint is_attended           # the dispatcher sees each of its requests
     cdef bint is_anonymous          # it has to log in, and has not
     cdef int database
-    cdef uint64_t overlap_tail      # position in the queue behind the last request that others need not wait for
+    cdef uint64_t overlap_tail      # the queue position after the last request that others need not wait for
     cdef bint is_lingering          # write side shut down, input is thrown away
     cdef uint64_t linger_until_ns
-    cdef Buf notes                  # one for each request without a reply yet, where the protocol rewords them
+    cdef Buf notes                  # one per unanswered request, if the protocol rewrites replies
     cdef uint64_t opened_ns
     cdef uint64_t fed_ns
-    cdef readonly int last_command  # its id; 0: none yet
+    cdef readonly int last_command  # its id in the command table; 0: none yet
     cdef readonly object session    # None until a command needs one
 
     cdef bint is_over_limit(self, bint is_whole) except -1

@@ -13,10 +13,10 @@ class ClientConn(SourceConn):
         """None until a command needs one."""
     @property
     def unread_bytes(self) -> int:
-        """Of replies and messages."""
+        """The bytes of replies and messages that are not sent yet."""
     @property
     def last_command(self) -> int:
-        """Its id; 0: none yet."""
+        """The id of the last command, or 0 if there was none."""
     def figures(self) -> tuple[int, int, int, int, int, int]:
-        """Descriptor; seconds open and idle; bytes of unanswered requests, of room for more, of room for replies."""
+        """Return the fd, age and idle time in seconds, unanswered bytes, free input bytes and output capacity."""
     def close(self) -> None: ...

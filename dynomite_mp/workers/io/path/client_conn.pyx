@@ -1,11 +1,10 @@
-"""A client's connection: requests in, replies out.
+"""A client's connection: parses requests from its input, and sends their replies.
 
-What it is: (a), (b), (h) and (i) of the picture in request_path: it frames requests out of its input.
+These are steps (a), (b), (h) and (i) of the diagram in request_path. This module knows neither commands nor datastores,
+and passes each complete request to `path.handle`.
 
-What it is not: it knows neither commands nor datastores; a whole request goes to `path.handle`.
-
-Invariant: after its last word (QUIT, protocol error, EOF) it is closed once everything is answered and sent; after a
-protocol error it lingers until the other side closes, lest a reset take the error reply away.
+Invariant: after QUIT, a protocol error or EOF, the connection is closed once all replies are sent. After a protocol
+error it first waits for the client to close, because a TCP reset could discard the error reply.
 """
 
 import logging
@@ -44,7 +43,7 @@ cdef class ClientConn(SourceConn):
         self.write_level = write_level
         self.opened_ns = self.fed_ns = monotonic_ns()
         request_scan_reset(&self.scan)
-        self.edge = EPOLLET | EPOLLRDHUP        # spares the kernel a second look at each socket that was ready
+        self.edge = EPOLLET | EPOLLRDHUP        # saves the kernel a second check of each socket that was ready
         self.shares_calls = True
         path.add(self, EPOLLIN | self.edge)
         path.clients += 1
@@ -92,7 +91,7 @@ cdef class ClientConn(SourceConn):
             request_scan_reset(&self.scan)
             self.has_whole = False
             if self.is_finishing and not self.is_half_closed:
-                buf_clear(&self.inbuf)          # QUIT: nothing behind it counts
+                buf_clear(&self.inbuf)          # input after QUIT is ignored
                 break
         if self.pause_bits & PAUSE_AWAITED and buf_len(&self.inbuf) > self.path.client_soft_bytes:
             self.pause()

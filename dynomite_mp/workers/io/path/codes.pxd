@@ -1,10 +1,10 @@
-# The face of codes.pyx.
+# Declarations of codes.pyx.
 from libc.stdint cimport uint16_t, uint64_t
 
 
 cdef enum:
     MS = 1000000                    # in nanoseconds
-    POSITION_BITS = 48              # of an id on a ring; the others name the sender's life
+    POSITION_BITS = 48              # of an id on a ring buffer; the other bits are the sender's boot count
     RACKS_WATCHED = 64              # racks whose refusal is remembered until another one has taken the write
 
 cdef uint64_t ALL_RACKS

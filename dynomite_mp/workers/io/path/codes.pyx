@@ -1,4 +1,4 @@
-"""Numbers that several parts of the request path use; those of Python's tables are read once, here."""
+"""Error codes and other constants that the parts of the request path share, read once from the Python tables."""
 
 from libc.stdint cimport uint64_t
 

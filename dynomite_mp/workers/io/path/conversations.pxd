@@ -1,4 +1,4 @@
-# The face of conversations.pyx: requests of clients that do not simply go to the owner of their key.
+# Declarations of conversations.pyx: connects the request path to the dispatcher.
 
 cimport cython
 from libc.stdint cimport uint64_t
@@ -26,7 +26,7 @@ cdef class Conversations:
     cdef Answers answers
     cdef Staleness staleness
     cdef Buf addressed
-    cdef set askers                 # whose requests are under way
+    cdef set askers                 # the Askers whose requests are in flight
     cdef list prompt_askers         # while a prompt task runs up to its first wait
     cdef uint64_t busy_turn         # up to this turn tasks may wait for the event loop
     cdef public object log          # workers.io.log.service.LogService, in the io worker that has it

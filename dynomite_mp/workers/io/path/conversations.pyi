@@ -10,35 +10,35 @@ from dynomite_mp.workers.io.path.source_conn import SourceConn
 
 @final
 class Conversations:
-    """Requests of clients that do not simply go to the owner of their key."""
+    """Connects the request path to the dispatcher, for requests that do not simply go to their key's owner."""
 
     dispatcher: Dispatcher | MemcacheDispatcher | None
     log: LogService | None
     """Only the first io worker has it."""
     has_older_nodes: bool
-    """Some know no units and no databases."""
+    """Some nodes support neither transactions nor databases."""
     attends_all: bool
-    """Every request comes to the desk, which also hears when it is taken."""
+    """The dispatcher sees every request, and is told when each is accepted."""
 
     def follow(self, client: ClientConn) -> int:
-        """After a change of its session by another hand than its own request's."""
+        """Update the connection after its session was changed by something other than its own request."""
     def follow_all(self) -> None:
-        """After a change of that, or of sessions by another hand than their clients'."""
+        """Update all connections after `attends_all` has changed, or after sessions were changed from outside."""
     def session_of(self, client: ClientConn) -> Session: ...
     def receive(self, client: ClientConn) -> None:
-        """A new one, before its first request."""
+        """Prepare a new client before its first request."""
     def open_sessions(self) -> list[Session]:
-        """Of all clients, also of those that needed none."""
+        """Return the sessions of all clients, and create those that do not exist yet."""
     def make_way(self) -> int:
-        """Something waits in the event loop."""
+        """Stop lingering for a few turns, because work is waiting in the event loop."""
     def ask(self, request: bytes, database: int, session: Session | None, future: Future[bytes]) -> None:
-        """With that client's protocol and levels; the future gets the reply."""
+        """Send a request with the session's protocol and consistency levels. The future gets the reply."""
     def push(self, client: ClientConn, message: bytes) -> None:
-        """Behind the replies that it is owed."""
+        """Queue a message behind the client's pending replies."""
     def group_of(self, key: bytes) -> int:
-        """Equal for keys that have the same owners everywhere, and the same io worker."""
+        """Return a number that is equal for keys with the same io worker and the same owners in every rack."""
     def leads(self, key: bytes) -> bool:
-        """Of a key that this node has."""
+        """Return whether this node is the leader of a key that it owns."""
     @property
     def is_logged(self) -> bool:
         """Whether the replication log serves the keys."""
@@ -46,17 +46,19 @@ class Conversations:
     def is_first_worker(self) -> bool: ...
     def count_error(self) -> None: ...
     def lagging(self, ago_ns: int) -> set[bytes]:
-        """Addresses of the nodes here that may lack a write which this io worker had for them that long ago."""
+        """Return the addresses of this datacenter's nodes that may be missing this worker's writes of `ago_ns` ago."""
     def is_store_slow(self) -> bool:
-        """Whether this node's datastore owes a reply, and has said nothing for a while."""
+        """Return whether this node's datastore owes a reply and has sent nothing for a while."""
     def unanswered(self) -> list[tuple[bytes, Session | None, int]]:
-        """The oldest requests that this node's datastore owes a reply to: as it got them, the client of this io worker
-        that has asked, and nanoseconds since."""
+        """Return the oldest requests that the local datastore has not answered.
+
+        Each comes with its bytes as sent, its session if the client is in this io worker, and its age in nanoseconds.
+        """
     @property
     def reads_elsewhere(self) -> int:
         """How often another rack was asked for a read that needs one replica."""
     def is_whole(self) -> bool:
-        """Whether this node's datastore may be read, and lacks nothing of its keys."""
+        """Return whether this node's datastore may be read and is missing no writes."""
 
 @final
 class Asker(SourceConn): ...

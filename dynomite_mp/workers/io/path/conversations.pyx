@@ -1,13 +1,16 @@
-"""Requests of clients that do not simply go to the owner of their key: the door between the path and the desk.
+"""Connects the request path to the dispatcher, for client requests that do not simply go to their key's owner.
 
-    handle --> commands.desk.attend --> None       as the table says: refused, answered by the session, or on its way
-                                        bytes      the reply
-                                        Instead    another request goes in its place
-                                        Later      a task finds the reply, by requests of its own: ask
+    handle --> commands.dispatcher.attend --> None     follow the command table: refuse, answer from the session or send
+                                              bytes    the reply
+                                              Instead  send another request in its place
+                                              Later    a task computes the reply, with requests of its own (ask)
 
-What it is not: it knows no command.
-Invariants: a task begins when the client's earlier requests are answered, and its later ones begin when the task has
-ended, unless it may overlap; turns do not linger while tasks may wait for the event loop.
+This module knows no individual command.
+
+Invariants:
+- a task starts after the client's earlier requests are answered, and later requests start after the task has ended. A
+  task with `may_overlap` is exempt;
+- turns do not linger while a task may be waiting for the event loop.
 """
 
 from libc.stdint cimport uint32_t, uint64_t
@@ -32,7 +35,7 @@ cdef enum:
     BUSY_TURNS = 8                  # more than the longest chain of callbacks between a reply and the next request
     OVERLAP_MOST = 256              # tasks of one client
     SLOW_STORE_NS = 50000000
-    UNANSWERED_MOST = 256           # of each connection to the datastore; what holds it up is among the oldest
+    UNANSWERED_MOST = 256           # per datastore connection; the request that blocks it is among the oldest
     UNANSWERED_BYTES = 1048576
 
 
@@ -61,7 +64,7 @@ cdef class Conversations:
         return taken
 
     cdef int handle_unknown(self, ClientConn client, const char* p, RequestScan* scan) except -1:
-        """One that fits no row of the table; the scratch of the answers says why."""
+        """Handle a request that fits no row of the command table. `answers.scratch` holds the error."""
         refusal = buf_ptr(&self.answers.scratch)[:buf_len(&self.answers.scratch)]
         if self.dispatcher is None:
             self.count_error()
@@ -73,7 +76,7 @@ cdef class Conversations:
         return taken
 
     cdef bint is_told(self, ClientConn client) except -1:
-        """Whether the desk hears when its requests are taken."""
+        """Return whether the dispatcher is told when this client's requests are accepted."""
         return self.attends_all or (client.is_attended and client.session.tracking is not None)
 
     def count_error(self):
@@ -183,7 +186,7 @@ cdef class Conversations:
         return self.steps.forward(source, p, scan, row, source.group | level << LEVEL_SHIFT)
 
     cpdef int follow(self, ClientConn client) except -1:
-        """What the path needs of a session stands in the connection."""
+        """Copy the session state that the path needs into the connection."""
         session = client.session
         client.group = GROUP_TYPED if session.protocol == 3 else GROUP_BASIC
         client.read_level = session.read_consistency
@@ -204,7 +207,7 @@ cdef class Conversations:
     def receive(self, ClientConn client):
         guest = self.path.sessions.guest
         if self.attends_all or guest is None or not guest.may_all:
-            self.session_of(client)                 # without one its requests would pass the desk by
+            self.session_of(client)                 # without a session, its requests would bypass the dispatcher
 
     def open_sessions(self):
         return [self.session_of(conn) for conn in self.path.connections() if isinstance(conn, ClientConn)]
@@ -230,7 +233,7 @@ cdef class Conversations:
         if self.prompt_askers is not None:
             self.prompt_askers.append(asker)
             return
-        self.answers.hold(asker, 0, False)          # it begins in a turn, which looks at the clock first
+        self.answers.hold(asker, 0, False)          # it starts in a turn, which reads the clock first
         self.make_way()
         self.path.want_turn()
 
@@ -327,7 +330,7 @@ cdef class Asker(SourceConn):
         return self.conversations.send_bytes(self, self.request, self.database)
 
     cdef int emit(self, Request* request, const char* p, size_t n) except -1:
-        self.poll.graveyard.append(self)            # whoever delivers holds no reference
+        self.poll.graveyard.append(self)            # keeps it alive, because the caller holds no reference
         self.conversations.askers.discard(self)
         if not self.future.done():
             self.future.set_result(p[:n])
@@ -335,7 +338,7 @@ cdef class Asker(SourceConn):
 
 
 cdef class OwedReply:
-    """The place of a task's reply among those of its client."""
+    """Reserves the position of a task's reply in its client's queue."""
 
     def __dealloc__(self):
         if self.request != NULL:
@@ -348,5 +351,5 @@ cdef class OwedReply:
         self.client.deliver(self.request, reply, len(reply))
         self.conversations.follow(self.client)
         if self.client.is_finishing and not self.client.is_half_closed:
-            buf_clear(&self.client.inbuf)           # nothing behind its last word counts
+            buf_clear(&self.client.inbuf)           # input after the request that closes it is ignored
         self.client.clear_pause(PAUSE_AWAITED)

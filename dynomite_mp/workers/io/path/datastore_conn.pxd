@@ -1,4 +1,4 @@
-# The face of datastore_conn.pyx: a connection to the datastore.
+# Declarations of datastore_conn.pyx: a connection to the datastore.
 cimport cython
 from libc.stdint cimport uint64_t
 
@@ -11,14 +11,14 @@ cdef class DatastoreConn(TargetConn):
     cdef readonly int group
     cdef readonly int index
     cdef ReplyScan scan
-    cdef public bint has_databases  # as many as the node offers
-    cdef int database               # that is selected behind what is queued
-    cdef bytes refusal              # the first among the parts before the request whose reply is next
-    cdef list gates                 # (position of a slot, bytes_out at its begin, whom to ask), the oldest first
-    cdef bint is_asking             # about the first of them
-    cdef bint is_early              # a reply has come to a request of which a part has not left yet
+    cdef public bint has_databases  # the datastore has as many databases as the node offers
+    cdef int database               # the database that is selected after all queued requests
+    cdef bytes refusal              # the first error among the parts of the request whose reply is next
+    cdef list gates                 # (slot position, bytes_out at its start, callback), the oldest first
+    cdef bint is_asking             # the callback of the first gate has been called
+    cdef bint is_early              # a reply has come to a request that is not completely sent
     cdef uint64_t joined_tail       # position behind the last request that may be joined
-    cdef ssize_t joined_bytes       # of it and those that it is joined to; 0: there has been none
+    cdef ssize_t joined_bytes       # size of that request and those joined to it; 0: none so far
 
     cdef void join(self) noexcept
     cdef int release(self) except -1

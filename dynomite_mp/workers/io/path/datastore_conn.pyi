@@ -11,7 +11,7 @@ class Owner(Protocol):
 
 @final
 class DatastoreConn(TargetConn):
-    """One of the connections of a protocol group; the index is its place in the group."""
+    """One connection of a protocol group. `index` is its position in the group."""
 
     has_databases: bool
 
@@ -22,4 +22,4 @@ class DatastoreConn(TargetConn):
     @property
     def index(self) -> int: ...
     def open_gate(self, instead: bytes) -> None:
-        """What waits is sent; in the place of its first request these bytes, which are as many, or none."""
+        """Send the requests behind the gate. `instead` is empty, or replaces the first and has the same length."""

@@ -1,17 +1,17 @@
-"""A connection to the datastore: replies, matched to the oldest slot.
+"""A connection to the datastore. It matches each reply to the oldest slot.
 
-What it is: (e) to (g) of the picture in request_path. Its owner (datastore_link) connects it and sets the handshake.
-
-What it is not: see target_conn for deadlines, silence and loss.
+These are steps (e) to (g) of the diagram in request_path. Its owner (datastore_link) connects it and does the
+handshake. target_conn handles deadlines, an unresponsive datastore and lost connections.
 
 Invariants:
-- what it pushes answers no slot;
-- a pause of it is one of this process: to nodes that waited for it this one was silent, and others lead by then;
-- while the path holds writes back, what is queued stays here, but for a request of which a part has left;
-- while a reply is awaited, what is queued is gathered, up to gather_bytes; it leaves at the end of the turn in which a
-  reply has come;
-- requests that are joined have one reply, of which each gets its share;
-- nothing behind a gate is sent until all before it is answered, and who has shut it has opened it.
+- a push message from the datastore answers no slot;
+- a pause of the datastore counts as a pause of this process: waiting nodes saw this node as unresponsive, and have
+  chosen other leaders;
+- while the path holds writes back, queued requests are not sent, except one that is already partly sent;
+- while a reply is awaited, new requests are batched up to gather_bytes. They are sent at the end of the turn in which a
+  reply arrives;
+- joined requests get one reply, which is split among them;
+- nothing behind a gate is sent until all earlier requests are answered and the gate's owner has opened it.
 """
 
 import logging
@@ -31,7 +31,7 @@ from dynomite_mp.workers.links.target_conn cimport TargetConn
 log = logging.getLogger("dynomite_mp.io")
 
 cdef enum:
-    JOINED_BYTES = 16384            # at most: the datastore answers none of these before it has found all their keys
+    JOINED_BYTES = 16384            # at most, because the datastore answers none before it has looked up all keys
 
 
 cdef class DatastoreConn(TargetConn):
@@ -55,7 +55,7 @@ cdef class DatastoreConn(TargetConn):
             self.poll.mark_ready(self)
 
     cdef void join(self) noexcept:
-        """What was queued last may be joined: it is, if the request before it may too and none of that has left."""
+        """Merge the last queued request with the previous one, if that one is joinable and entirely unsent."""
         cdef size_t size = slots_at(&self.slots, self.slots.tail - 1).size
         cdef Slot* before = slots_at(&self.slots, self.slots.tail - 2)
         if (self.joined_tail + 1 == self.slots.tail and 0 < self.joined_bytes <= JOINED_BYTES - <ssize_t>size
@@ -68,7 +68,10 @@ cdef class DatastoreConn(TargetConn):
         self.joined_tail = self.slots.tail
 
     cdef int shut_gate(self, ask) except -1:
-        """Before what is queued next, and behind something; ask(open_gate) when that is answered."""
+        """Hold back what is queued next, and call ask(open_gate) once the earlier requests are answered.
+
+        At least one request must precede the gate.
+        """
         self.gates.append((self.slots.tail, self.bytes_out + buf_len(&self.outbuf) - self.kept, ask))
         return 0
 
@@ -83,8 +86,12 @@ cdef class DatastoreConn(TargetConn):
         self.poll.mark_dirty(self)
 
     cdef bint breaks_off(self, const char* p, size_t n) except -1:
-        """An answer to a request of which a part has not left yet: it waits for the rest, or else what follows would
-        be taken for other requests. Or a database is refused: it would be executed in another one."""
+        """Return whether an error reply stops the normal matching of replies.
+
+        If the request is not completely sent, the reply waits for the rest, or the connection is closed. Otherwise the
+        rest would be parsed as other requests. A refused SELECT also closes it, because later commands would run in the
+        wrong database.
+        """
         cdef Slot* slot = slots_at(&self.slots, self.slots.head) if slots_len(&self.slots) else NULL
         if slot == NULL or (slot.size <= self.kept and slot.kind != SLOT_SELECT):
             return False
@@ -97,15 +104,15 @@ cdef class DatastoreConn(TargetConn):
         return True
 
     cdef bint gathers(self) noexcept:
-        """Whether what is queued waits for the replies to what was sent, to go in one piece then."""
+        """Return whether queued requests wait for the outstanding replies, to be sent as one batch."""
         return self.kept > 0 and buf_len(&self.outbuf) - self.kept < self.path.gather_bytes
 
     cdef bint owes_line(self) noexcept:
-        """Whether its next reply is the one to joined requests, before which nothing more is sent."""
+        """Return whether the next reply is for joined requests, and nothing more is sent before it."""
         return self.gathers() and slots_at(&self.slots, self.slots.head).kind == SLOT_JOINED
 
     cdef int release(self) except -1:
-        """What was held back is sent; the silence of before was not the datastore's."""
+        """Send the requests that were held back. The time that they waited does not count against the datastore."""
         self.last_activity_ns = self.poll.now_ns
         self.poll.mark_dirty(self)
 
@@ -156,7 +163,7 @@ cdef class DatastoreConn(TargetConn):
             self.is_asking = True
             self.gates[0][2](self.open_gate)
         if buf_len(&self.outbuf) > self.kept:
-            self.poll.mark_dirty(self)          # what was gathered meanwhile
+            self.poll.mark_dirty(self)          # send the requests that were batched meanwhile
         if self.inbuf.cap > KEEP_BYTES:
             buf_shrink_idle(&self.inbuf, 0)
         return 0

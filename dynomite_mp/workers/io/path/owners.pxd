@@ -1,4 +1,4 @@
-# The face of owners.pyx: who has a key, and the connections to them.
+# Declarations of owners.pyx: maps a key to its owners, and an owner to its connection.
 cimport cython
 from libc.stdint cimport uint32_t, uint64_t
 
@@ -18,10 +18,10 @@ cdef class Owners:
     cdef char tag_open
     cdef char tag_close
     cdef bint has_tag
-    cdef bint owns_empty_tags       # else such a key stays at the node that is asked
+    cdef bint owns_empty_tags       # otherwise a key with an empty tag stays at the node that is asked
     cdef list peers                 # PeerOutConn that are up, node after node; None where one is missing
     cdef uint32_t peer_count        # connections to a node
-    cdef list lead_peers            # as `peers`: the connections on which these are asked to lead
+    cdef list lead_peers            # like `peers`: the connections for requests to a leader
     cdef list datastores            # DatastoreConn that are up, group after group; None where one is missing
     cdef uint32_t datastore_count   # connections in a group
     cdef int node_state             # enums.NodeState

@@ -6,6 +6,6 @@ from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
 
 @final
 class Owners:
-    """Who has a key, and by which connection each of them is asked."""
+    """Maps a key to its owners, and an owner to its connection."""
 
     def set_table(self, table: RouteTable, peer_count: int, conns: Iterable[PeerOutConn]) -> None: ...

@@ -1,14 +1,13 @@
-"""Who has a key, and by which connection each of them is asked.
+"""Maps a key to its owners, and an owner to its connection.
 
-What it is: the route table of now, with the connections that are up beside it, and the way from a key to its token.
-Every other part of the request path looks here.
+`Owners` holds the current route table and the connections that are up. Every other part of the request path uses it.
 
     key --token--> token --table.owner(rack, token)--> node --peers / datastores--> connection
 
-What it is not: it chooses nobody; that do fanout, leads and staleness.
+It does not choose among the owners: fanout, leads and staleness do.
 
-Invariant: `peers`, `lead_peers` and `datastores` hold connections that are up, at their places, and None where one is
-missing.
+Invariant: `peers`, `lead_peers` and `datastores` hold only connections that are up, at fixed positions, and None
+elsewhere.
 """
 
 from libc.stdint cimport uint32_t
@@ -34,7 +33,7 @@ cdef class Owners:
         self.node_state = STATE_NORMAL
 
     cdef bint token(self, const char* key, size_t n, uint32_t* token) noexcept:
-        """Token of a key by hash function and hash tag; False: the tag is empty, and so it has no owner."""
+        """Compute a key's token from the hash function and hash tag. Return False if an empty tag gives no owner."""
         cdef const char* part = key
         cdef size_t part_len = n
         if self.has_tag:
@@ -53,7 +52,7 @@ cdef class Owners:
         return peer.owner.node.address.encode()     # it has left the topology while it owed the reply
 
     def set_table(self, RouteTable table, int peer_count, conns):
-        """A new topology; `conns` are the PeerOutConn to keep, each with its new node (its attribute `node`)."""
+        """Switch to a new route table. `conns` are the PeerOutConn to keep, each with its `node` already updated."""
         cdef PeerOutConn conn
         self.table = table
         self.peer_count = peer_count
@@ -71,7 +70,7 @@ cdef class Owners:
         return False
 
     cdef PeerOutConn peer(self, int node, uint32_t token):
-        """The connection on which a node is asked for a token; None: it is not up."""
+        """Return the connection to a node that serves this token, or None if it is down."""
         return <PeerOutConn>self.peers[node * self.peer_count + token % self.peer_count]
 
     cdef list peers_at(self, int node):

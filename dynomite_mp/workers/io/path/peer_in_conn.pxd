@@ -1,4 +1,4 @@
-# The face of peer_in_conn.pyx: a connection from another node, for its requests.
+# Declarations of peer_in_conn.pyx: an incoming connection from another node.
 cimport cython
 from libc.stdint cimport uint32_t, uint64_t
 
@@ -16,23 +16,23 @@ cdef class PeerInConn(SourceConn):
     cdef DnodeScan head
     cdef bint has_head              # the header of the frame at the head of inbuf is read
     cdef RequestScan scan
-    cdef object keys                # dnode_crypto.NodeKey, None: encrypted frames cannot be read
+    cdef object keys                # peer_cipher.NodeKey, None: encrypted frames cannot be read
     cdef public object gate         # links.peer_gate.PeerGate, until the other node is admitted; then None
     cdef object cipher              # made from the key in the first encrypted frame
     cdef bytes plain                # the decrypted payload of the frame at hand
     cdef size_t payload_len         # of the frame at hand, as it stands in inbuf
     cdef int version_seen
-    cdef bint asks_lead             # the frame at hand is for the lead of its key, with this level:
+    cdef bint asks_lead             # the current frame is for its key's leader, at asked_level
     cdef uint32_t asked_level
 
     cdef RequestQueue later         # requests whose reply comes out of order
-    cdef size_t batch_left          # bytes of the batch at hand that stand in inbuf or are still to come; 0: none
-    cdef Extension batch            # of its write at hand
-    cdef size_t step_len            # bytes in front of that
-    cdef uint64_t batch_next        # and its id
+    cdef size_t batch_left          # bytes of the current batch that are not handled yet; 0: no batch
+    cdef Extension batch            # the extension of the current batched write
+    cdef size_t step_len            # bytes in front of that write
+    cdef uint64_t batch_next        # the id of that write
     cdef uint64_t run               # equal replies in a row that are not in outbuf yet
-    cdef uint64_t run_id            # of the last
-    cdef bint run_tells_time        # one of those that asked has a clock that is behind
+    cdef uint64_t run_id            # the id of the run's last request
+    cdef bint run_tells_time        # the clock of a request's sender is behind
     cdef bint is_mute               # the other node is dead: what it had sent is still read, answers are dropped
     cdef size_t run_len
     cdef char[RUN_ROOM] run_reply

@@ -1,21 +1,21 @@
-"""A connection from another node, for its requests: frames in, framed replies out, in the same order.
+"""An incoming connection from another node. It reads request frames, and sends framed replies in the same order.
 
-What it is: to the data path a source like a client, whose every reply carries the id of its request. Plain frames of C
-nodes may lie about their payload's length, so there the request itself says where it ends.
+The data path treats it as a source like a client, except that every reply carries the id of its request. A plain frame
+from a Netflix Dynomite node may state a wrong payload length, so the request is parsed to find its end. This module
+knows neither what a request means nor who owns a key.
 
-What it is not: it does not know what a request means, nor who owns a key.
+    7, flag LATER: waits for other datacenters    ------>
+    8, 9: anything                                ------>
+                                                  <------    7, flag LATER: only releases its position; 8, 9
+                                                  <------    7: the reply, when there is one
+    10 .. 25: a batch of writes                   ------>
+                                                  <------    25, run of 16: the same reply to each of them
 
-    7, flag LATER: waits for other datacenters  ------>
-    8, 9: anything                              ------>
-                                <------  7, flag LATER: its place in the order only;  8, 9
-                                <------  7: the reply, when there is one
-
-    10 .. 25: a batch of writes          ------>
-                                <------  25, run of 16: the same reply to each of them
-
-Invariants: a peer is answered in order, but for requests whose asker takes the reply out of order; these make nobody
-wait. A peer is never closed for a request that cannot be served; a frame that cannot be decrypted is dropped, as a C
-node does. What a killed node had sent is read to its end.
+Invariants:
+- replies are sent in order, except to requests with the flag LATER, which delay no other request;
+- a request that cannot be served never closes the connection;
+- a frame that cannot be decrypted is dropped, as in Netflix Dynomite;
+- everything that a killed node had sent is still read.
 """
 
 import logging
@@ -90,7 +90,7 @@ cdef class PeerInConn(SourceConn):
                 framed = self.batched(&p, &n) if self.batch_left else self.payload(&p, &n)
             if framed == MORE:
                 if self.gate is not None and buf_len(&self.inbuf) > GREETING_BYTES:
-                    self.screen(NULL, 0)            # a stranger is refused before its request fills the memory
+                    self.screen(NULL, 0)            # refuse an unknown peer before its request fills the memory
                 break
             if framed == BROKEN:
                 log.error("peer %s sent a request that is none; the connection is closed", self.address)
@@ -145,7 +145,7 @@ cdef class PeerInConn(SourceConn):
         return 1
 
     cdef bint is_client(self) noexcept:
-        """By its first byte: a node begins with the head of a frame, for which this one would be searched for ever."""
+        """Return whether the first byte cannot start a peer frame. Otherwise the search for one would never end."""
         return buf_len(&self.inbuf) > 0 and buf_ptr(&self.inbuf)[0] not in b" $"
 
     cdef int send_away(self) except -1:
@@ -154,7 +154,7 @@ cdef class PeerInConn(SourceConn):
         return self.finish()
 
     cdef int read_head(self) except -3:
-        """Of the next frame: WHOLE, MORE, BROKEN."""
+        """Parse the header of the next frame. Return WHOLE, MORE or BROKEN."""
         cdef int framed = next_dnode(buf_ptr(&self.inbuf), buf_len(&self.inbuf), &self.head)
         if framed != FRAME_OK:
             return MORE if framed == FRAME_MORE else BROKEN
@@ -164,7 +164,7 @@ cdef class PeerInConn(SourceConn):
         return WHOLE
 
     cdef void next_frame(self) noexcept:
-        """What was at the head of the input is done with."""
+        """Drop the frame or batched write at the head of the input."""
         self.has_whole = False
         if self.batch_left:
             self.batch_left -= self.step_len + self.scan.pos
@@ -179,7 +179,7 @@ cdef class PeerInConn(SourceConn):
             self.has_head = False
 
     cdef int payload(self, const char** p, size_t* n) except -3:
-        """Payload of the frame at the head: MORE bytes are needed, WHOLE, DROPPED (nothing to serve) or BROKEN."""
+        """Find the first frame's payload. Return MORE (incomplete), WHOLE, DROPPED (nothing to serve) or BROKEN."""
         cdef size_t have = buf_len(&self.inbuf) - self.head.pos
         cdef int framed
         p[0] = buf_ptr(&self.inbuf) + self.head.pos
@@ -210,7 +210,7 @@ cdef class PeerInConn(SourceConn):
             request_scan_reset(&self.scan)
             if self.path.protocol.next_request(p[0], n[0], &self.scan) != FRAME_OK or (
                     self.scan.is_inline and self.scan.argc > 0):
-                return BROKEN                       # nodes do not ask as people at a terminal do
+                return BROKEN                       # nodes never send inline commands
         return WHOLE
 
     cdef int open_secret(self, const char* p, size_t n) except -3:
@@ -229,7 +229,7 @@ cdef class PeerInConn(SourceConn):
         return WHOLE
 
     cdef bint is_extension(self, const char* data) noexcept:
-        """Whether the data field is not the key that an encrypted frame may bring."""
+        """Return whether the data field is an extension, and not the session key of an encrypted frame."""
         cdef Extension extension
         return self.head.version >= DNODE_VERSION_OURS and decode_extension(data, self.head.data_len, &extension)
 
@@ -246,7 +246,7 @@ cdef class PeerInConn(SourceConn):
             self.path.peer_gossip(self, p, n)
             return 0
         if self.head.type != DNODE_REQ and self.head.type != DNODE_REQ_FORWARD:
-            return 0                                # a C node drops these as well
+            return 0                                # Netflix Dynomite drops these as well
         if self.scan.argc == 0:
             return 0
         if self.head.data_len > 1 and self.head.version >= DNODE_VERSION_OURS and decode_extension(
@@ -254,7 +254,7 @@ cdef class PeerInConn(SourceConn):
             self.group = GROUP_TYPED if extension.protocol == 3 else GROUP_BASIC
             self.asks_lead = extension.flags & EXTENSION_LEAD != 0
             if self.asks_lead:
-                self.goes_first = False             # requests to a lead have a connection of their own
+                self.goes_first = False             # requests to a leader have a connection of their own
             self.asked_level = extension.flags >> EXTENSION_LEVEL_SHIFT & EXTENSION_LEVEL_MASK
             taken = self.path.handle_peer(self, p, &self.scan, self.head.type == DNODE_REQ_FORWARD, &extension)
             if extension.flags & EXTENSION_LATER and taken != HOLD:
@@ -265,7 +265,7 @@ cdef class PeerInConn(SourceConn):
     # ---- batches
 
     cdef int open_batch(self) except -3:
-        """Its header is taken out of the input; from then on a write is what stands at the head."""
+        """Consume the header of a batch, which leaves its first write at the head of the input."""
         if (self.head.type != DNODE_REQ or self.head.payload_len == 0 or self.head.flags & DNODE_ENCRYPTED
                 or not decode_extension(buf_ptr(&self.inbuf) + self.head.data_off, self.head.data_len, &self.batch)
                 or self.batch.fields & (EXTENSION_STAMP | EXTENSION_ORIGIN) != EXTENSION_STAMP | EXTENSION_ORIGIN):
@@ -277,7 +277,7 @@ cdef class PeerInConn(SourceConn):
         return WHOLE
 
     cdef int batched(self, const char** p, size_t* n) except -3:
-        """The write at the head of the input: MORE bytes are needed, WHOLE or BROKEN."""
+        """Parse the batched write at the head of the input. Return MORE (incomplete), WHOLE or BROKEN."""
         cdef size_t next_step
         cdef size_t have = buf_len(&self.inbuf)
         cdef int framed
@@ -301,7 +301,7 @@ cdef class PeerInConn(SourceConn):
         return WHOLE
 
     cdef int serve_batched(self, const char* p) except -1:
-        if not self.has_whole:                      # else it was held, and tries again
+        if not self.has_whole:                      # otherwise this is a retry after HOLD
             take_step(p - self.step_len, &self.batch)
         self.has_whole = True
         self.frame_id = self.batch_next
@@ -312,7 +312,7 @@ cdef class PeerInConn(SourceConn):
     # ---- replies
 
     cdef int reply_later(self) except -1:
-        """The request that was queued last gives up its place, unless it has been answered."""
+        """Release the queue position of the last request, unless it is answered. Its reply comes out of order."""
         cdef Request* request
         cdef Request* place
         if queue_len(&self.queue) == 0:
@@ -330,7 +330,7 @@ cdef class PeerInConn(SourceConn):
         place.reply_marks = EXTENSION_LATER
         place.state = REQUEST_DONE
         self.queue.items[(self.queue.tail - 1) & self.queue.mask] = place
-        self.settle(request)                        # it does not count to the budget that would stop the others
+        self.settle(request)                        # it must not use the budget, which would pause other requests
         request.size = 0
         request.is_later = True
         if queue_len(&self.queue) == 1:
@@ -348,7 +348,7 @@ cdef class PeerInConn(SourceConn):
         return 0
 
     cdef int emit(self, Request* request, const char* p, size_t n) except -1:
-        """A reply as a frame that echoes the request's id."""
+        """Send a reply as a frame that echoes the request's id."""
         cdef char[DNODE_HEADER_MOST + EXTENSION_MOST] head
         cdef char[EXTENSION_MOST] data
         cdef size_t data_len = 1
@@ -379,7 +379,7 @@ cdef class PeerInConn(SourceConn):
         return 0
 
     cdef bint joins_run(self, Request* request, const char* p, size_t n) noexcept:
-        """Whether a reply waits for others like it, which share a frame."""
+        """Add the reply to a run of equal replies that share one frame. Return False if it needs its own frame."""
         if (self.version_seen < DNODE_VERSION_BATCHES or self.cipher is not None or n > RUN_ROOM or n == 0
                 or request.reply_marks or request.command == 0):
             return False
@@ -418,16 +418,16 @@ cdef class PeerInConn(SourceConn):
         Conn.flush(self)
 
     cdef int on_unsent(self, int error) except -1:
-        """Its last writes may stand unread in the socket, and other replicas have them."""
+        """Discard replies but keep reading: the peer's last writes may be unread, and other replicas have them."""
         self.is_mute = True
         self.send_blocked = False
         self.update_mask()
         self.flush()
 
     cdef int on_hangup(self, int error) except -1:
-        """What was read, or waits because this connection is paused, has its turn first."""
+        """Close the connection, unless it has requests that are buffered or paused. Those are served first."""
         if self.is_ready or self.pause_bits:
-            self.set_mask(EPOLLET)                  # told once, not in every turn
+            self.set_mask(EPOLLET)                  # report the hang-up once, not in every turn
         else:
             self.close_now(error)
 

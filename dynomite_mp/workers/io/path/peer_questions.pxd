@@ -1,4 +1,4 @@
-# The face of peer_questions.pyx: what other nodes ask of this node itself.
+# Declarations of peer_questions.pyx: the requests that peers address to this node itself.
 cimport cython
 from libc.stdint cimport uint64_t
 
@@ -22,8 +22,8 @@ cdef class PeerQuestions:
     cdef public object on_hear      # the same, for the io workers
     cdef dict calls                 # call id -> (SourceConn, frame id, until ns)
     cdef uint64_t next_call
-    cdef public bytes place         # the answer to where this node is in the ring
-    cdef public bytes state         # and to which state it is in
+    cdef public bytes place         # the reply to DYNO PLACE: this node's position in the token ring
+    cdef public bytes state         # the reply to DYNO STATE
 
     cdef int serve(self, PeerInConn peer, const char* p, RequestScan* scan) except -1
     cdef int pass_on(self, PeerInConn source, whom, const char* p, RequestScan* scan) except -1

@@ -3,18 +3,18 @@ from typing import final
 
 @final
 class PeerQuestions:
-    """What other nodes ask of this node itself."""
+    """Serves the requests that peers address to this node itself."""
 
     on_hear: Callable[[int, str, bytes], bool] | None
     state: bytes
     place: bytes
-    """The whole reply to where this node is in the ring."""
+    """The complete reply to DYNO PLACE: this node's position in the token ring."""
 
     def connect(self, on_call: Callable[[int, str, bytes], bool] | None, first_id: int) -> None:
         """on_call(call id, address of the peer, payload); its answer comes by answer()."""
     def answer(self, call_id: int, reply: bytes) -> None:
-        """`reply` is a whole one; one to a call that nobody waits for any more is dropped."""
+        """Send the complete reply to a call. It is dropped if nobody waits for it any more."""
     def expire(self) -> None:
-        """Calls that the replication process leaves unanswered get an error."""
+        """Fail the calls that the replication process has not answered in time."""
     def take_id(self) -> int:
-        """For a call of this process itself."""
+        """Return a new id for a call that this process makes itself."""

@@ -1,16 +1,18 @@
-"""What other nodes ask of this node itself, in frames like those for its datastore: `DYNO CALL <question>`, and of its
-io workers `DYNO HEAR <news>`. They also tell it: `DYNO TELL behind`, for it does not know what it missed while it was
-cut off.
+"""Serves the requests that peers address to this node itself. They come in the same frames as datastore requests.
 
-What it is: the io worker's part of a call between replication processes. The question goes to this node's replication
-process as it came, and the answer goes back on the connection, in the order of its requests.
+- `DYNO CALL <question>` is for the replication process.
+- `DYNO HEAR <broadcast>` is for the io workers.
+- `DYNO TELL behind` says that this node missed writes while it was unreachable, which it cannot know otherwise.
 
-    io worker: PeerInConn --DYNO CALL--> pass_on --PEER_CALL--> replication process
-                          <-- deliver <-- answer <--PEER_ANSWER--+
+The io worker passes a call to the replication process unchanged. The answer returns on the same connection, in request
+order. workers.replication.calls and workers.io.broadcasts interpret the payloads.
 
-What it is not: it does not know what is asked (workers.replication.calls, workers.io.broadcasts).
-Invariants: a call that the replication process does not answer in time, because it ended, gets an error; an answer to
-a connection that is gone, or to a call of a predecessor of this process, is dropped.
+    io worker:  PeerInConn --DYNO CALL--> pass_on --PEER_CALL--> replication process
+                           <-- deliver <-- answer <--PEER_ANSWER--+
+
+Invariants:
+- a call gets an error if the replication process has exited and so does not answer in time;
+- an answer is dropped if its connection is closed, or if its call came from a predecessor of this process.
 """
 
 from libc.stdint cimport uint64_t
@@ -26,7 +28,7 @@ from dynomite_mp.workers.links.hooks cimport TAKEN, DataPath
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, queue_push, request_new
 
 
-cdef uint64_t CALL_NS = 3000000000  # the other side answers within a fraction of this, if only that it goes on
+cdef uint64_t CALL_NS = 3000000000  # the replication process answers much sooner, if only to report progress
 
 
 cdef class PeerQuestions:
@@ -38,7 +40,7 @@ cdef class PeerQuestions:
         self.calls = {}
 
     cdef int serve(self, PeerInConn peer, const char* p, RequestScan* scan) except -1:
-        """A request `DYNO <what> ...` of a peer."""
+        """Serve a peer's request `DYNO <what> ...`."""
         if scan.argc == 3 and arg_is(p, &scan.args[1], b"call"):
             return self.pass_on(peer, self.on_call, p, scan)
         if scan.argc == 3 and arg_is(p, &scan.args[1], b"hear"):
@@ -70,7 +72,7 @@ cdef class PeerQuestions:
         return TAKEN
 
     cdef Request* find_call(self, SourceConn source, uint64_t frame_id) noexcept:
-        """The waiting request of a frame; NULL when it is none any more."""
+        """Return the waiting request with this frame id, or NULL if it no longer waits."""
         cdef uint64_t i
         cdef Request* request
         for i in range(source.queue.head, source.queue.tail):

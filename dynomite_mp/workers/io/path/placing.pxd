@@ -1,4 +1,4 @@
-# The face of placing.pyx: which io worker and which owners serve the keys of a request.
+# Declarations of placing.pyx: finds the io worker and the owners that serve a request's keys.
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
@@ -13,15 +13,15 @@ from dynomite_mp.workers.io.path.stamps cimport Stamps
 cdef enum:
     SPLIT = -1                      # place(): the keys have several owners and the command can be split
 
-    # What a request brings along besides its bytes; also the flags of a SHARD_REQUEST
+    # The flags that accompany a request; also those of a SHARD_REQUEST
     WITH_TYPES = 1
     WITH_LEVEL = 6                  # consistency, two bits
     LEVEL_SHIFT = 1
     WITH_LOCAL_ONLY = 8             # asked by a peer: this node's datastore, no fan-out
     WITH_FORWARD = 16               # asked by another datacenter: this datacenter only
-    WITH_LEAD = 32                  # asked by a peer: execute it as the lead of its key
+    WITH_LEAD = 32                  # asked by a peer: execute it as the leader of its key
     WITH_FORCE = 64                 # a read that is to be served even while this node is catching up
-    WITH_ERRAND = 128               # for a client of another datacenter, which has nobody else to ask
+    WITH_ERRAND = 128               # failed over from a remote datacenter that has no replica to ask
 
 
 cdef struct Place:                  # of a request: who serves its keys
@@ -30,7 +30,7 @@ cdef struct Place:                  # of a request: who serves its keys
     uint32_t flags                  # WITH_*: protocol, level, who asked
     bint is_wide                    # several keys
     bint is_unowned                 # it has no key that a shard owns, so this node's datastore answers it
-    bint has_several                # their tokens differ
+    bint has_several                # the keys have different tokens
     uint64_t key_hash               # of a write of one key
     uint8_t conflict                # class of a write
 
@@ -45,8 +45,8 @@ cdef inline void place_init(Place* place, uint32_t shard, uint32_t flags) noexce
 cdef class Placing:
     cdef Owners owners
     cdef Stamps stamps
-    cdef bint is_exact              # writes that commute are led, too, for the sake of their replies
-    cdef uint64_t* groups           # of the keys of the request at hand: which may travel together
+    cdef bint is_exact              # commutative writes also go to the leader, so that their replies are exact
+    cdef uint64_t* groups           # one per key of the current request; equal ones may travel together
     cdef size_t group_count
     cdef size_t group_room
 

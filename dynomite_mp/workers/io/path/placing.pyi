@@ -2,4 +2,4 @@ from typing import final
 
 @final
 class Placing:
-    """Which io worker and which owners serve the keys of a request."""
+    """Finds the io worker and the owners that serve a request's keys."""

@@ -1,9 +1,8 @@
-"""Which io worker and which owners serve the keys of a request, and whether it has to be split for that.
+"""Finds the io worker and the owners that serve a request's keys, and decides whether the request must be split.
 
-What it is: the step between a whole request and its way: the token of its first key, the io worker of its shard, the
-class of a write. Keys may travel together when one io worker serves them and their owners are the same in every rack.
-
-What it is not: it sends nothing and splits nothing.
+This step comes between parsing and routing. It computes the token of the first key, the io worker of its shard, and the
+conflict class of a write. Keys may travel together if one io worker serves them and they have the same owners in every
+rack. This module neither sends nor splits requests.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
@@ -29,30 +28,30 @@ cdef class Placing:
         free(self.groups)
 
     cdef int place(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place) except -2:
-        """Token of the first key and the io worker of its shard; 0, SPLIT, or the code of the error to answer.
+        """Set the token of the first key and the io worker of its shard. Return 0, SPLIT, or an error code.
 
-        Keys may travel together when one io worker serves them and their owners are the same in every rack. On SPLIT,
-        groups[:group_count] says of every key with which others it may.
+        Keys may travel together if one io worker serves them and they have the same owners in every rack. After SPLIT,
+        groups[:group_count] has a number for each key, and keys with equal numbers may travel together.
         """
         cdef Span key
         cdef int found = self.stamps.path.protocol.first_key(p, scan, row, &key)
         cdef bint is_begun = False
-        # With other datacenters each key of a write goes the way that it goes alone, lest two writes of it overtake
-        # each other there.
+        # With remote datacenters, each key of a write takes the route that it would take alone. Otherwise two writes of
+        # one key could overtake each other there.
         cdef bint is_each = ((place.flags & WITH_LEVEL) >> LEVEL_SHIFT == LEVEL_EACH_SAFE_QUORUM or (
             self.owners.table.has_remote and row.access == ACCESS_WRITE and (row.split != SPLIT_NONE or row.is_planned)
             and not place.flags & WITH_FORWARD))
         if found < 0:
             if row.key_kind != KEYS_NUMKEYS or row.is_planned:
                 return scan.error_code
-            place.flags |= WITH_LOCAL_ONLY          # every datastore refuses such a count, in words of that command
+            place.flags |= WITH_LOCAL_ONLY          # any datastore refuses this key count with its own error
             place.is_unowned = True
             return 0
         if found == 0:
             return 0
         if not self.owners.token(p + key.off, key.len, &place.token):
             place.is_unowned = True
-            place.flags |= WITH_LOCAL_ONLY          # an empty hash tag: this node's, whatever the rack, as in C
+            place.flags |= WITH_LOCAL_ONLY          # an empty hash tag stays at this node, as in Netflix Dynomite
         place.shard = self.owners.shard_of(place.token)
         if row.access == ACCESS_WRITE and self.owners.is_logged:
             place.conflict = CONFLICT_LEAD          # a client's reads of the key wait for it, and it waits for them
@@ -65,7 +64,7 @@ cdef class Placing:
                 else self.stamps.path.protocol.conflict_asked(row, p, scan, self.is_exact))
             if (place.conflict == CONFLICT_OVERWRITE and row.merge == MERGE_SUM and self.is_exact
                     and place.flags & WITH_LEVEL and (is_begun or place.flags & WITH_LEAD)):
-                place.conflict = CONFLICT_LEAD      # of two that delete a key one is told so
+                place.conflict = CONFLICT_LEAD      # only one of two concurrent deletes may count the key
         if row.key_kind == KEYS_RANGE and row.last_key == row.first_key:
             return 0
         if (row.access != ACCESS_WRITE and row.key_kind == KEYS_RANGE and row.first_key == 1 and row.last_key == -1

@@ -1,4 +1,4 @@
-# The face of request_path.pyx: the orchestrator of an io worker.
+# Declarations of request_path.pyx: the orchestrator of an io worker.
 from libc.stdint cimport uint16_t, uint32_t, uint64_t
 
 from dynomite_mp.proto.buffer cimport Buf
@@ -49,7 +49,7 @@ cdef class PathSteps(Steps):
     cdef Publishing publishing
     cdef KeyHolds holds
     cdef RequestPath path
-    cdef object on_told_behind      # () -> None: a peer keeps writes for this node
+    cdef object on_told_behind      # () -> None: a peer keeps hints for this node
 
 
 cdef class RequestPath(DataPath):

@@ -102,28 +102,28 @@ class RequestPath(DataPath):
     def set_gossip_text(self, on_gossip_text: Callable[[str, bytes], object] | None) -> None:
         """on_gossip_text(address of the peer, payload)."""
     def tick(self) -> bool:
-        """Deadlines; True: call it again in 10 ms."""
+        """Check the deadlines. Return True to be called again in 10 ms."""
     def remote_reply(self, req_id: int, is_good: bool, reply: bytes) -> None: ...
     @property
     def peer_clients(self) -> int:
-        """Connections of other nodes to us, open now."""
+        """The number of open connections from other nodes."""
     def accept(self, fd: int, address: str) -> ClientConn:
         """Takes over the descriptor."""
     def accept_peer(self, fd: int, address: str, keys: NodeKey | None) -> PeerInConn: ...
     def set_table(self, table: RouteTable, peer_count: int, conns: Iterable[PeerOutConn]) -> None:
-        """peer_count connections to each node; `conns` are those to keep, each with its new node."""
+        """Switch to a route table with `peer_count` connections per node. `conns` are kept, with `node` updated."""
     def set_remote(
         self, remote: RemoteLane, journal: KeyJournal | None = None, wanted: KeyJournal | None = None
     ) -> None:
-        """`journal`: of the keys whose writes are under way; `wanted`: of those that are to come from their leads."""
+        """Connect the replication process. `journal` has keys with writes in flight, `wanted` pending repairs."""
     def has_remote_lane(self) -> bool: ...
     def set_far_c_nodes(self, are_there: bool, reached_ms: int = 0) -> None:
-        """Whether other datacenters have nodes of C Dynomite."""
+        """Set whether remote datacenters have Netflix Dynomite nodes."""
     def set_on_store_back(self, on_store_back: Callable[[bool], object]) -> None:
-        """Called when the datastore was silent and is not any more, before anything that it says is used."""
+        """Set the callback for when the datastore responds again. It runs before any of its replies is used."""
     def set_on_stall(self, on_stall: Callable[[int], object] | None, stall_ms: int) -> None:
-        """on_stall(for how many ms) is called before the first request after the process stood still for so long."""
+        """Call on_stall(paused_ms) after a pause of more than `stall_ms`, before any request is handled."""
     def set_on_told_behind(self, on_told_behind: Callable[[], object]) -> None:
-        """on_told_behind(): a peer keeps writes for this node; it had been out of sight until now."""
+        """Set the callback for when this node was unreachable, and a peer keeps hints for it."""
     def clock_ahead_ms(self) -> int:
-        """By how much the cluster's time is before this machine's."""
+        """Return how far the cluster's clock is ahead of this machine's."""

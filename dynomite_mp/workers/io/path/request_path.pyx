@@ -1,37 +1,37 @@
 """The hot path: a request's life in an io worker, from the client's bytes to the client's reply.
 
-What it is: the orchestrator. `proto` frames, `cluster` decides and `links.conn` moves bytes; the parts beside this file
-know one subject each, and this file hands a request from one to the next. No task, no await, no Python object per
-request.
+This module is the orchestrator. `proto` parses, `cluster` decides and `links.conn` moves bytes. Each other module of
+this package handles one subject, and this one hands a request from one to the next. A request needs no task, no await
+and no Python object.
 
-What it is not: the cold side (listening, connecting, settings) is io.worker; what HELLO or CLIENT answer is
-commands.connection.
+io.worker listens, connects and applies settings. commands.sessions answers HELLO and CLIENT.
 
-    client                                                      datastore (one connection per group and place)
-      | (a) recv -> ClientConn.inbuf                              ^ (e) one send per turn: DatastoreConn.outbuf
-      v                                                           |
-    ClientConn.feed                                               |
-      | (b) next_request: where it ends, which command            |
-      v                                                           |
-    handle --(c) not just for its key's owner: conversations      |
-      | token of the key, shard, group: placing                   |
-      v                                                           |
-    forward --(d) original bytes appended ------------------------+      request -> tail of SourceConn.queue
-      |  |  fanout.dispatch                                                      -> tail of TargetConn.slots
-      |  +--(d') owner is another node: header + the same bytes (PeerOutConn); its replies come back like (f)
-      +--(d") key of another io worker's shard: one record on a ring (ShardLink)
-                                                                  | (f) recv -> DatastoreConn.inbuf
-    ClientConn.outbuf <---(h) in request order------ outcomes <---+ (g) next_reply, matched to the head of slots
+    client                                              datastore (a fixed number of connections per group)
+      | (a) recv -> ClientConn.inbuf                                ^ (e) one send per turn: DatastoreConn.outbuf
+      v                                                             |
+    ClientConn.feed                                                 |
+      | (b) next_request: where it ends, which command              |
+      v                                                             |
+    handle --(c) not just for its key's owner: conversations        |
+      |      token of the key, shard, group: placing                |
+      v                                                             |
+    forward --(d) original bytes appended --------------------------+   request -> tail of SourceConn.queue
+      |   |       fanout.dispatch                                               -> tail of TargetConn.slots
+      |   +--(d') owner is another node: header + the same bytes (PeerOutConn); its replies come back like (f)
+      +--(d") key of another io worker's shard: one record on a ring buffer (ShardLink)
+                                                                    | (f) recv -> DatastoreConn.inbuf
+    ClientConn.outbuf <---(h) in request order------- outcomes <----+ (g) next_reply, matched to the head of slots
       | (i) one send per turn
       v
 
 Invariants:
 - replies leave in request order: a reply that comes early is parked in its request (REQUEST_DONE);
-- a slot leaves `slots` only with its reply or with its connection; a deadline answers the client and leaves the
-  slot to swallow the late reply;
-- a held client (its next request waits for a condition) is not read; it is tried again at the end of every turn;
+- a slot leaves `slots` only with its reply or with its connection. At a deadline the client gets an error, and the slot
+  stays to discard the late reply;
+- a held client (its next request waits for a condition) is not read, and is retried at the end of every turn;
 - only sources of requests are paused, never replies;
-- one key has one connection within a group; a write waits while the other group owes a reply to a write of its key.
+- within a protocol group, a key always uses the same connection. A write waits while the other group has an unanswered
+  write of the same key.
 """
 
 import logging
@@ -104,7 +104,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 
 cdef class PathSteps(Steps):
-    """What parts ask of those behind them, handed on."""
+    """Routes each call of `Steps` to the later part of the path that implements it."""
 
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1:
         if self.path.owners.is_logged:
@@ -172,7 +172,7 @@ cdef class RequestPath(DataPath):
         buf_free(&self.absolute)
 
     cdef int make_parts(self, uint32_t shard_index, uint32_t shard_count, uint32_t datastore_connections) except -1:
-        """Each holds those before it (steps)."""
+        """Create the parts of the path. Each holds references to the earlier ones (steps)."""
         self.steps = PathSteps()
         self.order = WriteOrder()
         self.owners = Owners(shard_index, shard_count, datastore_connections)
@@ -254,7 +254,7 @@ cdef class RequestPath(DataPath):
         return self.stamps.clock.ahead_ms if self.stamps.clock is not None else 0
 
     cdef int store_back(self, bint was_silent) except -1:
-        """It took no write while it was silent."""
+        """Report that the datastore responds again. It took no writes while it was unresponsive."""
         if self.on_store_back is not None:
             self.on_store_back(bool(was_silent))
         return 0
@@ -271,13 +271,15 @@ cdef class RequestPath(DataPath):
         return self.owners.remote is not None
 
     def set_far_c_nodes(self, bint are_there, uint64_t reached_ms=0):
-        """Whether other datacenters have nodes that take the commands of C Dynomite only; what was written here before
-        that time has reached the first datacenter."""
+        """Set whether remote datacenters have nodes that accept only the commands of Netflix Dynomite.
+
+        This datacenter's writes from before `reached_ms` have reached the cluster's first datacenter.
+        """
         self.leads.has_far_c_nodes = are_there
         self.admission.note_arrival(reached_ms << 16)
 
     cdef int stalled(self, uint64_t since_ns) except -1:
-        """Before any read is served: the io worker says so, and which state this node is in."""
+        """Report a pause of this process to the io worker, which sets the node's state before any read is served."""
         self.beat_ns = self.awake_ns = self.now_ns
         if self.on_stall is not None:
             self.on_stall((self.now_ns - since_ns) // 1000000)
@@ -292,8 +294,11 @@ cdef class RequestPath(DataPath):
         self.steps.on_told_behind = on_told_behind
 
     cdef int target_changed(self, Conn target) except -1:
-        """Who was cut off lacks what others wrote, from when it reaches the first of them: reads do not wait to be told
-        so."""
+        """Handle a connection that went up or down.
+
+        A node that was partitioned is missing the others' writes. It treats itself as behind as soon as it reaches the
+        first peer, without waiting to be told.
+        """
         cdef bint is_peer = not isinstance(target, DatastoreConn)
         if is_peer and not (<PeerOutConn>target).same_dc:
             return 0                                # it carries only frames of the replication log
@@ -306,7 +311,7 @@ cdef class RequestPath(DataPath):
     def configure(self, *, hash_name, hash_tag, timeout_ms, peer_timeout_ms, peer_silence_ms, client_soft_bytes,
                   client_hard_bytes, datastore_bytes, peer_bytes, process_bytes, exact_counts=True,
                   max_value_bytes=512 << 20, owns_empty_tags=False, distinct_errors=False):
-        """Settings that may change while the worker runs."""
+        """Apply the settings that may change while the worker runs."""
         self.owners.hash_kind = hash_kind(hash_name)
         self.owners.has_tag, self.owners.owns_empty_tags = bool(hash_tag), owns_empty_tags
         if hash_tag:
@@ -316,7 +321,7 @@ cdef class RequestPath(DataPath):
         self.owners.peer_timeout_ns = peer_timeout_ms * MS
         self.owners.peer_silence_ns = peer_silence_ms * MS
         self.admission.late_after = <uint64_t>(peer_silence_ms * 7 // 5) << 16
-        self.pause_ns = peer_silence_ms * MS // 5 * 4  # less than what others take for silence
+        self.pause_ns = peer_silence_ms * MS // 5 * 4  # before peers consider this node unresponsive
         self.client_soft_bytes = client_soft_bytes
         self.client_hard_bytes = client_hard_bytes
         self.datastore_bytes = datastore_bytes
@@ -328,7 +333,7 @@ cdef class RequestPath(DataPath):
 
     @cython.final
     cdef CommandRow* lookup(self, const char* p, RequestScan* scan) noexcept:
-        """Row of a whole request; scratch holds the error line when there is none."""
+        """Return the command table row of a request, or NULL with the error line in `answers.scratch`."""
         cdef CommandRow* row
         buf_clear(&self.answers.scratch)
         row = self.protocol.row_of(p, scan, &self.answers.scratch)
@@ -337,7 +342,7 @@ cdef class RequestPath(DataPath):
         return row
 
     cdef int handle(self, Conn conn, const char* p, RequestScan* scan) except -1:
-        """One whole request at p: answered here, forwarded, or HOLD (nothing happened; it stays at the head)."""
+        """Answer or forward the complete request at p. After HOLD, nothing has happened and it stays in the input."""
         cdef ClientConn client = <ClientConn>conn
         cdef CommandRow* row
         if scan.is_inline:
@@ -355,7 +360,7 @@ cdef class RequestPath(DataPath):
 
     cdef int handle_peer(self, Conn conn, const char* p, RequestScan* scan, bint is_forward,
                          const Extension* extension) except -1:
-        """The same for a peer's request."""
+        """Answer or forward a peer's request, like `handle`."""
         cdef PeerInConn peer = <PeerInConn>conn
         cdef CommandRow* row
         cdef uint32_t flags
@@ -392,7 +397,7 @@ cdef class RequestPath(DataPath):
             self.stamps.incoming = NULL
 
     cdef int serve_key(self, PeerInConn peer, const char* p, RequestScan* scan) except -1:
-        """`DYNO KEY key`: what the io worker of the key's shard knows of recent writes to it."""
+        """Answer `DYNO KEY key` with what the io worker of the key's shard knows of recent writes to the key."""
         cdef Place place
         cdef Request* request
         cdef bytes key = p[scan.args[2].off:scan.args[2].off + scan.args[2].len]
@@ -457,8 +462,10 @@ cdef class RequestPath(DataPath):
 
     cdef bint make_absolute(self, const char* p, RequestScan* scan, const CommandRow* row, uint32_t flags,
                             RequestScan* rewritten) except -1:
-        """A relative expiry made absolute, once, by the coordinator; whether there is a rewritten request. Not where C
-        nodes are: to them RESTORE with ABSTTL is no request."""
+        """Turn a relative expiry into an absolute one, once, at the coordinator. Return whether it was rewritten.
+
+        This is skipped if the cluster has Netflix Dynomite nodes, because they cannot parse RESTORE with ABSTTL.
+        """
         if (flags & WITH_LOCAL_ONLY or (self.stamps.incoming != NULL and self.stamps.incoming.fields & EXTENSION_STAMP)
                 or self.leads.has_far_c_nodes or self.owners.has_c_peer()):
             return False
@@ -471,7 +478,7 @@ cdef class RequestPath(DataPath):
 
     @cython.final
     cdef Request* admit(self, SourceConn source, const CommandRow* row, size_t size) noexcept:
-        """A request at the tail of the source's queue; NULL when memory is out."""
+        """Append a new request to the source's queue and return it, or NULL if memory is out."""
         cdef Request* request = request_new()
         if request == NULL or queue_push(&source.queue, request) < 0:
             return NULL
@@ -488,7 +495,7 @@ cdef class RequestPath(DataPath):
     @cython.final
     cdef int send_on(self, Request* request, const CommandRow* row, const Place* place,
                      const char* p, size_t n) except -1:
-        """To the owners of the key, or to the io worker that does it: TAKEN, HOLD, REFUSED."""
+        """Send a request to its key's owners, or to the io worker of its shard. Return TAKEN, HOLD or REFUSED."""
         request.token = place.token
         request.is_wide = place.is_wide
         request.group = place.flags & WITH_TYPES
@@ -515,7 +522,7 @@ cdef class RequestPath(DataPath):
     @cython.final
     cdef int split(self, Request* whole, const char* p, RequestScan* scan, const CommandRow* row,
                    uint32_t flags) except -1:
-        """One part for each set of owners; their replies are stitched by it."""
+        """Split a request into one part for each set of owners. `SplitRequest` merges their replies."""
         cdef SplitRequest fragments = self.protocol.split()
         cdef Request* part
         cdef Place place
@@ -554,7 +561,7 @@ cdef class RequestPath(DataPath):
         return TAKEN
 
     cdef int handle_inline(self, ClientConn client, const char* p, RequestScan* scan) except -1:
-        """A line as typed by hand, or any request of memcached: handled as the array it stands for."""
+        """Handle an inline command or a memcached request as the equivalent array of arguments."""
         cdef RequestScan whole
         buf_clear(&self.inline_array)
         request_scan_reset(&whole)
@@ -571,7 +578,7 @@ cdef class RequestPath(DataPath):
             buf_forget(&self.inline_array)
 
     cdef int protocol_error(self, Conn conn, uint16_t code) except -1:
-        """Nothing behind this point can be framed: the error, then the end of the connection."""
+        """Send the error and close the connection, because no further input can be parsed."""
         cdef ClientConn client = <ClientConn>conn
         self.slab.add(self.cells.protocol_errors, 1)
         self.answers.refuse_begin()
@@ -602,7 +609,7 @@ cdef class RequestPath(DataPath):
             self.slab.observe(self.cells.payload_size, n)
 
     cdef bint awaits_events(self) noexcept:
-        """Something was in flight at the last tick, or has come since."""
+        """Return whether a request may be in flight, and no task is waiting for the event loop."""
         return self.ticking and (<DataPath>self).turns >= self.conversations.busy_turn
 
     cdef int awaited_fd(self) noexcept:
@@ -633,14 +640,14 @@ cdef class RequestPath(DataPath):
         return 0
 
     cdef int shard_key(self, Request* request, const char* p, RequestScan* scan) except -1:
-        """Another io worker was asked what this one knows of a key."""
+        """Answer a `DYNO KEY` request that another io worker has passed on."""
         cdef bytes answer = self.holds.key_answer(p[scan.args[2].off:scan.args[2].off + scan.args[2].len])
         self.answers.complete(request, answer, len(answer))
         request_release(request)
         return 0
 
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1:
-        """A request that another io worker read from its source; its reply goes back over the ring."""
+        """Handle a request that another io worker has read. Its reply goes back over the ring buffer."""
         cdef RequestScan scan
         cdef CommandRow* row
         cdef Place place
@@ -665,15 +672,15 @@ cdef class RequestPath(DataPath):
         taken = self.send_on(request, row, &place, p, n)
         if taken != HOLD:
             self.slab.add(self.cells.shard_received, 1)
-            request_release(request)                # the slots' holds, if any, are what is left
+            request_release(request)                # only the references of slots, if any, remain
         return taken
 
     def tick(self):
-        """Every 10 ms while something is in flight; returns whether it is wanted again."""
+        """Check the deadlines, every 10 ms while something is in flight. Return whether another tick is needed."""
         cdef DatastoreConn store
         cdef PeerOutConn peer
         cdef ClientConn client
-        # A datastore that nobody else could stand in for may be silent until its requests expire.
+        # With no replica to fail over to, a datastore counts as unresponsive only when its requests expire.
         cdef uint64_t store_silence_ns = (
             self.timeout_ns if self.owners.table.racks == 1 else self.owners.peer_silence_ns)
         self.read_clock()
@@ -696,7 +703,7 @@ cdef class RequestPath(DataPath):
         self.leads.watch_leads()
         if self.owners.shard_count > 1 and self.now_ns >= self.awake_ns + self.owners.peer_silence_ns:
             self.shards.read_here()
-        if self.now_ns >= self.awake_ns + self.timeout_ns:  # after a stop their time begins anew
+        if self.now_ns >= self.awake_ns + self.timeout_ns:  # deadlines restart after a pause of this process
             self.expire_elsewhere()
         self.publishing.tick()
         if self.lingering:
@@ -713,7 +720,7 @@ cdef class RequestPath(DataPath):
         return self.ticking
 
     cdef int expire_elsewhere(self) except -1:
-        """Requests at other io workers and in other datacenters whose time is up."""
+        """Expire the overdue requests at other io workers and in remote datacenters."""
         cdef Request* request
         self.shards.expire()
         if self.owners.remote is not None:
@@ -726,7 +733,7 @@ cdef class RequestPath(DataPath):
                 request.remote_pending = 0
 
     def remote_reply(self, uint64_t req_id, bint is_good, bytes reply):
-        """What another datacenter says to a request at DC_EACH_SAFE_QUORUM."""
+        """Handle a remote datacenter's reply to a request at DC_EACH_SAFE_QUORUM."""
         cdef Request* request = self.owners.remote.find(req_id)
         if request != NULL:
             self.read_clock()
@@ -735,24 +742,24 @@ cdef class RequestPath(DataPath):
             self.owners.remote.drop_settled()
 
     def accept(self, fd, address):
-        """A new client on an accepted socket."""
+        """Create the connection for an accepted client socket."""
         return ClientConn(self, fd, address, self.sessions.read_consistency, self.sessions.write_consistency)
 
     def accept_peer(self, fd, address, keys):
-        """A new inbound peer connection; `keys` opens encrypted frames."""
+        """Create the connection for an accepted peer socket. `keys` decrypts its frames."""
         return PeerInConn(self, fd, address, keys)
 
     def set_gossip_text(self, on_gossip_text):
-        """Called with (address, text) for gossip of C nodes."""
+        """Set the callback that gets (address, text) for gossip from Netflix Dynomite nodes."""
         self.on_gossip_text = on_gossip_text
 
     def set_table(self, table, int peer_count, conns):
-        """A new topology; `conns` are the PeerOutConn to keep, each with its new node (its attribute `node`)."""
+        """Switch to a new route table. `conns` are the PeerOutConn to keep, each with its `node` already updated."""
         self.owners.set_table(table, peer_count, conns)
         self.stamps.follow_table()
 
     cdef int remote_verdict(self, Request* request, bint is_good, const char* reply, size_t n) except -1:
-        """What another datacenter says of a request, or of what a lead has executed."""
+        """Handle a remote datacenter's result for a request, or for an effect from a leader."""
         if request.mode == PLAN_EFFECT:
             return self.shipping.effect_verdict(request, is_good, reply, n)
         return self.outcomes.remote_verdict(request, is_good, reply, n)

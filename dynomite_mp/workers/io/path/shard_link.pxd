@@ -1,4 +1,4 @@
-# The face of shard_link.pyx: the pair of rings between this io worker and another.
+# Declarations of shard_link.pyx: the pair of ring buffers between this io worker and another.
 cimport cython
 from libc.stdint cimport uint16_t, uint32_t, uint64_t
 
@@ -16,7 +16,7 @@ cdef enum:
     SHARD_NOTHING = 0               # what next_record() found
     SHARD_TOOK_REQUEST = 1
     SHARD_TOOK_REPLY = 2
-    SHARD_SKIP = 3                  # handled or of no use: done_record() and go on
+    SHARD_SKIP = 3                  # already handled or useless: call done_record() and continue
 
     OFFERED = 0                     # what became of a request or reply
     OFFER_FULL = 1
@@ -42,10 +42,10 @@ cdef class ShardLink:
     cdef object spill
     cdef object other_record        # (type, payload) -> None: cold messages on the same ring
     cdef SlotQueue waiting          # our requests at the other worker; the position is part of the id
-    cdef Buf reads                  # the bytes of those among them that only read
+    cdef Buf reads                  # the bytes of the waiting requests that are reads
     cdef uint64_t heard_ns          # when the other worker has answered last
     cdef uint64_t id_high
-    cdef Buf overflow               # records that must go and found the ring full, in order
+    cdef Buf overflow               # records that found the ring buffer full and must not be dropped, in order
     cdef int ring_index             # of the outbound ring
     cdef SlabWriter slab
     cdef bytes spilled              # keeps the bytes of a spilled record alive until done_record()

@@ -8,7 +8,7 @@ from dynomite_mp.ipc.spill import SpillDirectory
 
 @final
 class ShardLink:
-    """A pair of rings to another io worker; `other_record(type, payload)` gets what is neither request nor reply."""
+    """The ring buffers to and from another io worker. `other_record(type, payload)` gets all other messages."""
 
     def __init__(
         self,

@@ -1,18 +1,19 @@
-"""The link between two io workers: requests for the other's shard, replies to ours.
+"""The link between two io workers. It carries requests for a shard to the worker that owns it, and their replies.
 
-What it is: one SPSC ring in each direction, the requests that wait for a reply, and the replies that found the ring
-full. A leaf: request_path takes records out of it and hands requests to it.
-
-What it is not: it does not know clients or datastores.
+A link has one SPSC ring buffer in each direction. It keeps the requests that await a reply, and the replies that found
+the ring buffer full. It knows neither clients nor datastores: the request path takes records from it and hands requests
+to it.
 
     this worker --- SHARD_REQUEST(req_id, flags, deadline, original bytes) ---> worker that owns the shard
-                --- SHARD_WRITE(the same, and what a peer's frame said of it) ->     which writes a value has: behind it
-                <-- SHARD_REPLY(req_id, status, stamp, reply bytes) -----------
+                --- SHARD_WRITE(the same, plus the peer frame's metadata) ---->
+                <-- SHARD_REPLY(req_id, status, timestamp, reply bytes) -------
+
+If a SHARD_WRITE carries a key's whole value, the list of writes that the value contains follows the request.
 
 Invariants:
-- req_id = boot << 48 | position in `waiting`: a reply to a predecessor of this process, or to a request that has
-  expired, is recognised and dropped;
-- a full ring refuses requests (the client is held) and delays replies (`overflow`, in order); nothing is lost;
+- req_id = boot << 48 | position in `waiting`, so a reply to a predecessor of this process or to an expired request is
+  recognised and dropped;
+- a full ring buffer refuses requests (the client is held) and delays replies (`overflow`, in order); nothing is lost;
 - the doorbell is rung once a turn.
 """
 
@@ -39,13 +40,13 @@ from dynomite_mp.workers.links.value_writes cimport has_told, keep_told, value_l
 from dynomite_mp.errors import WIRE_ERRORS
 
 cdef enum:
-    SPILL_RECORD_BYTES = 64         # more than the record that names a spill file takes
+    SPILL_RECORD_BYTES = 64         # upper bound for the record that names a spill file
 
 cdef bytes SPILL_FAILED = WIRE_ERRORS["spill_failed"].line
 
 
 cdef class ShardLink:
-    """`spill` stores values above the ring's record limit (ipc.spill); `boot` is this process's boot count."""
+    """`spill` stores values above the ring buffer's record limit (ipc.spill). `boot` is this process's boot count."""
 
     def __init__(self, int peer_index, SpscRing outbound, SpscRing inbound, *, doorbell, spill, ring_index,
                  other_record, int boot, SlabWriter slab, int data_store=0):
@@ -74,7 +75,7 @@ cdef class ShardLink:
 
     cdef int send_request(self, Request* request, uint32_t flags, uint64_t now_ns, uint64_t timeout_ns,
                           const char* p, size_t n, bint must_go, int kind, uint16_t bucket) except -1:
-        """OFFERED; OFFER_FULL: not now; OFFER_FAILED: too large for a record, and no room to spill it."""
+        """Send a request. Return OFFERED, OFFER_FULL (try later), or OFFER_FAILED (too large and cannot spill)."""
         cdef char head[HEAD_BYTES_MAX]
         cdef size_t head_len
         cdef Slot* slot
@@ -144,7 +145,7 @@ cdef class ShardLink:
         return 0
 
     cdef int keep(self, uint32_t type, const char* head, size_t head_len, const char* p, size_t n) except -1:
-        """A record that must go waits here for room in the ring."""
+        """Keep a record that must not be dropped until the ring buffer has room."""
         cdef uint32_t frame[3]
         frame[0] = type
         frame[1] = <uint32_t>head_len
@@ -155,7 +156,7 @@ cdef class ShardLink:
         return OFFERED
 
     cdef int send_overflow(self) except -1:
-        """Records that waited for room in the ring."""
+        """Send the records that were waiting for room in the ring buffer."""
         cdef uint32_t frame[3]
         cdef const char* p
         while buf_len(&self.overflow):
@@ -177,7 +178,7 @@ cdef class ShardLink:
         return OFFERED
 
     cdef int offer_spilled(self, uint32_t type, bytes payload) except -1:
-        """A value above the ring's record limit goes by file (ipc.spill)."""
+        """Send a value above the ring buffer's record limit through a file (ipc.spill)."""
         if not self.outbound.has_room(SPILL_RECORD_BYTES):
             return OFFER_FULL
         record = self.spill.write(self.ring_index, self.outbound.producer_pos, payload)
@@ -272,7 +273,7 @@ cdef class ShardLink:
         self.inbound.c_advance()
 
     cdef Request* take(self, uint64_t req_id) noexcept:
-        """The request a reply is for; NULL for one of a predecessor or one that has expired."""
+        """Take the request that a reply is for. Return NULL if it has expired or belonged to a predecessor."""
         cdef uint64_t position = req_id & ((<uint64_t>1 << POSITION_BITS) - 1)
         cdef Request* request
         if req_id - position != self.id_high or position < self.waiting.head or position >= self.waiting.tail:
@@ -295,8 +296,11 @@ cdef class ShardLink:
         return self.take(self.id_high | self.waiting.head)
 
     cdef list overdue_reads(self, uint64_t now_ns, uint64_t silence_ns):
-        """(id, bytes) of each read that has waited for so long, while that worker has answered nothing. Not where it
-        has a write of the same key: an earlier one is to be found, a later one is not, and it may go on at any time."""
+        """Return (id, bytes) of each read that has waited for `silence_ns` while the other worker answered nothing.
+
+        A read is left out if that worker also has a write of the same key. The read must see an earlier write and not a
+        later one, and the worker may resume at any time.
+        """
         cdef uint64_t at
         cdef size_t offset = 0
         cdef Slot* slot

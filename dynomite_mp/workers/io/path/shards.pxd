@@ -1,4 +1,4 @@
-# The face of shards.pyx: requests that travel between io workers.
+# Declarations of shards.pyx: passes requests between io workers.
 cimport cython
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners

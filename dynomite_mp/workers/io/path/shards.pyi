@@ -4,8 +4,8 @@ from dynomite_mp.workers.io.path.shard_link import ShardLink
 
 @final
 class Shards:
-    """Requests that travel between io workers."""
+    """Passes requests between io workers."""
 
     def connect(self, index: int, link: ShardLink) -> None:
-        """The rings to and from another io worker."""
+        """Register the link to another io worker."""
     def open(self) -> None: ...

@@ -1,15 +1,15 @@
-"""Requests that travel between io workers: each of them serves some of the keys, its shard.
+"""Passes requests between io workers. Each worker serves a subset of the keys, its shard.
 
-What it is: a key belongs to the io worker number `mixed token * workers / 2^32` (owners.shard_of), whichever accepted
-its client. What others were asked of our keys comes over a ring, is served here like any other request, and its reply
-goes back the same way.
+A key belongs to io worker number `mixed token * workers / 2^32` (owners.shard_of), whichever worker accepted the
+client. A request for another worker's key travels over a ring buffer and is served there like any other. Its reply
+returns the same way.
 
-    send    --record--> the io worker of the shard             serve: a request --steps.from_shard--> the path
-            <--record-- its reply --> answers.complete         answers.complete --> ShardLink.send_reply
+    send --record--> the io worker of the shard            serve:  a request --steps.from_shard--> the path
+         <--record-- its reply --> answers.complete                answers.complete --> ShardLink.send_reply
 
-A read that another io worker leaves unanswered is done here: each has its own connections.
+If another io worker leaves a read unanswered, this worker does the read on its own connections.
 
-What it is not: it does not know which key is whose (owners), nor how a ring works (shard_link).
+owners maps keys to shards, and shard_link handles the ring buffers.
 """
 
 from libc.stdint cimport uint8_t, uint16_t
@@ -32,7 +32,7 @@ from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, request
 
 
 cdef enum:
-    SHARD_GRACE_NS = 200000000      # beyond the target's own time-out at the other io worker
+    SHARD_GRACE_NS = 200000000      # added to the target's own time-out at the other io worker
 
 
 cdef class Shards:
@@ -45,19 +45,19 @@ cdef class Shards:
         self.answers.shards = [None] * owners.shard_count
 
     def connect(self, index, ShardLink link):
-        """The rings to and from another io worker."""
+        """Register the link to another io worker."""
         self.answers.shards[index] = link
 
     def open(self):
-        """From now on records of the other io workers are served; before, they would find no datastore."""
+        """Start serving the records of other io workers. Earlier, they would have found no datastore."""
         self.is_open = self.owners.shard_count > 1
         self.path.want_turn()
 
     cdef int send(self, Request* request, const Place* place, const char* p, size_t n) except -1:
-        """One record on the ring to the io worker that owns the shard."""
+        """Send a request as one record to the io worker that owns its shard."""
         cdef ShardLink link = <ShardLink>self.answers.shards[place.shard]
         cdef const CommandRow* row = command_row(request.command)
-        # What asks for that worker's own knowledge of a key stays with it, as a write does.
+        # A request that needs that worker's own state of a key is never taken back, just like a write.
         cdef bint stays = row.access != ACCESS_READ or row.is_planned or request.is_lead_asked or request.is_foreign
         cdef int kind = 2 * stays + (place.has_several != 0)
         cdef int taken = link.send_request(request, place.flags, self.path.now_ns, self.path.timeout_ns, p, n,
@@ -77,7 +77,7 @@ cdef class Shards:
         return TAKEN
 
     cdef int serve(self) except -1:
-        """Records from the other io workers: their requests for our shard, their replies to our requests."""
+        """Handle the records from other io workers: their requests for this shard, and their replies."""
         cdef ShardLink link
         cdef Request* request
         cdef const char* p
@@ -103,7 +103,7 @@ cdef class Shards:
                     request_release(request)
                 elif what == SHARD_TOOK_REQUEST and self.steps.from_shard(link, request, p, n) == HOLD:
                     request_release(request)
-                    break                           # the record stays in the ring: its sender feels the pressure
+                    break                           # the record stays in the ring buffer, which slows its sender down
                 link.done_record()
                 handled += 1
             if handled == REQUESTS_PER_TURN:
@@ -111,14 +111,14 @@ cdef class Shards:
         return 0
 
     cdef int take_status(self, Request* request, ShardLink link) except -1:
-        """What another io worker's reply says besides, for the peer that asked."""
+        """Copy the marks and the timestamp of another io worker's reply into the request, for the asking peer."""
         request.reply_marks = <uint8_t>link.reply_status
         request.is_behind = (link.reply_status & IS_BEHIND) != 0
         request.stamp = link.reply_stamp
         return self.stamps.follow(NULL, link.reply_stamp) if self.stamps.is_stamping else 0
 
     cdef int expire(self) except -1:
-        """Requests at other io workers whose time is up."""
+        """Fail the requests at other io workers that are past their deadline."""
         cdef ShardLink link
         cdef Request* request
         for link in self.answers.shards:
@@ -136,7 +136,7 @@ cdef class Shards:
         return 0
 
     cdef int read_here(self) except -1:
-        """What another io worker should have read by now."""
+        """Take over the reads that an unresponsive io worker has not answered."""
         cdef ShardLink link
         cdef Request* request
         cdef void* client

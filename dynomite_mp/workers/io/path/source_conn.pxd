@@ -1,4 +1,4 @@
-# The face of source_conn.pyx: a connection that requests come from.
+# Declarations of source_conn.pyx: a connection that requests come from.
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from dynomite_mp.ipc.counters cimport SlabWriter
@@ -15,16 +15,16 @@ cdef class SourceConn(Conn):
     cdef uint32_t pause_bits
     cdef uint32_t wait_bucket       # 1 + order bucket it waits for, 0 = none
     cdef bint is_held
-    cdef bint is_inner              # it has no socket, and is not closed for that
+    cdef bint is_inner              # an internal source: it has no socket, but counts as open
     cdef bint is_finishing          # close when everything is answered and sent
-    cdef bint is_parting            # so it is, or will be after the next answer
-    cdef uint64_t parted_at         # bytes_out when it was told
+    cdef bint is_parting            # is finishing, or will close after the next reply
+    cdef uint64_t parted_at         # bytes_out when part() was called
     cdef bint is_half_closed        # the other side has sent its last byte
     cdef bint has_whole             # the frame at the head of inbuf is complete and not yet handled
-    cdef bint frames_replies        # a reply needs a head that names its request: a peer
+    cdef bint frames_replies        # a peer: each reply needs a header with its request's id
     cdef uint64_t lead_tail         # position in the queue behind the last request of class lead
-    cdef uint64_t lead_run          # and of the first of those that follow each other without another one
-    cdef bint has_wide_lead         # one of those not answered has keys of several tokens
+    cdef uint64_t lead_run          # the position where that unbroken run of such requests starts
+    cdef bint has_wide_lead         # an unanswered one of them has keys of several tokens
     cdef uint64_t frame_id          # of the request being handled
     cdef uint8_t group              # protocol group: GROUP_BASIC or GROUP_TYPED
     cdef uint8_t read_level         # consistency of its requests

@@ -5,4 +5,4 @@ class SourceConn(Conn):
 
     @property
     def address(self) -> str:
-        """Of the other side, for messages: `host:port`, or the path of the unix socket it came by."""
+        """The remote address for messages: `host:port`, or the path of the unix socket that accepted it."""

@@ -1,13 +1,12 @@
-"""A connection that requests come from: what it asked for is answered in the same order, within its budgets.
+"""A connection that requests come from. It sends replies in request order, and enforces its memory budgets.
 
-What it is: the common part of a client (client_conn) and of a peer that asks (peer_in_conn): the queue in whose order
-replies leave, soft budget and hard limit, holding and finishing.
-
-What it is not: it frames nothing.
+This is the base class of client_conn and peer_in_conn. It has the reply queue, the soft budget and the hard limit, and
+it holds and closes the connection. The subclasses do the parsing.
 
 Invariants:
-- it is not read while pause_bits is set: over its soft budget, held, or the process is short of memory;
-- what a client pipelines behind a command that another node leads waits, if it is about the same keys (may_follow);
+- the connection is not read while pause_bits is set: it is over its soft budget or held, or the process is short of
+  memory;
+- a request that is pipelined behind a command for a leader waits if it has the same keys (may_follow);
 - unsent replies never pause reading; past the hard limit the connection is closed.
 """
 
@@ -27,7 +26,7 @@ from dynomite_mp.workers.links.request cimport (
 )
 
 cdef enum:
-    QUEUE_LOOKED_AT = 64            # positions of the queue; behind more of them everything waits
+    QUEUE_LOOKED_AT = 64            # queue positions that may_follow searches; with more, every request waits
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -40,12 +39,12 @@ cdef class SourceConn(Conn):
         queue_free(&self.queue)
 
     cdef int emit(self, Request* request, const char* p, size_t n) except -1:
-        """Put a reply whose turn it is into the output."""
+        """Append the next reply in request order to the output."""
         buf_append(&self.outbuf, p, n)
         return 0
 
     cdef int deliver(self, Request* request, const char* p, size_t n) except -1:
-        """The reply of a request in the queue: out if it is its turn, else parked in the request."""
+        """Send the reply to a request, or park it in the request if earlier ones are unanswered."""
         self.settle(request)
         if queue_head(&self.queue) == request:
             self.queue.head += 1
@@ -75,11 +74,11 @@ cdef class SourceConn(Conn):
         return 0
 
     cdef int emit_later(self, Request* request, const char* p, size_t n) except -1:
-        """Hook of peer_in_conn: the reply of a request that has left the queue."""
+        """Hook for peer_in_conn: send the reply to a request that has left the queue."""
         raise NotImplementedError
 
     cdef int flush_done(self) except -1:
-        """Replies that came early and whose turn it is now."""
+        """Send the parked replies that have reached the head of the queue."""
         cdef Request* request
         while queue_len(&self.queue):
             request = queue_head(&self.queue)
@@ -93,17 +92,18 @@ cdef class SourceConn(Conn):
         return 0
 
     cdef bint may_follow(self, uint32_t token, bint has_several, bint is_lead) noexcept:
-        """Whether the next request finds what this source asked before of its keys.
+        """Return whether the next request may go now and still keep its order with earlier ones on the same keys.
 
-        Commands of class lead on one token are asked of one lead, in order: they need not wait for each other. Others
-        wait for their effects; and they wait for others, reads too, which their effects would overtake.
+        Commands of class lead on one token go to one leader in order, so they need not wait for each other. Other
+        requests wait for their effects. They in turn wait for other requests, including reads, which their effects
+        could overtake.
         """
         cdef uint64_t tail = self.lead_tail
         cdef uint64_t at
         cdef Request* request
         if self.lead_tail > self.queue.head and (has_several or self.has_wide_lead):
             return False
-        if is_lead and not self.frames_replies:     # those of a peer come in the order of its lanes; each by itself
+        if is_lead and not self.frames_replies:     # a peer's requests come in hint queue order, independently
             tail = self.lead_run if self.lead_tail == self.queue.tail else self.queue.tail
         if tail <= self.queue.head:
             return True
@@ -118,14 +118,14 @@ cdef class SourceConn(Conn):
         return True
 
     cdef void follow(self, bint has_several) noexcept:
-        """The request that was queued last is one for a lead."""
+        """Record that the last queued request goes to a leader."""
         if self.lead_tail != self.queue.tail - 1:
             self.lead_run = self.queue.tail - 1
         self.has_wide_lead = has_several or (self.has_wide_lead and self.lead_tail > self.queue.head)
         self.lead_tail = self.queue.tail
 
     cdef void wait_for_all(self) noexcept:
-        """One of its requests has left the usual way: what it asks next must not overtake that."""
+        """Make the next requests wait for all queued ones, because one of those has taken another route."""
         self.has_wide_lead = True
         self.lead_run = self.lead_tail = self.queue.tail
 
@@ -138,13 +138,13 @@ cdef class SourceConn(Conn):
         self.poll.mark_dirty(self)
 
     cdef void part(self) noexcept:
-        """Close behind the next answer: a client that waits for its answers has sent nothing then."""
+        """Close the connection after the next reply, when a client that awaits its replies has nothing in flight."""
         self.is_parting = True
         self.shares_calls = False
         self.parted_at = self.bytes_out
 
     cdef int drain(self) except -1:
-        """The last that is read is what has come already: it is answered too."""
+        """Read the input that has already arrived, answer it, and then close the connection."""
         if not self.is_paused and not self.is_eof:
             self.readable()
         if self.fd >= 0:
@@ -153,7 +153,7 @@ cdef class SourceConn(Conn):
         return 0
 
     cdef int flush(self) except -1:
-        """A client that has its last answer but not yet the end of the connection would ask on, in vain."""
+        """Send the last reply together with the close, or the client would send another request in vain."""
         self.is_last = (self.is_parting and not self.frames_replies and not self.is_ready
                         and queue_len(&self.queue) == 0 and buf_len(&self.inbuf) == 0)
         Conn.flush(self)
@@ -164,11 +164,11 @@ cdef class SourceConn(Conn):
         if not self.is_finishing and (self.bytes_out == self.parted_at or buf_len(&self.inbuf)):
             return 0                            # its last answer has still to come
         if self.is_half_closed and self.pause_bits and buf_len(&self.inbuf):
-            return 0                            # requests read before the end of the input
+            return 0                            # requests that were read before EOF are still to be served
         self.close_now(0)
 
     cdef int on_eof(self) except -1:
-        """Half-closed or gone: what it asked for is finished, then the connection ends."""
+        """Handle EOF: finish the requests received, and then close the connection."""
         self.is_half_closed = True
         self.finish()
         return 0
@@ -177,7 +177,7 @@ cdef class SourceConn(Conn):
         self.detach_requests()
 
     cdef int detach_requests(self) except -1:
-        """Nobody waits for these replies any more; the slots swallow them."""
+        """Detach all queued requests from this source, so that their replies are discarded."""
         self.path.slab.add(self.path.cells.dropped, queue_len(&self.queue))
         detach_all(&self.queue)
         self.path.stop_waiting(self)
@@ -196,7 +196,7 @@ cdef class SourceConn(Conn):
                 self.poll.mark_ready(self)
 
     cdef void settle(self, Request* request) noexcept:
-        """The request is answered: its bytes no longer count to the soft budget."""
+        """Remove an answered request's bytes from the soft budget."""
         self.in_flight_bytes -= request.size
         if self.pause_bits & PAUSE_BUDGET and self.in_flight_bytes <= self.path.client_soft_bytes // 2:
             self.clear_pause(PAUSE_BUDGET)
@@ -212,8 +212,10 @@ cdef class SourceConn(Conn):
 
 
 cdef tuple source_figures(list conns, SlabWriter slab, int queue_length):
-    """(requests unanswered, their bytes, bytes of replies, connections that are not read) of these connections; each
-    one's queue is observed in the histogram."""
+    """Return (unanswered requests, their bytes, reply bytes, paused connections), summed over the connections.
+
+    Each connection's queue length is recorded in the histogram.
+    """
     cdef SourceConn conn
     cdef uint64_t requests = 0, request_bytes = 0, reply_bytes = 0, paused = 0
     for item in conns:
@@ -227,7 +229,7 @@ cdef tuple source_figures(list conns, SlabWriter slab, int queue_length):
 
 
 cdef void detach_all(RequestQueue* queue) noexcept:
-    """Empties it; what is still awaited for its requests answers nobody."""
+    """Empty a queue. Replies that still arrive for its requests are discarded."""
     cdef Request* request
     while queue_len(queue):
         request = queue_head(queue)

@@ -1,4 +1,4 @@
-# The face of steps.pyx: what a part of the request path may ask of those behind it.
+# Declarations of steps.pyx: how a part of the request path calls a later part.
 from libc.stdint cimport uint32_t
 
 from dynomite_mp.proto.command_lookup cimport CommandRow
@@ -9,19 +9,19 @@ from dynomite_mp.workers.links.request cimport Request
 
 
 cdef enum:
-    # Of a request that was handed on, beside TAKEN, HOLD and REFUSED
+    # Results of handing a request on, in addition to TAKEN, HOLD and REFUSED
     DOWN = 3                        # the target cannot be reached; request.error_code
     AS_BEFORE = 4                   # of to_lead: the request is not of class lead
 
-    # What meets_hold says
+    # Results of meets_hold
     NOT_HELD = 0
     IS_HELD = 1                     # it waits here
     GOES_ELSEWHERE = 2              # a read; request.error_code
 
-    # What became of one target's part in a request
+    # The outcome of a request at one target
     OUT_GOOD = 0                    # it answered
     OUT_ERROR = 1                   # its datastore answered an error
-    OUT_UNREACHABLE = 2             # it did not, will not, or says that it could not ask its datastore
+    OUT_UNREACHABLE = 2             # it did not answer, will not, or could not reach its datastore
     OUT_UNSENT = 3                  # the same, and certainly not executed; only of PLAN_LEAD
     OUT_AGAIN = 5                   # none yet: the write was sent once more
 

@@ -1,4 +1,4 @@
-# The face of store_forms.pyx: requests that the datastore gets in another form than nodes do.
+# Declarations of store_forms.pyx: rewrites requests for the datastore.
 
 cimport cython
 from libc.stdint cimport uint32_t
@@ -16,20 +16,20 @@ from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request, Slot
 
 
-# The client's request that is being handled, so that the datastore's is not made of it from the beginning.
+# The client request that is being handled, so that its datastore form need not be rebuilt from scratch.
 cdef struct Typed:
-    const char* array               # as nodes know it; NULL: there is none
-    RequestScan* scan               # of that
+    const char* array               # in the form used between nodes; NULL: there is none
+    RequestScan* scan               # the scan of `array`
     const char* text                # as the client wrote it
-    size_t text_len                 # 0: the datastore does not take that
+    size_t text_len                 # 0: the datastore cannot take that text
 
 
 @cython.final
 cdef class Recast:
-    cdef bytes request              # as nodes know it
+    cdef bytes request              # in the form used between nodes
     cdef object plan                # None: its reply stays as it is
     cdef uint32_t token
-    cdef bint is_led                # other replicas are to get its effect from here
+    cdef bint is_led                # this node is the leader, and sends the effect to the other replicas
 
 
 @cython.final
@@ -44,10 +44,10 @@ cdef class StoreForms:
     cdef Typed typed
     cdef object execution
     cdef public object ids          # proto.memcache.cas_ids
-    cdef dict awaited               # keys at whose next write somebody wants to be told
-    cdef object done                # of the led request whose reply is at hand, until its effect is taken
-    cdef list written               # and its keys, as far as they travel with it
-    cdef uint64_t led_ns            # when the last request with a plan was sent that this node leads
+    cdef dict awaited               # keys whose next write a blocked client waits for
+    cdef object done                # the result of the leader's current request, until its effect is taken
+    cdef list written               # the written keys that travel with that effect
+    cdef uint64_t led_ns            # when this node last sent a request with a plan as the leader
     cdef bint has_undeclared        # some script has written a key that it had not named
     cdef dict messages              # address of a request -> what it has published, until all racks have its effect
 
@@ -75,7 +75,7 @@ cdef inline bint has_plan(const Slot* slot) noexcept:
 
 
 cdef inline void as_asked(const Slot* slot, const char** p, size_t* n) noexcept:
-    # From the first of a slot's bytes in the output, to its request as nodes know it.
+    # Given the start of a slot's bytes in the output, point p and n at its request in the form used between nodes.
     if slot.recast == NULL:
         p[0] += slot.head_len
         n[0] = slot.size - slot.head_len

@@ -8,7 +8,7 @@ class Recast: ...
 
 @final
 class StoreForms:
-    """Requests that the datastore gets in another form than nodes do."""
+    """Rewrites requests into the form that the datastore needs."""
 
     ids: CasIds | None
 

@@ -1,13 +1,13 @@
-"""Requests that the datastore gets in another form than nodes do: those of other databases, units, scripts, and
-all of memcached.
+"""Rewrites requests for the datastore: those for other databases, transactions, scripts, and all of memcached.
 
     request --enqueue--> [select its database] [parts of its plan ...] [gate] the last part: its slot, with the request
-    reply   --finish---> the reply for whoever asked;  the keys that it wrote: who awaits them is told
-            --take_effect (a lead), or give_up
+    reply   --finish---> the reply for the source; nodes that await the written keys are notified
+            --take_effect (at a leader), or give_up
 
-What it is not: it knows no command; what a unit or a script becomes, and what it did, says commands.execution.
-Invariant: an effect names only keys that have the owners and the io worker of its request, since a replica would wait
-for ever for the mending of a key that is not its own.
+This module knows no individual command. commands.execution plans a transaction or script, and works out what it wrote.
+
+Invariant: an effect names only keys with the same owners and io worker as its request. A replica would wait for ever
+for the repair of a key that it does not own.
 """
 
 cimport cython
@@ -30,8 +30,10 @@ from dynomite_mp.ipc.messages import ANY_KEY
 @cython.no_gc
 @cython.freelist(1024)
 cdef class Recast:
-    """What a slot keeps of its request where the bytes in the output are others. A text without a plan, as
-    nearly each of memcached, does with the bytes alone: one object less to make."""
+    """The original request, kept in a slot whose output bytes were rewritten.
+
+    A memcached request without a plan, which is nearly every one, keeps only its bytes. That saves an object.
+    """
 
 
 cdef class StoreForms:
@@ -102,7 +104,7 @@ cdef class StoreForms:
             self.protocol.next_request(p, n, &scan)
             recast.plan = self.execution.plan(row.id, self.protocol.arguments(p, &scan), database, 2 + request.group,
                                               recast.is_led or not self.stamps.is_stamping)
-        if database != conn.database and row.routing != ROUTING_LOCAL_NODE:     # those are about the whole datastore
+        if database != conn.database and row.routing != ROUTING_LOCAL_NODE:     # those ignore the selected database
             buf_clear(&self.select)
             self.protocol.put_select(&self.select, database)
             enqueue_part(conn, buf_ptr(&self.select), buf_len(&self.select)).kind = SLOT_SELECT
@@ -124,7 +126,7 @@ cdef class StoreForms:
         return slot
 
     cdef bytes finish(self, DatastoreConn conn, Recast recast, const char* p, size_t n):
-        """The reply to a request that had a plan."""
+        """Return the reply to a request that had a plan, and act on the keys that it wrote."""
         cdef uint64_t owners = self.owners.table.signature(recast.token, True)
         cdef uint32_t token = 0
         cdef bytes key
@@ -150,7 +152,7 @@ cdef class StoreForms:
                     self.execution.changed(key)
             else:
                 self.execution.changed_elsewhere(key)
-                if recast.is_led:                   # another io worker's writes of it may reach replicas in any order
+                if recast.is_led:                   # another worker's writes of it may reach replicas in any order
                     self.unsure.mend_key(token, key, REASON_DOUBT)
         if recast.is_led:
             self.done, self.written = done, written
@@ -159,12 +161,12 @@ cdef class StoreForms:
         return done.reply
 
     cdef bytes take_effect(self, Request* request, const char* p, size_t n):
-        """What the other replicas are sent; empty: nothing. This node knows it by the same keys as they will."""
+        """Return the effect for the other replicas, or empty bytes. This node records it under the same keys."""
         cdef list declared = self.keys_of(p, n)
         cdef RequestScan scan
         cdef bytes key, effect
         done, self.done = self.done, None
-        keys = dict.fromkeys(declared[:1] + self.written if done.writes else ())    # the first one says the way
+        keys = dict.fromkeys(declared[:1] + self.written if done.writes else ())    # the first key routes it
         if done.messages:
             self.messages[<size_t>request] = done.messages
         for key in declared if request.stamp else ():
@@ -183,7 +185,7 @@ cdef class StoreForms:
         return b""
 
     cdef int give_up(self) except -1:
-        """The others cannot be told what it has written, as when that is too late: they get its keys."""
+        """Repair the written keys by value, because the effect cannot be sent, for example as it is too late."""
         cdef uint32_t token = 0
         cdef bytes key
         self.done = None
@@ -193,13 +195,13 @@ cdef class StoreForms:
         return 0
 
     cdef int is_everywhere(self, Request* request) except -1:
-        """All racks have its effect: who hears of it now finds what it wrote."""
+        """Publish a request's messages now that all racks have its effect, so that subscribers can read it."""
         if <size_t>request in self.messages:
             self.execution.publish(self.messages.pop(<size_t>request))
         return 0
 
     cdef int wrote(self, const Request* request, const char* p, size_t n) except -1:
-        """The datastore has executed this write; NULL: nobody waits for it any more."""
+        """Notify those who await the keys of an executed write. `request` is NULL if nobody awaits its reply."""
         for key in self.keys_of(p, n):
             if key in self.awaited:
                 self.execution.changed(key)
@@ -226,6 +228,6 @@ cdef class StoreForms:
 cdef Slot* enqueue_part(DatastoreConn conn, const char* p, size_t n) except NULL:
     cdef Slot* slot = conn.enqueue(NULL, 0, p, n)
     if slot == NULL:
-        conn.close_now(0)                           # requests of others would become part of half a unit
+        conn.close_now(0)                           # other requests would become part of the incomplete transaction
         raise MemoryError
     return slot

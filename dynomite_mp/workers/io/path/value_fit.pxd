@@ -1,4 +1,4 @@
-# The face of value_fit.pyx: values from datastores of other versions.
+# Declarations of value_fit.pyx: adapts values from datastores of other versions.
 cimport cython
 
 from dynomite_mp.proto.buffer cimport Buf
@@ -10,7 +10,7 @@ from dynomite_mp.workers.links.hooks cimport DataPath
 cdef class ValueFit:
     cdef const Protocol* protocol
     cdef int refused                # the oldest version that the datastore does not take; 0: it has taken all
-    cdef size_t largest             # value that the datastore takes, in bytes
+    cdef size_t largest             # the largest value that the datastore takes, in bytes
     cdef Buf fitted
 
     cdef int learn(self, const char* p, size_t n, const char* reply, size_t reply_len) except -1

@@ -1,11 +1,11 @@
-"""Values from datastores of other versions, on their way to this node's.
+"""Adapts values that come from datastores of other versions to this node's datastore.
 
-    RESTORE --> datastore: "-ERR DUMP payload version" --learn--> refused: from now on it gets values as it takes them
-                                                                  the key itself is mended as after any refusal
+    RESTORE --> datastore: "-ERR DUMP payload version" --learn--> refused: later values are converted
 
-    a request with a larger value than it takes would cost the connection, and what others have asked there
+The key that was refused is repaired, as after any refusal. This module also detects a value that is too large for the
+datastore. Sending it would close the connection, and fail the requests of other clients on it.
 
-What it is not: it does not know what a value looks like (proto.protocol).
+proto.protocol knows the formats of values.
 """
 
 from libc.stdint cimport SIZE_MAX
@@ -24,18 +24,18 @@ cdef class ValueFit:
         buf_free(&self.fitted)
 
     cdef int learn(self, const char* p, size_t n, const char* reply, size_t reply_len) except -1:
-        """Of a request and the error that it got. The oldest that was refused counts."""
+        """Learn from a refused request which value versions the datastore rejects. The oldest one counts."""
         cdef int version = self.protocol.unfit_version(p, n, reply, reply_len)
         if version and (self.refused == 0 or version < self.refused):
             self.refused = version
         return 0
 
     cdef bint is_too_large(self, const char* p, size_t n) noexcept:
-        """Asked only of requests larger than `largest`."""
+        """Return whether a request has a value that is too large. Call it only for requests above `largest`."""
         return self.protocol.has_larger(p, n, self.largest)
 
     cdef int fit(self, const char** p, size_t* n) except -1:
-        """The request at hand, as the datastore takes it; until the next one."""
+        """Convert the request to a form that the datastore accepts. The new pointer is valid until the next call."""
         if self.protocol.fit_value(p[0], n[0], self.refused, &self.fitted):
             p[0], n[0] = buf_ptr(&self.fitted), buf_len(&self.fitted)
         return 0
