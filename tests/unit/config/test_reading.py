@@ -460,7 +460,8 @@ def test_examples_load(tmp_path):
     for line in describe().splitlines():
         is_setting = line.startswith("  #") and not line.startswith("  # ")
         lines.append(line.replace("#", "", 1) if is_setting else line)
-    config = load(write(tmp_path, "\n".join(lines)))
+    text = "\n".join(lines).replace("  replication: fanout", "  replication: log")  # the example of `homes` needs it
+    config = load(write(tmp_path, text))
     assert len(config.dyn_seeds) == len(config.servers) == 1
 
 
