@@ -6,6 +6,8 @@ the votes. A vote is a promise to ignore earlier epochs; a replica gives one for
 A committed entry is held by a majority. So of any `members - majority + 1` replicas at least one has acknowledged it,
 and a candidate that is not behind any of them has every committed entry. With three racks these are two, as in Raft.
 With two racks either replica has every committed entry by itself.
+
+An old leader is fenced by the epoch: replicas that have voted refuse its entries, so it can commit nothing more.
 """
 
 from collections.abc import Mapping
