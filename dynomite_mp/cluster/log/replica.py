@@ -9,7 +9,8 @@
 
 Invariants:
 - fencing: a message of another epoch than the ballot's has no effect, and the ballot is on disk before it is told;
-- one job runs at a time. A role that ends lets its job finish, because the datastore executes it anyway.
+- one job runs at a time. A role that ends lets its job finish, because the datastore executes it anyway;
+- a replica that cannot write its files changes nothing in its datastore, which may hold the last copy of a write.
 """
 
 import logging
@@ -149,7 +150,8 @@ class Replica:
         except DatastoreTrouble as trouble:
             self._close(str(trouble))
         except OSError as failure:
-            self._close(f"its files cannot be written: {failure.strerror}; check the disk of data_dir")
+            self._job = None
+            self._on_disk_failure(failure)
         else:
             self._job_ms = self._around.now_ms
             self._host.exchange(self.shard, exchange)
@@ -159,10 +161,17 @@ class Replica:
         try:
             return action(*arguments)
         except OSError as failure:
-            self._set_role(None)
-            self._votes = None
-            self._report(f"its files cannot be written: {failure.strerror}; check the disk of data_dir")
+            self._on_disk_failure(failure)
+            self._set_leader("")  # it may have failed to enter the next epoch
             return None
+
+    def _on_disk_failure(self, failure: OSError) -> None:
+        self._around.has_news |= self._is_open
+        self._is_open, self._votes = False, None
+        self._open_ms = self._around.now_ms + self._around.heartbeat_ms
+        self._set_role(None)
+        self._set_readable(False)
+        self._report(f"its files cannot be written: {failure.strerror}; check the disk of data_dir")
 
     def _close(self, trouble: str) -> None:
         """What the datastore holds is read anew before anything else is done."""

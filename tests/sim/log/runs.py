@@ -190,6 +190,15 @@ def _older_datastore(world, machine):
     return _store_restarted(machine, keys)
 
 
+def _full_disk(world, machine):
+    def fill(room_bytes):
+        for disk in machine.disks.values():
+            disk.fill(room_bytes)
+
+    fill(world.rng.choice((0, 4096)))
+    return lambda: fill(None)
+
+
 def _clock_jump(world, machine):
     machine.clock_offset_us = world.rng.choice((-3e6, 3e6, -86400e6, 86400e6)).__trunc__()
     return lambda: setattr(machine, "clock_offset_us", 0)
@@ -212,6 +221,7 @@ FAULTS = {
     "store_hangup": lambda world, machine: machine.close_store_connections() or (lambda: None),
     "store_older": _older_datastore,
     "store_empty": lambda world, machine: _store_restarted(machine, type(machine.store.keys)()),
+    "disk_full": _full_disk,
     "new_machine": _new_machine,
     "power": _power_failure,
     "partition": lambda world, machine: partition(world, [machine.member]),

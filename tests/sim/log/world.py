@@ -5,6 +5,7 @@ between its datastore's transaction and the reply.
 """
 
 import copy
+import errno
 import heapq
 import itertools
 from collections import Counter, deque
@@ -30,8 +31,13 @@ PACKET_BYTES, RETRANSMIT_US = 1400, 200_000
 BUSY_TICK_US, IDLE_TICK_US = 10_000, 100_000
 
 
+def _no_space():
+    return OSError(errno.ENOSPC, "No space left on device")
+
+
 class MemoryRecords:
     def __init__(self):
+        self.is_full = False
         self.first = 1
         self.items = []
 
@@ -40,6 +46,8 @@ class MemoryRecords:
         return self.first + len(self.items) - 1
 
     def append(self, records):
+        if self.is_full:
+            raise _no_space()
         self.items += records
 
     def read(self, number, size_bytes):
@@ -62,6 +70,13 @@ class MemoryRecords:
 class MemoryDisk:
     def __init__(self):
         self.logs, self.files, self.synced = {}, {}, {}
+        self._room_bytes = None
+
+    def fill(self, room_bytes):
+        """No record fits, and no file above `room_bytes`: a real disk often has room for a small one. None ends it."""
+        self._room_bytes = room_bytes
+        for records in self.logs.values():
+            records.is_full = room_bytes is not None
 
     def records(self, name):
         return self.logs.setdefault(name, MemoryRecords())
@@ -70,6 +85,8 @@ class MemoryDisk:
         return self.files.get(name)
 
     def save(self, name, content, *, sync):
+        if self._room_bytes is not None and len(content) > self._room_bytes:
+            raise _no_space()
         self.files[name] = content
         if sync:
             self.synced[name] = content

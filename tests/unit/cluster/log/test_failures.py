@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynomite_mp.cluster.log import local_copy
 from dynomite_mp.cluster.log.ports import Limits
 from dynomite_mp.proto.log.messages import Contents
 from tests.kit.operations import Error
@@ -102,6 +103,35 @@ def test_a_follower_reloads_a_key_that_it_has_evicted_and_drops_one_that_the_lea
     assert (ask(leader, "RPUSH", "list", "b"), ask(leader, "HSET", "hash", "b", 2)) == (2, 1)
     settle(world)
     assert (stored(follower, "list"), stored(follower, "hash")) == ([b"a", b"b"], {b"b": b"2"})
+
+
+def test_replicas_with_full_disks_keep_their_keys_for_when_the_third_loses_its_datastore(world, monkeypatch):
+    monkeypatch.setattr(local_copy, "DIRTY_KEYS_STORED", 0)  # as in a transaction with many keys
+    leader, first, second = leader_first(world)
+    ends = [FAULTS["disk_full"](world, first)]
+    assert [ask(leader, "INCR", "n", **QUORUM) for _ in range(3)] == [1, 2, 3]
+    ends.append(FAULTS["disk_full"](world, second))
+    ask(leader, "SET", "k", "v", **QUORUM)  # it reaches a replica that cannot log it
+    ends += [FAULTS["store_empty"](world, leader), FAULTS["kill"](world, leader)]
+    world.run(2)
+    assert stored(second, "n") == b"3"
+    for end in ends:
+        end()
+    settle(world)
+    assert ask(first, "GET", "n", **QUORUM) == b"3" and not world.counts["log_unclean_elections"]
+
+
+@pytest.mark.parametrize("place", range(2), ids=["leader", "follower"])
+def test_a_replica_with_a_full_disk_stands_aside_until_there_is_room(world, place):
+    victim, other = leader_first(world)[place], leader_first(world)[2]
+    end, elections = FAULTS["disk_full"](world, victim), world.counts["log_elections"]
+    for number in range(1, 20):
+        assert ask(other, "INCR", "n", **QUORUM) == ask(victim, "INCR", "m", **QUORUM) == number
+        world.run(0.2)
+        assert not replica_of(victim).status().is_open and "data_dir" in replica_of(victim).trouble
+    end()
+    settle(world)
+    assert world.counts["log_elections"] <= elections + 1 and not world.counts["log_full_syncs"]
 
 
 @pytest.mark.parametrize("fault", ["store_empty", "new_machine"])
