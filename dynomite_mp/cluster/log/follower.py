@@ -31,7 +31,7 @@ TRIM_MS: Final = 1000
 RETRY_MS: Final = 5000  # after the datastore has refused values in every form
 HAS_FOREIGN_KEYS: Final = (
     "its datastore has keys that are not from this cluster, and they are left alone. To keep them, copy them with "
-    "`dynomite-mp import`. Then empty the datastore with FLUSHALL, and the node syncs"
+    "`dynomite-mp import --merge`. Then empty the datastore (FLUSHALL or flush_all), and the node syncs"
 )
 
 
