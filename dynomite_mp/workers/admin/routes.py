@@ -424,7 +424,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         RestService.move_home,
         MUTATING,
         "moves a home; force does not ask the old one",
-        {"verb": "move|force", "rule": "number in /homes", "datacenter": "name"},
+        {"verb": "move|force", "rule": "rule-number", "datacenter": "name"},
     ),
     Route(
         "/election/force",

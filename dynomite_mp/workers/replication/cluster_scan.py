@@ -1,10 +1,10 @@
-"""Answers commands that need the keys of more than one datastore, such as SCAN, KEYS and DBSIZE.
+"""Answers commands that need the keys of more than one datastore: those that scan, list or count keys.
 
     client --> io worker --PEER_CALL--> answer(word) --calls--> each node of a rack: its own datastore --> one reply
 
 Keys are read from one rack whose nodes all answer. A rack that is up to date is preferred, and then the nearest one.
 
-A SCAN cursor holds the whole position of the scan, so a client can continue at any node. From high bits to low:
+A cursor holds the whole position of the scan, so a client can continue at any node. From high bits to low:
 
     the datastore's own cursor | checksum of the datastore's identity (8 bits) | number of the node (14 bits)
 
@@ -203,7 +203,7 @@ class ClusterScan:
         return sorted({database for sizes in await self._ask_rack(scope, self._dialect.sizes) for database in sizes})
 
     async def _tallies(self, scope: Scope, _options: Sequence[bytes]) -> list[list[int]]:
-        """Return for each database its number, its key count, its count of expiring keys, and their mean TTL in ms."""
+        """Return for each database its number, its key count, its count of expiring keys, and their mean ms to live."""
         nodes = await self._rack(scope)
         found = await asyncio.gather(*(self._ask(node, self._dialect.tallies()) for node in nodes))
         rows = []

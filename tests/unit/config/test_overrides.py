@@ -17,7 +17,7 @@ def loaded(tmp_path, body, **environ):
 
 
 def test_every_setting_can_be_given_by_a_variable():
-    texts = {key: row.default or row.example.strip('"') for key, row in SETTINGS.items()}
+    texts = {key: row.default or row.example.strip('"') for key, row in SETTINGS.items()} | {"replication": "log"}
     assert defaults({variable_of(key): text for key, text in texts.items()}) == build(texts)
 
 

@@ -20,7 +20,7 @@ COPY = [request("SET", "held", "7")]
 @pytest_asyncio.fixture
 async def stage(tmp_path: Path) -> AsyncIterator[ReplicaStage]:
     async with OrderingStage.open(tmp_path) as opened:
-        opened.dispatcher.reach.swap(opened.topology())
+        opened.dispatcher.context.swap(opened.topology())
         opened.path.turns.set_leading(b"127.0.0.1:8101", opened.path.turns.can_lead())
         opened.path.holds.set_on_applied(lambda *_row: None)
         yield opened

@@ -115,7 +115,7 @@ class Cluster:
         mend = self.mend if mends else None
         made = Comparison(
             "run", self.local, self.peers, self.own, self, token_of,
-            compared=compared, lacking=lacking, rate=0, mend=mend,
+            compared=compared, lacking=lacking, rate=0, repair=mend,
         )  # fmt: skip
         return asyncio.run(made.run())
 
