@@ -17,10 +17,10 @@ cdef enum:
     MISSING = -2                    # the reply of PTTL
 
 cdef Py_ssize_t HEAD_BYTES = len(NAME_MARK) + 2
+# Followers run these as they are, and must get the same number. writes.writes_of says the same, more slowly.
 cdef frozenset AS_THEY_ARE = frozenset({
     "incr", "incrby", "decr", "decrby", "hincrby", "sadd", "srem", "hset", "hdel", "lpush", "rpush", "append", "zrem",
 })
-"""Followers run these as they are, and must get the same number. writes.writes_of says the same, more slowly."""
 
 
 cpdef tuple split_name(bytes name):
