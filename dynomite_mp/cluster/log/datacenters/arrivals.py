@@ -75,6 +75,8 @@ class Arrivals:
     now_ms: int
     is_filling: bool
     host: Host
+    read: int = 0
+    """How many writes of the window the merge rules have read since the last pause."""
     to_publish: dict[bytes, tuple[bool, int]] = field(default_factory=dict)
     """Whether each key is needed, and how it is wanted."""
     _to_want: dict[bytes, tuple[int, bool, int]] = field(default_factory=dict)
@@ -132,6 +134,7 @@ class Arrivals:
         else:
             label = "" if kind == EXPECT else self.window.label(write)
             concurrent = window.concurrent(entry.origin, entry.seen, label, new)
+            self.read += concurrent.just_read
             conflicts, is_concurrent = concurrent.conflicts, bool(concurrent.latest)
             rivals = (one for other, one in concurrent.latest.items() if other != label or not label)
             rival = None if kind == EXPECT else max(rivals, default=None)

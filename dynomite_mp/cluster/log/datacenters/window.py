@@ -66,6 +66,7 @@ class Concurrent:
     latest: dict[str, tuple[int, int]] = field(default_factory=dict)
     """By label: the clock and the origin of the latest one."""
     read: int = 0
+    just_read: int = 0
     uses: int = 0
 
 
@@ -91,7 +92,7 @@ class KeyWindow:
         found = self.by_origin.get(origin)
         if found is None or (found.seen != wanted and (found.uses + 1) * WRITES_READ_PER_USE > len(self.items)):
             found = self.by_origin[origin] = Concurrent(wanted, new())
-        unread = len(self.items) - found.read
+        unread = found.just_read = len(self.items) - found.read
         for item in reversed(list(islice(reversed(self.items), unread))) if unread else ():
             if item.write[0] == CANCELLED and item.label is None:
                 found.conflicts.note(item.clock, item.write, item.origin == origin)
