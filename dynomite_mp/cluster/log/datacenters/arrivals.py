@@ -44,6 +44,8 @@ from dynomite_mp.proto.log.entries import (
 )
 
 OFFERED_BYTES: Final = 4096
+WRITES_READ_PER_PAUSE: Final = 5000
+FEW_WRITES: Final = 8  # of one key; reading them takes no longer than merging a write
 # How a value is wanted
 OFFER, WHOLE, PORTABLE = 0, 1, 2
 
@@ -75,8 +77,6 @@ class Arrivals:
     now_ms: int
     is_filling: bool
     host: Host
-    read: int = 0
-    """How many writes of the window the merge rules have read since the last pause."""
     to_publish: dict[bytes, tuple[bool, int]] = field(default_factory=dict)
     """Whether each key is needed, and how it is wanted."""
     _to_want: dict[bytes, tuple[int, bool, int]] = field(default_factory=dict)
@@ -88,6 +88,22 @@ class Arrivals:
     _merged: dict[bytes, list[tuple[int, Write]]] = field(default_factory=dict)
     """The writes to keys of the window, with their clocks. The window gets them only after the transaction."""
     _sender: Arrived | None = None
+    _read: int = 0
+
+    def read_ahead(self, entry: Arrived, writes: Sequence[Write]) -> Job[None]:
+        """Comes before `merge`. After a long partition, reading a key's concurrent writes can take seconds. Without
+        pauses the supervisor would restart the io worker, and the next one would begin again."""
+        datastore = self.copy.datastore
+        for write in writes:
+            for key in write[2] if write[0] not in (PUBLISHED, WANTED) else ():
+                window = self.window.keys.get(key)
+                if window is None or len(window.items) <= FEW_WRITES:
+                    continue
+                label = "" if write[0] == EXPECT else self.window.label(write)
+                for _ in window.read_ahead(entry.origin, entry.seen, label, datastore.conflicts):
+                    self._read += 1
+                    if not self._read % WRITES_READ_PER_PAUSE:
+                        yield from datastore.pause()
 
     def merge(self, entry: Arrived, writes: Sequence[Write]) -> list[Merged]:
         self._sender = entry
@@ -134,7 +150,6 @@ class Arrivals:
         else:
             label = "" if kind == EXPECT else self.window.label(write)
             concurrent = window.concurrent(entry.origin, entry.seen, label, new)
-            self.read += concurrent.just_read
             conflicts, is_concurrent = concurrent.conflicts, bool(concurrent.latest)
             rivals = (one for other, one in concurrent.latest.items() if other != label or not label)
             rival = None if kind == EXPECT else max(rivals, default=None)

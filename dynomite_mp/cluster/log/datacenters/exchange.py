@@ -35,7 +35,6 @@ from dynomite_mp.proto.log.datastore import Job
 from dynomite_mp.proto.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, HOME, RESET, Entry, Write, entry_of
 from dynomite_mp.proto.log.messages import AWAIT, Asked, RemoteStatus, Replies, Request
 
-WRITES_READ_PER_PAUSE: Final = 5000  # after a long partition, one transaction may read the whole window
 RANKS: Final = 16  # the lowest digits of a clock are its datacenter's, so two datacenters never have the same one
 QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
 MEET_SILENCES: Final = 2  # so long an empty shard waits to hear whether another datacenter has its keys
@@ -208,9 +207,7 @@ class Exchange:
         entry = Arrived(origin, number, clock, seen, present, set(absent), is_early)
         self._around.host.count("log_merged_writes", len(writes))
         if page is None:
-            if arrivals.read >= WRITES_READ_PER_PAUSE:
-                arrivals.read = 0
-                yield from self._copy.datastore.pause()
+            yield from arrivals.read_ahead(entry, writes)
             return arrivals.merge(entry, writes)
         is_last, values = page
         known = {**self._copy.origins, **origins}

@@ -66,7 +66,6 @@ class Concurrent:
     latest: dict[str, tuple[int, int]] = field(default_factory=dict)
     """By label: the clock and the origin of the latest one."""
     read: int = 0
-    just_read: int = 0
     uses: int = 0
 
 
@@ -86,14 +85,27 @@ class KeyWindow:
         self.value, self.wanted = value, (0, False)
 
     def concurrent(self, origin: int, seen: Seen, label: str, new: Callable[[], Conflicts]) -> Concurrent:
+        found = self._current(origin, seen, label, new)
+        if found.read < len(self.items):
+            deque(self._read(origin, found), maxlen=0)
+        found.uses += 1
+        return found
+
+    def read_ahead(self, origin: int, seen: Seen, label: str, new: Callable[[], Conflicts]) -> Iterator[None]:
+        """Does the reading for `concurrent`, one write at a time."""
+        return self._read(origin, self._current(origin, seen, label, new))
+
+    def _current(self, origin: int, seen: Seen, label: str, new: Callable[[], Conflicts]) -> Concurrent:
         """A write that the origin has seen is older than its entry, so counting it as concurrent costs at most a
         whole value. That is used to keep the work for a hot key linear."""
         wanted = None if label and self.labels.keys() <= {label} else seen
         found = self.by_origin.get(origin)
         if found is None or (found.seen != wanted and (found.uses + 1) * WRITES_READ_PER_USE > len(self.items)):
             found = self.by_origin[origin] = Concurrent(wanted, new())
-        unread = found.just_read = len(self.items) - found.read
-        for item in reversed(list(islice(reversed(self.items), unread))) if unread else ():
+        return found
+
+    def _read(self, origin: int, found: Concurrent) -> Iterator[None]:
+        for item in reversed(list(islice(reversed(self.items), len(self.items) - found.read))):
             if item.write[0] == CANCELLED and item.label is None:
                 found.conflicts.note(item.clock, item.write, item.origin == origin)
             elif item.label is not None and item.is_unseen(origin, found.seen or {}):
@@ -101,8 +113,8 @@ class KeyWindow:
                 found.latest[item.label] = max((item.clock, item.origin), found.latest.get(item.label, (0, 0)))
             elif item.write[0] in (OVERWRITE, MODIFY) and item.is_write:
                 found.conflicts.outdate(item.clock, item.write)
-        found.read, found.uses = len(self.items), found.uses + 1
-        return found
+            found.read += 1
+            yield
 
     def has_unseen(self, origin: int, seen: Seen) -> bool:
         """Whether one of its last few writes is concurrent with an entry. Only statistics rely on it."""

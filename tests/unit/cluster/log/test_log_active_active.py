@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from dynomite_mp.cluster.log.datacenters import exchange
+from dynomite_mp.cluster.log.datacenters import arrivals
 from dynomite_mp.proto.redis.log.merge import KeyConflicts
 from tests.sim.log.datacenters import call, datacenter_of, datacenters, remote_differences, settle_all
 from tests.sim.log.merge_rules import KINDS, RulesRun
@@ -205,18 +205,19 @@ def test_concurrent_writes_give_one_result_in_any_order_of_arrival(writes, expec
     assert stored(machines[0], "k") == expected
 
 
-def test_a_merge_after_a_long_partition_pauses_while_it_reads_the_concurrent_writes(monkeypatch):
+@pytest.mark.parametrize("keys", [1, 20])
+def test_a_merge_after_a_long_partition_pauses_while_it_reads_the_concurrent_writes(monkeypatch, keys):
     """Otherwise the supervisor takes the io worker for hung, and restarts it before it has merged anything."""
-    monkeypatch.setattr(exchange, "WRITES_READ_PER_PAUSE", 20)
+    monkeypatch.setattr(arrivals, "WRITES_READ_PER_PAUSE", 20)
     world, *sides = datacenters(delay_ms=40)
     heal = partition(world, datacenter_of(world, sides[0]))
     for number in range(200):
         for machine in sides:
-            call(machine, "INCR", number % 20)
+            call(machine, "INCR", number % keys)
     world.run(3)
     noted_us, note = [], KeyConflicts.note
     monkeypatch.setattr(KeyConflicts, "note", lambda *words: (noted_us.append(world.now_us), note(*words)))
     heal()
     settled(world)
-    assert stored(sides[0], "0") == b"20"
+    assert stored(sides[0], "0") == b"%d" % (400 // keys)
     assert len(noted_us) >= 400 and max(Counter(noted_us).values()) <= 60
