@@ -98,7 +98,11 @@ def test_credentials_reach_neither_messages_nor_the_target_of_a_redirect():
     assert heard and not any(headers["Authorization"] or headers["X-Consul-Token"] for headers in heard)
 
 
-@pytest.mark.parametrize("body", [b"not gzip", gzip.compress(b"[]")[:-9], gzip.compress(b" " * 2000 + b"[]")])
+@pytest.mark.parametrize(
+    "body",
+    [b"not gzip", gzip.compress(b"[]")[:-9], gzip.compress(b" " * 2000 + b"[]")],
+    ids=["not gzip", "truncated", "oversized"],  # gzip data has a timestamp, and all test workers need the same ids
+)
 def test_a_broken_or_oversized_reply_is_an_error(monkeypatch, body):
     monkeypatch.setattr(suppliers, "DOCUMENT_BYTES", 1000)
     reply = 200, {"Content-Encoding": "gzip"}, body
