@@ -50,7 +50,7 @@ class MonitorPause:
         self._follow = follow
         self._context = context
         self._scripts = scripts
-        self._monitors: set[Session] = set()
+        self._monitors: dict[Session, float] = {}  # and when each began
         self._monitored_until_s = 0.0
         self._paused_until_s = 0.0
         self._pauses_reads = False
@@ -89,12 +89,12 @@ class MonitorPause:
 
     def forget(self, session: Session) -> None:
         session.is_monitor = False
-        self._monitors.discard(session)
+        self._monitors.pop(session, None)
 
     async def _monitor(self, session: Session) -> bytes:
         if session.conn is not None:
             session.is_monitor = True
-            self._monitors.add(session)
+            self._monitors[session] = time.time()
         if self._store is not None and (self._listener is None or self._listener.done()):
             has_begun = asyncio.Event()
             self._listener = self._context.spawn(self._show_calls(self._store, has_begun))
@@ -119,8 +119,11 @@ class MonitorPause:
         self._follow()
 
     def _on_request(self, line: bytes) -> None:
-        for session in list(self._monitors):
-            self._context.push(session, line)
+        # A line from another io worker can arrive after a monitor that began later than the request.
+        requested_s = float(line[1 : line.index(b" ")])
+        for session, began_s in list(self._monitors.items()):
+            if requested_s >= began_s:
+                self._context.push(session, line)
 
     # ---- pauses
 
