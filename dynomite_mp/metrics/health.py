@@ -1,19 +1,25 @@
-"""Is the node alive, is it ready, and in which state: decisions over one reading of the slab.
+"""Is the node alive, ready and settled, and in which state: decisions over one reading of the slab.
 
 *Live* means that the processes that must answer do: the supervisor's heartbeat is fresh (the admin process shows its
 own life by answering). *Ready* means that a client that connects now can be served: an io worker runs, its heartbeat
-is fresh, and its datastore answers.
+is fresh, and its datastore answers. *Settled* means that the datacenter has all its replicas, so that a rolling restart
+may stop the next rack.
 
 No clock, no socket: `now_ns` is passed in, a verdict is returned.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from dynomite_mp.enums import NodeState, ProcessState, Role
+from dynomite_mp.ipc.bulletin import ReplicaRow
+from dynomite_mp.metrics.cluster import peers_of
 from dynomite_mp.metrics.node import NodeMetrics, ProcessMetrics
 
 HEARTBEAT_STALE_NS: Final = 10_000_000_000
+REPORT_STALE_NS: Final = 3_000_000_000  # an io worker reports on the cluster once a second
+BRIEF_LAG_MS: Final = 1000  # under load, a healthy follower drops out of sync for a moment now and then
 NO_DATASTORE: Final = "has no datastore"
 SAID_BY_GOSSIP: Final = frozenset(NodeState) - {NodeState.INIT, NodeState.NORMAL}
 
@@ -74,6 +80,48 @@ def ready(node: NodeMetrics, now_ns: int) -> Verdict:
     has_all = not any(member.is_local and (member.dc, member.rack) in racks for member in node.cluster.members)
     what = "this one serves all keys alone" if has_all else "keys that they own are not served"
     return Verdict(is_good and has_all, (*reasons, f"none of the other {len(peers)} nodes can be reached; {what}"))
+
+
+def is_current(row: ReplicaRow) -> bool:
+    """Return whether a replica leads its shard, follows it, or has been behind for only a moment."""
+    return row.role in ("leader", "follower") or (row.role == "catching up" and row.lag_ms < BRIEF_LAG_MS)
+
+
+def settled(node: NodeMetrics, now_ns: int) -> Verdict:
+    """Settled means that this node has caught up, and that every other node of its datacenter is up and current.
+
+    Other datacenters do not count, because no local quorum depends on them.
+    """
+    reasons = tuple(dict.fromkeys((*_own_unrest(node, now_ns), *_datacenter_unrest(node))))
+    return Verdict(not reasons, reasons)
+
+
+def _own_unrest(node: NodeMetrics, now_ns: int) -> Iterator[str]:
+    for process in node.processes:
+        if process.state is not ProcessState.RUNNING:
+            yield f"{process.name} is {process.state.name.lower()}"
+        elif process.role is Role.IO and heartbeat_age_ns(process, now_ns) > REPORT_STALE_NS:
+            yield f"{process.name} is unresponsive"
+    yield from ready(node, now_ns).reasons
+    if (state := node_state(node)) is not NodeState.NORMAL:
+        yield f"this node is {state.name}"
+    if not node.cluster.members:
+        yield "this node has not checked the cluster yet"
+
+
+def _datacenter_unrest(node: NodeMetrics) -> Iterator[str]:
+    for peer in peers_of(node.cluster):
+        if peer.dc != node.identity.dc:
+            continue
+        if not peer.connected or peer.is_silent or peer.is_resting:
+            yield f"{peer.address} is unreachable"
+        elif peer.state != NodeState.NORMAL.name and not node.cluster.replicas:  # the roles below say more
+            yield f"{peer.address} is {peer.state}"
+    for row in node.cluster.replicas:
+        if not is_current(row):
+            yield f"replica {row.address} of shard {row.shard}: {row.role}"
+        elif row.trouble:
+            yield f"{row.address}: {row.trouble}"
 
 
 def node_state(node: NodeMetrics) -> NodeState:

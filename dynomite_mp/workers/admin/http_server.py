@@ -46,7 +46,7 @@ MAX_BODY_BYTES: Final = 64 * 1024  # no verb reads one
 
 SWITCHING: Final = b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: datastore\r\n\r\n"
 
-OPEN_PATHS: Final = ("/ping", "/health/live", "/health/ready")  # for balancers, which know no password
+OPEN_PATHS: Final = ("/ping", "/health/live", "/health/ready", "/health/settled")  # probes know no password
 PROXY_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
 
 

@@ -128,6 +128,10 @@ class RestService:
         verdict = health.ready(self._source.figures(), self._source.now_ns())
         return Answer.json({"ready": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
 
+    async def health_settled(self, words: Words) -> Answer:
+        verdict = health.settled(self._source.figures(), self._source.now_ns())
+        return Answer.json({"settled": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
+
     def _cluster(self) -> ClusterDocument:
         node = self._source.figures()
         return ClusterDocument(self._source.view, node.identity, health.node_state(node), node.cluster)
@@ -346,6 +350,13 @@ ROUTES: Final[tuple[Route, ...]] = (
     Route("/metrics", RestService.metrics, READ_ONLY, "metrics for Prometheus", methods=GET),
     Route("/health/live", RestService.health_live, READ_ONLY, "200 while the supervisor lives, or 503", methods=GET),
     Route("/health/ready", RestService.health_ready, READ_ONLY, "200 while clients are served, or 503", methods=GET),
+    Route(
+        "/health/settled",
+        RestService.health_settled,
+        READ_ONLY,
+        "200 while a rolling restart may stop the next rack, or 503",
+        methods=GET,
+    ),
     Route("/cluster_describe", RestService.cluster_describe, READ_ONLY, "datacenters, racks and nodes, as JSON"),
     Route(
         "/REST/v1/admin/cluster_describe",

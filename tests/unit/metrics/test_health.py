@@ -1,11 +1,12 @@
-"""Alive, ready, and the state word."""
+"""Alive, ready, settled, and the state word."""
 
 from dataclasses import replace
 
 import pytest
 
 from dynomite_mp.enums import NodeState, ProcessState, Role
-from dynomite_mp.metrics.health import live, node_state, ready
+from dynomite_mp.ipc.bulletin import Bulletin, MemberRow, PeerRow, ReplicaRow
+from dynomite_mp.metrics.health import live, node_state, ready, settled
 from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics, ProcessMetrics
 
 NOW_NS = 100_000_000_000
@@ -82,3 +83,43 @@ def test_a_state_that_gossip_was_given_wins() -> None:
     gossip = ProcessMetrics(Role.GOSSIP, 0, 3, ProcessState.RUNNING, cells={"node_state": NodeState.STANDBY})
     assert node_state(node(gossip, IO)) is NodeState.STANDBY
     assert node_state(node(replace(gossip, cells={"node_state": 99}), IO)) is NodeState.NORMAL
+
+
+MEMBERS = (
+    MemberRow("dc1", "r1", "a", 1, 0, is_local=True),
+    MemberRow("dc1", "r2", "b", 1, 0),
+    MemberRow("dc2", "r1", "c", 1, 0),
+)
+LINKED = PeerRow("b", 1, links=1, links_up=1)
+LEADER, FOLLOWER = ReplicaRow("s", "a:1", "leader"), ReplicaRow("s", "b:1", "follower")
+
+
+def unrest(io: ProcessMetrics = IO, peer: PeerRow = LINKED, replica: ReplicaRow = FOLLOWER) -> tuple[str, ...]:
+    """Return why a node is not settled. Its other datacenter is always unreachable."""
+    cluster = Bulletin(MEMBERS, (peer,), replicas=(LEADER, replica))
+    verdict = settled(NodeMetrics(NodeIdentity(dc="dc1"), (SUPERVISOR, io), cluster=cluster), NOW_NS)
+    assert verdict.good == (not verdict.reasons)
+    return verdict.reasons
+
+
+def test_settled_when_the_own_datacenter_is_current() -> None:
+    assert unrest() == ()
+    assert unrest(replica=replace(FOLLOWER, role="catching up", lag_ms=20)) == ()
+
+
+def test_not_settled_before_the_first_report_on_the_cluster() -> None:
+    assert settled(node(SUPERVISOR, IO), NOW_NS).reasons == ("this node has not checked the cluster yet",)
+
+
+def test_not_settled_while_the_node_catches_up_or_its_report_is_old() -> None:
+    assert unrest(replace(IO, cells={"server_up": 1, "catching_up": 1})) == ("this node is RESUMING",)
+    assert unrest(replace(IO, heartbeat_ns=NOW_NS - 4_000_000_000)) == ("io[0] is unresponsive",)
+
+
+@pytest.mark.parametrize("role", ["catching up", "full sync", "no leader", "no datastore", "unreachable"])
+def test_not_settled_while_another_replica_is_behind(role: str) -> None:
+    assert unrest(replica=replace(FOLLOWER, role=role, lag_ms=1500)) == (f"replica b:1 of shard s: {role}",)
+
+
+def test_not_settled_while_a_node_of_the_datacenter_is_unresponsive() -> None:
+    assert unrest(peer=replace(LINKED, is_silent=True)) == ("b:1 is unreachable",)
