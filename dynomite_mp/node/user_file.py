@@ -1,18 +1,13 @@
-"""The users who may log in at this node.
+"""The users that the configuration defines: those of the aclfile, `requirepass`, or else the datastore's password.
 
-    aclfile, requirepass, or else the datastore's password --a start, ACL LOAD--> in force <-- ACL SETUSER, DELUSER
-
-The users in force are kept in the runtime directory, where all processes read them, including restarted ones.
+users_in_force.py adds the changes of ACL commands.
 Invariant: with an aclfile, the user `default` exists only if that file or `requirepass` says so. A file that is empty,
 or half written, must not open the node.
 """
 
-import contextlib
-import fcntl
 import logging
 import os
 import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -22,8 +17,6 @@ from dynomite_mp.proto.redis.acl import DEFAULT, WORD, User, default_user, guest
 
 log = logging.getLogger("dynomite_mp.supervisor")
 
-IN_FORCE: Final = "users-in-force.acl"
-CHANGES: Final = "user-changes"  # see user_changes
 NO_ACLFILE: Final = "this node has no file of users", "set aclfile and restart it"
 
 Users = dict[bytes, User]
@@ -43,45 +36,23 @@ def read_users(config: Config) -> Users:
     return users | default if config.requirepass else users
 
 
-def begin(config: Config, *, inherits_password: bool) -> None:
-    """Write the users in force at a start. `inherits_password` is the default of the setting `inherit_password`."""
+def at_start(config: Config, *, inherits_password: bool) -> Users:
+    """Return the users of a node that starts. `inherits_password` is the default of the setting `inherit_password`."""
     users = read_users(config)
     if _inherits(config) and config.inherit_password is None and not inherits_password:
         log.warning("the datastore has a password and clients need none; set inherit_password to true or false")
-        users = unguarded()
-    try:
-        for name in (IN_FORCE, CHANGES):
-            (config.runtime_dir / name).unlink(missing_ok=True)
-        if users:  # otherwise keep reading the aclfile: no user could run ACL LOAD
-            _write(config.runtime_dir / IN_FORCE, users)
-    except OSError as failure:
-        raise ConfigError(f"runtime_dir {config.runtime_dir}: {failure.strerror}", "name one with room") from None
+        return unguarded()
+    return users
 
 
-def in_force(config: Config) -> Users:
-    path = config.runtime_dir / IN_FORCE
-    return _read(path) if path.exists() else read_users(config)
-
-
-@contextlib.contextmanager
-def changing(config: Config) -> Iterator[Users]:
-    """Lock and yield the users in force, then save them. After an exception nothing is saved."""
-    with (config.runtime_dir / "users.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        users = in_force(config)
-        yield users
-        _write(config.runtime_dir / IN_FORCE, users)
-
-
-def load_into(config: Config, users: Users) -> None:
-    """Replace the users by those of the aclfile. After a ConfigError they are unchanged."""
+def load(config: Config) -> Users:
+    """Return the users that ACL LOAD puts in force. Raise ConfigError."""
     if config.aclfile is None:
         raise ConfigError(*NO_ACLFILE)
     found = read_users(config)
     if not found:  # nobody could log in to repair that
         raise ConfigError("the aclfile names no user", "write one into it")
-    users.clear()
-    users |= found
+    return found
 
 
 def save(config: Config, users: Users) -> None:
@@ -91,7 +62,7 @@ def save(config: Config, users: Users) -> None:
         if users.get(DEFAULT) != default_user(config.requirepass):
             raise ConfigError("the user default is not as requirepass describes it", "describe it in the aclfile alone")
         users = {name: user for name, user in users.items() if name != DEFAULT}
-    _write(config.aclfile.resolve(), users, is_lasting=True)
+    _write(config.aclfile.resolve(), users)
 
 
 def unguarded() -> Users:
@@ -130,13 +101,12 @@ def _read(path: Path) -> Users:
         raise ConfigError(f"aclfile {path}: {failure.strerror}", "name one that the node can read") from None
 
 
-def _write(path: Path, users: Users, *, is_lasting: bool = False) -> None:
+def _write(path: Path, users: Users) -> None:
     with tempfile.TemporaryDirectory(dir=path.parent) as folder:
         fresh = Path(folder) / path.name
         fresh.touch(0o600)
         with fresh.open("wb") as file:
             file.writelines(user.line() + b"\n" for user in users.values())
-            if is_lasting:
-                file.flush()
-                os.fsync(file)
+            file.flush()
+            os.fsync(file)
         fresh.replace(path)

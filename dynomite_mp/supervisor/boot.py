@@ -24,7 +24,7 @@ from dynomite_mp.enums import DataStore, ExitCode
 from dynomite_mp.errors import ConfigError, DynomiteError
 from dynomite_mp.ipc.segment import forget
 from dynomite_mp.ipc.slab import Slab, SlabError
-from dynomite_mp.node import user_file
+from dynomite_mp.node import users_in_force
 from dynomite_mp.node.identity import NodeIdentity
 from dynomite_mp.node.lock import Held, LockedFile
 from dynomite_mp.node.paths import NodePaths
@@ -127,7 +127,7 @@ def prepare(options: StartOptions) -> Boot:
         _take_locks(boot)
         check_undelivered(config, boot.paths.data_dir)
         boot.identity = NodeIdentity.next(boot.paths.data_dir)
-        user_file.begin(config, inherits_password=boot.identity.inherits_password)
+        users_in_force.begin(config, inherits_password=boot.identity.inherits_password)
         sweep_slabs()
         boot.listeners.bind(config.stats_listen, config.io_workers, 1 if config.has_log else None)
         if config.datastore is None:

@@ -20,7 +20,7 @@ from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.ipc.proxies import SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.metrics.node import identity_of
-from dynomite_mp.node import user_file
+from dynomite_mp.node.users_in_force import UsersInForce
 from dynomite_mp.workers.admin import http_server as admin_http
 from dynomite_mp.workers.admin.backup_service import BackupService, has_open_client_port
 from dynomite_mp.workers.admin.http_server import HttpServer
@@ -97,7 +97,7 @@ class AdminWorker(Worker):
             self._count_answer,
             admin_http.MAX_CONNECTIONS,
             admin_http.CONNECTION_LIFE_S,
-            lambda: user_file.in_force(self.config),
+            UsersInForce(self.config).users,
             has_open_client_port(self.config),
         )
         loop = asyncio.get_running_loop()

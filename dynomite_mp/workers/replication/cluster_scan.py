@@ -2,7 +2,9 @@
 
     client --> io worker --PEER_CALL--> answer(word) --calls--> each node of a rack: its own datastore --> one reply
 
-Keys are read from one rack whose nodes all answer. A rack that is up to date is preferred, and then the nearest one.
+Keys are read from the nodes of one rack, the nearest that is up to date. A node that is stale or unreachable is
+replaced by one with the same tokens in another rack of its datacenter. Another datacenter is asked only if that does
+not give a complete rack here.
 
 A cursor holds the whole position of the scan, so a client can continue at any node. From high bits to low:
 
@@ -10,8 +12,9 @@ A cursor holds the whole position of the scan, so a client can continue at any n
 
 Nodes are numbered from 1, sorted by datacenter, rack and token. Cursor 0 starts and ends a scan.
 
-A restarted datastore has a different key order, so its part of the scan starts again. If a node is unreachable, the
-scan starts again in another rack. Keys may then be returned twice, but no key that existed throughout is left out.
+A restarted datastore has a different key order, so its part of the scan starts again. So does the part of a node that
+is replaced. In a rack with other tokens, the whole scan starts again. Keys may then be returned twice, but no key that
+existed throughout is left out.
 
 A database from 1 up is on one node of each rack, so only that node is asked. The same holds for a scan of the elements
 of one key, whose cursor is described in proto.redis.element_cursors.
@@ -26,6 +29,7 @@ import random
 import zlib
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.cluster.continuum import Continuum, continuum_of
@@ -108,8 +112,8 @@ class ClusterScan:
         self, word: str, protocol: int, database: int, options: Sequence[bytes], token: int | None = None
     ) -> bytes:
         """Run the operation named `word`, and return the encoded reply for the client."""
-        if word == "end_script":
-            return await self._end_script(options)
+        if word in ("end_script", "end_local_script"):
+            return await self._end_script(options, is_local=word == "end_local_script")
         try:
             return self._dialect.told(await self._words[word](Scope(database, token), options), protocol)
         except Refused as refusal:
@@ -140,15 +144,19 @@ class ClusterScan:
         return [(rack.nodes[continuum.owner(scope.token)],) for rack, continuum in self._racks]
 
     async def _rack(self, scope: Scope) -> Sequence[Node]:
-        """Return the holders in the first rack that is up to date, or else in the first one that answers."""
+        """Return the nearest holders that are all up to date, or else the nearest that all answer."""
         end_s = asyncio.get_running_loop().time() + AWAY_S
         while True:
             found: tuple[int, Sequence[Node]] = AWAY, ()
+            asked: list[tuple[Sequence[Node], list[int]]] = []
             for nodes in self._holders(scope):
-                worst = max(await asyncio.gather(*(self._lacks(node) for node in nodes)))
-                if worst == WHOLE:
-                    return nodes
-                found = min(found, (worst, nodes), key=lambda one: one[0])
+                asked.append((nodes, await asyncio.gather(*(self._lacks(node) for node in nodes))))
+                alike = (one for one in asked if one[0][0].dc == nodes[0].dc and _divide_alike(scope, one[0], nodes))
+                places = zip(*(zip(states, rack, strict=True) for rack, states in alike), strict=True)
+                states, chosen = zip(*(min(replicas, key=itemgetter(0)) for replicas in places), strict=True)
+                found = min(found, (max(states), chosen), key=itemgetter(0))
+                if found[0] == WHOLE:
+                    break
             if found[0] != AWAY:
                 return found[1]
             if asyncio.get_running_loop().time() > end_s:
@@ -248,8 +256,11 @@ class ClusterScan:
         found = await self._page_of(rack[place], scope.database, inner, options, is_chosen=False) if rack else None
         if found is None:
             chosen = await self._rack(scope)
-            if chosen != rack:  # start again: that rack may divide the keys differently among its nodes
-                rack, place, inner = chosen, 0, 0
+            if not _divide_alike(scope, chosen, rack):
+                place, inner = 0, 0
+            elif chosen[place] != rack[place]:
+                inner = 0
+            rack = chosen
             found = await self._page_of(rack[place], scope.database, inner, options, is_chosen=True)
         if found is None:
             raise CallError(f"{rack[place].address} does not answer")
@@ -330,12 +341,14 @@ class ClusterScan:
 
     # ---- scripts
 
-    async def _end_script(self, options: Sequence[bytes]) -> bytes:
-        """Kill the running script in every datastore.
+    async def _end_script(self, options: Sequence[bytes], *, is_local: bool) -> bytes:
+        """Kill the running script in every datastore of the cluster, or with `is_local` of this datacenter.
 
         Each datastore gets a new connection, because those of the io workers may be blocked behind the script.
         """
-        asked = (self._end_script_at(address, options) for address in self._calls.addresses)
+        assert self._topology is not None
+        nodes = (node for node in self._topology.nodes() if not is_local or node.dc == self._topology.local.dc)
+        asked = (self._end_script_at(node.address, options) for node in nodes)
         return max(await asyncio.gather(*asked))[1]
 
     async def _end_script_at(self, address: str, options: Sequence[bytes]) -> tuple[int, bytes]:
@@ -354,6 +367,13 @@ class ClusterScan:
             return await store.ask(store.dialect.end_script(kind == b"function"))
         finally:
             store.close()
+
+
+def _divide_alike(scope: Scope, nodes: Sequence[Node], others: Sequence[Node]) -> bool:
+    """Return whether the holders of two racks have the same keys, node by node."""
+    if scope.token is not None:
+        return len(nodes) == len(others)
+    return [node.tokens for node in nodes] == [node.tokens for node in others]
 
 
 def place_of(node: Node) -> tuple[str, str, int]:

@@ -214,3 +214,16 @@ def test_a_node_that_is_away_leaves_no_gap(cluster: Cluster, clients: list[Resp]
     cluster.wait_quiet()
     wait_for(lambda: owner.call("DBSIZE") == 0, 20, "what it had to be gone")
     wait_for(lambda: not contents(owner), 20, "what it had to be gone")
+
+
+def test_all_keys_are_listed_while_every_rack_lacks_a_node() -> None:
+    with running_cluster(LAYOUTS["racks-of-two"]) as cluster, cluster.nodes[0].connect(timeout_s=30) as client:
+        fill(cluster)
+        cluster.wait_equal()
+        cursor, first = client.call("SCAN", 0, "COUNT", 100)
+        for node in cluster.nodes[1:3]:
+            node.stop()
+        while cursor != b"0":
+            cursor, keys = client.call("SCAN", cursor, "COUNT", 1000)
+            first += keys
+        assert set(first) == set(client.call("KEYS", "*")) == KEYS and client.call("DBSIZE") == len(KEYS)

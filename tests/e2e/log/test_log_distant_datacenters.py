@@ -55,9 +55,18 @@ def test_local_commands_are_answered_while_the_other_datacenter_is_paused(cluste
             assert near.call("SCRIPT", "LOAD", script) == name
             assert near.call("FUNCTION", "LOAD", "REPLACE", LIBRARY) == b"library"
             assert is_error(near.call("EVALSHA", "0" * 40, 0), "NOSCRIPT")
+            assert near.call("ACL", "SETUSER", "new", "on", ">secret") == b"OK"
         assert subscriber.reply() == [b"message", b"news", b"first"]
         wait_for(lambda: remote.call("EVALSHA", name, 0) == b"loaded", 10, "the script in dc2")
         wait_for(lambda: remote.call("FCALL", "one", 0) == 1, 10, "the function in dc2")
+        wait_for(lambda: b"new" in remote.call("ACL", "USERS"), 10, "the user in dc2")
+
+
+def test_a_local_level_lists_the_failed_logins_of_its_own_datacenter(cluster, clients):
+    assert is_error(clients[1].call("AUTH", "nobody", "secret"), "WRONGPASS")
+    assert clients[0].call("ACL", "LOG") == []
+    with at_level(cluster.nodes[0], "DC_EACH_SAFE_QUORUM") as client:
+        wait_for(lambda: client.call("ACL", "LOG"), 10, "the entry of dc2")
 
 
 @pytest.mark.parametrize(("level", "count"), [("DC_ONE", 0), ("DC_QUORUM", 0), ("DC_EACH_SAFE_QUORUM", 1)])

@@ -5,8 +5,10 @@ import itertools
 import pytest
 
 from dynomite_mp.config.reading import build
-from dynomite_mp.node import user_changes, user_file
+from dynomite_mp.node import users_in_force
 from dynomite_mp.node.user_changes import Changes
+from dynomite_mp.node.users_in_force import FILE_NAME, UsersInForce
+from dynomite_mp.proto.redis.acl import default_user
 
 ROOT = b"user root on nopass ~* +@all"
 CHANGES = (
@@ -26,22 +28,58 @@ def config(tmp_path):
         yield build({"listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101", **paths})
 
 
+def started(config):
+    users_in_force.begin(config, inherits_password=False)
+    return UsersInForce(config)
+
+
+def change(in_force, name, password):
+    with in_force.locked():
+        return in_force.record({name: password and default_user(password, name)})
+
+
 def test_the_order_of_arrival_and_repetition_do_not_matter(config):
     digests = set()
     for order in itertools.permutations(CHANGES):
-        user_file.begin(config, inherits_password=False)
-        assert not any(user_changes.take(config, Changes.unpacked(one.packed())) for one in (*order, order[0]))
-        digests.add(user_changes.read(config).digest)
-        with user_file.changing(config) as users:
-            assert users.keys() == {b"root", b"app"} and users[b"app"].commands == {"set"}
+        in_force = started(config)
+        assert not any(in_force.take(Changes.unpacked(one.packed())) for one in (*order, order[0]))
+        digests |= {in_force.digest(), UsersInForce(config).digest()}
+        users = in_force.users()
+        assert users.keys() == {b"root", b"app"} and users[b"app"].commands == {"set"}
     assert len(digests) == 1
 
 
 def test_a_change_wins_over_one_from_a_node_whose_clock_is_ahead(config):
-    user_file.begin(config, inherits_password=False)
+    in_force = started(config)
     ahead = Changes(0, {b"app": (2**62, b"user app on nopass +get")})
-    user_changes.take(config, ahead)
-    with user_file.changing(config) as users:
-        del users[b"app"]
-        ahead.merge(user_changes.record(config, users, [b"app"], is_load=False))
-    assert ahead.lines[b"app"][1] == b""
+    in_force.take(ahead)
+    change(in_force, b"app", None)
+    in_force.take(ahead)
+    assert b"app" not in in_force.users()
+
+
+def test_a_change_appends_one_record_and_leaves_the_other_users_alone(config):
+    writer, reader, path = started(config), UsersInForce(config), config.runtime_dir / FILE_NAME
+    change(writer, b"app", "one")
+    root, before = reader.users()[b"root"], path.read_bytes()
+    change(writer, b"app", "two")
+    assert path.read_bytes().startswith(before)
+    assert reader.users()[b"app"].has_password(b"two") and reader.users()[b"root"] is root
+
+
+def test_processes_agree_while_the_file_is_rewritten_and_stays_small(config):
+    views = started(config), UsersInForce(config)
+    for number in range(400):
+        change(views[number % 2], b"app", str(number))
+        assert all(view.users()[b"app"].has_password(b"%d" % number) for view in views)
+    assert (config.runtime_dir / FILE_NAME).read_bytes().count(b"user app") < 110
+
+
+def test_a_record_that_was_half_written_is_ignored_and_replaced(config):
+    writer, path = started(config), config.runtime_dir / FILE_NAME
+    change(writer, b"half", "secret")
+    path.write_bytes(path.read_bytes()[:-5])
+    successor = UsersInForce(config)
+    assert successor.users().keys() == {b"root"}
+    change(successor, b"app", "secret")
+    assert UsersInForce(config).users().keys() == successor.users().keys() == {b"root", b"app"}

@@ -41,12 +41,12 @@ class Entry:
 
 
 class AclLog:
-    """The ACL log of one io worker. `scope()` returns the nodes that the command reaches."""
+    """The ACL log of one io worker. `whom(session)` returns the nodes that a client's command reaches."""
 
-    def __init__(self, context: CommandContext, sessions: Sessions, scope: Callable[[], str]) -> None:
+    def __init__(self, context: CommandContext, sessions: Sessions, whom: Callable[[Session], str]) -> None:
         self._context = context
         self._sessions = sessions
-        self._scope = scope
+        self._whom = whom
         self._entries: deque[Entry] = deque(maxlen=ENTRIES_MOST)  # the newest first
         self._numbers = itertools.count()
         context.broadcasts.handlers |= {"acl_log": self._newest, "reset_acl_log": self._entries.clear}
@@ -69,16 +69,16 @@ class AclLog:
         if len(words) > 3:
             return error_line("syntax_error")
         if words[2:] and words[2].lower() == b"reset":
-            return Later(self._reset())
+            return Later(self._reset(session))
         count = integer_of(words[2]) if words[2:] else ENTRIES_SHOWN
         return error_line("not_an_integer") if count is None else Later(self._collect(session, max(count, 0)))
 
-    async def _reset(self) -> bytes:
-        await self._context.broadcasts.ask(self._scope(), "reset_acl_log")
+    async def _reset(self, session: Session) -> bytes:
+        await self._context.broadcasts.ask(self._whom(session), "reset_acl_log")
         return OK_LINE
 
     async def _collect(self, session: Session, count: int) -> bytes:
-        answers = await self._context.broadcasts.ask(self._scope(), "acl_log", count)
+        answers = await self._context.broadcasts.ask(self._whom(session), "acl_log", count)
         entries = sorted((Entry(*row[:6]) for rows in answers for row in rows), key=lambda one: -one.updated_ms)
         now_ms = time.time_ns() // 1_000_000
         return encode_reply([entry.reply(now_ms) for entry in entries[:count]], session.protocol)

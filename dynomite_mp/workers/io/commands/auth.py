@@ -1,4 +1,4 @@
-"""Permission checks for client commands, and the ACL commands. node.user_file holds the current users.
+"""Permission checks for client commands, and the ACL commands. node.users_in_force holds the current users.
 
 Invariants:
 - if an io worker cannot read the user file at its start, nobody can log in until it can;
@@ -13,9 +13,9 @@ from functools import partial
 from typing import Final
 
 from dynomite_mp.errors import ConfigError
-from dynomite_mp.node import user_changes, user_file
+from dynomite_mp.node.user_changes import Changes
 from dynomite_mp.node.user_file import Users
-from dynomite_mp.proto.dnode.questions import OWN_NODE
+from dynomite_mp.node.users_in_force import UsersInForce
 from dynomite_mp.proto.redis.acl import DEFAULT, FOR_ALL, WORD, User
 from dynomite_mp.proto.redis.categories import categories
 from dynomite_mp.proto.redis.commands import Command, command_of
@@ -39,9 +39,12 @@ from dynomite_mp.workers.io.commands.user_sync import Answers, UserSync
 log = logging.getLogger("dynomite_mp.io")
 
 BITS_MOST: Final = 4096
+WRONG_RULE: Final = b"-ERR Error in ACL SETUSER modifier number %d: Syntax error, or one that no node serves\r\n"
 
 Answer = Callable[[Session, list[bytes]], Reply]
-Change = Callable[[Users, list[bytes]], bytes]
+Changed = dict[bytes, User | None]
+Change = Callable[[Users, list[bytes]], tuple[bytes, Changed]]
+"""Returns the reply to an ACL command, and the users that it replaces or deletes."""
 
 
 class Auth:
@@ -61,13 +64,14 @@ class Auth:
             "help": lambda *_: help_of("acl"),
         }
         self.handlers: Handlers = {f"acl|{name}": partial(_encoded, answer) for name, answer in answers.items()}
-        self._sync = UserSync(context, self._load)
-        self._log = AclLog(context, sessions, lambda: self._sync.scope)
+        self._in_force = UsersInForce(context.config)
+        self._sync = UserSync(context, self._in_force, self._load)
+        self._log = AclLog(context, sessions, self._sync.whom_to_ask)
         self.handlers |= {
-            "acl|load": lambda *_: Later(self._change(self._read_file, [], [])),
-            "acl|setuser": lambda _, words: Later(self._change(_set_user, words[2:], words[2:3])),
-            "acl|deluser": lambda _, words: Later(self._change(_delete_users, words[2:], words[2:])),
-            "acl|save": lambda *_: Later(self._save()),
+            "acl|load": lambda session, _: Later(self._read_file(session)),
+            "acl|setuser": lambda session, words: Later(self._change(session, _set_user, words[2:])),
+            "acl|deluser": lambda session, words: Later(self._change(session, _delete_users, words[2:])),
+            "acl|save": lambda session, _: Later(self._save(session)),
             "acl|log": self._log.answer,
             "config|get": self._get_settings,
         }
@@ -89,35 +93,42 @@ class Auth:
             self._load()
         self._sync.tick(needs_login=self._sessions.guest is None)
 
-    async def _change(self, change: Change, args: list[bytes], names: list[bytes]) -> bytes:
-        """Change the users here, then at the other nodes. `names`: the users that are changed; none for ACL LOAD."""
-        config = self._context.config
+    async def _change(self, session: Session, change: Change, args: list[bytes]) -> bytes:
+        """Change the users here, then at the other nodes."""
         try:
-            with user_file.changing(config) as users:
-                if is_error(reply := change(users, args)):
+            with self._in_force.locked() as users:
+                reply, changed = change(users, args)
+                if is_error(reply):
                     return reply
-                recorded = user_changes.record(config, users, names, is_load=not names)
+                recorded = self._in_force.record(changed)
         except (ConfigError, OSError) as problem:
             return encode_reply(Error(f"ERR {problem}"), 2)
-        answers = await self._sync.spread(recorded)
-        if missing := self._unanswered(answers):
+        return await self._spread(session, recorded) or reply
+
+    async def _read_file(self, session: Session) -> bytes:
+        if self._context.config.aclfile is None:
+            return error_line("no_aclfile")
+        try:
+            recorded = self._in_force.load()
+        except (ConfigError, OSError) as problem:
+            return encode_reply(Error(f"ERR {problem}"), 2)
+        return await self._spread(session, recorded) or OK_LINE
+
+    async def _spread(self, session: Session, recorded: Changes) -> bytes:
+        """Return the error that a node reports, or empty bytes."""
+        answers = await self._sync.spread(session, recorded)
+        if missing := self._unanswered(session, answers):
             log.warning("%d nodes did not confirm a change of users; they get it when they can be reached", missing)
-        return self._problem_in(answers) or reply
+        return self._problem_in(answers)
 
-    def _read_file(self, users: Users, _args: list[bytes]) -> bytes:
+    async def _save(self, session: Session) -> bytes:
         if self._context.config.aclfile is None:
             return error_line("no_aclfile")
-        user_file.load_into(self._context.config, users)
-        return OK_LINE
+        answers = await self._sync.save(session)
+        return self._problem_in(answers) or (error_line("not_saved") if self._unanswered(session, answers) else OK_LINE)
 
-    async def _save(self) -> bytes:
-        if self._context.config.aclfile is None:
-            return error_line("no_aclfile")
-        answers = await self._sync.save()
-        return self._problem_in(answers) or (error_line("not_saved") if self._unanswered(answers) else OK_LINE)
-
-    def _unanswered(self, answers: Answers) -> int:
-        return 0 if self._sync.scope == OWN_NODE else max(0, self._context.nodes - len(dict(answers)))
+    def _unanswered(self, session: Session, answers: Answers) -> int:
+        return max(0, self._context.answering(self._sync.whom_to_tell(session)) - len(dict(answers)))
 
     def _problem_in(self, answers: Answers) -> bytes:
         own = self._context.broadcasts.place
@@ -144,14 +155,14 @@ class Auth:
     def _load(self) -> str:
         """Load the current users, and apply them to open sessions. Return the problem, or "" on success."""
         try:
-            users = user_file.in_force(self._context.config)
-        except ConfigError as problem:
+            users = self._in_force.users()
+        except (ConfigError, OSError) as problem:
             return str(problem)
         self._sessions.users = users
         for session in self._context.conversations.open_sessions():
-            if session.user is not None and (user := users.get(session.user.name)) != session.user:
-                session.user = user
-                if user is None or not user.is_on or session.is_in_the_middle:
+            if session.user is not None and (user := users.get(session.user.name)) is not session.user:
+                has_changed, session.user = user != session.user, user
+                if has_changed and (user is None or not user.is_on or session.is_in_the_middle):
                     session.close()
         self._context.conversations.follow_all()
         return ""
@@ -185,22 +196,21 @@ def _encoded(answer: Answer, session: Session, words: list[bytes]) -> bytes:
     return encode_reply(answer(session, words[2:]), session.protocol)
 
 
-def _set_user(users: Users, args: list[bytes]) -> bytes:
+def _set_user(users: Users, args: list[bytes]) -> tuple[bytes, Changed]:
     name, *rules = args
     if not WORD.fullmatch(name):
-        return b"-ERR Usernames can't contain spaces or null characters\r\n"
+        return b"-ERR Usernames can't contain spaces or null characters\r\n", {}
     user = copy.deepcopy(users.get(name)) or User(name)
     for place, rule in enumerate(rules, 1):
         if rule and not user.follow(rule):
-            return b"-ERR Error in ACL SETUSER modifier number %d: Syntax error, or one that no node serves\r\n" % place
-    users[name] = user
-    return OK_LINE
+            return WRONG_RULE % place, {}
+    return OK_LINE, {name: user}
 
 
-def _delete_users(users: Users, names: list[bytes]) -> bytes:
+def _delete_users(users: Users, names: list[bytes]) -> tuple[bytes, Changed]:
     if DEFAULT in names:
-        return b"-ERR The 'default' user cannot be removed\r\n"
-    return b":%d\r\n" % sum(users.pop(name, None) is not None for name in names)
+        return b"-ERR The 'default' user cannot be removed\r\n", {}
+    return b":%d\r\n" % sum(name in users for name in set(names)), dict.fromkeys(names)
 
 
 def _category(_session: Session, args: list[bytes]) -> Reply:

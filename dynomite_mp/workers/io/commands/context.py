@@ -97,6 +97,10 @@ class CommandContext:
         is_local = self._is_local(session.read_consistency if session else None)
         return OWN_DATACENTER if is_local else ALL_NODES
 
+    def answering(self, whom: str) -> int:
+        """Return how many nodes answer a broadcast to this audience if all of them are reachable."""
+        return 1 if whom == OWN_NODE else self.nodes if whom == ALL_NODES else len(self.near)
+
     def _is_local(self, level: Consistency | None) -> bool:
         """With `fanout`, these replies cover all datacenters at every level, as in earlier releases."""
         return self.config.has_log and level is not Consistency.DC_EACH_SAFE_QUORUM

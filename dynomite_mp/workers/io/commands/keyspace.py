@@ -9,7 +9,7 @@ import asyncio
 from functools import partial
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
+from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.log.entries import RESERVED
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.log.hidden import RANDOM_TRIES, without_positions
@@ -68,7 +68,7 @@ class Keyspace:
             return await self._alone(session, words)
         if b" ".join(words[1:]).lower() not in (b"", b"sync", b"async"):
             return error_line("syntax_error")
-        self._context.broadcasts.ask(ALL_NODES, "flushing")
+        self._context.broadcasts.ask(self._context.whom_to_tell(session), "flushing")
         if words[0].lower() == b"flushdb":
             return await self._clear(session, session.database)
         databases = await self._context.ask_all("databases", 2, 0, [])

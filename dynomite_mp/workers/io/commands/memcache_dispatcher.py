@@ -18,7 +18,7 @@ from typing import Any, Final
 from dynomite_mp import __version__
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import Consistency
-from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_DATACENTER, OWN_NODE
+from dynomite_mp.proto.dnode.questions import OWN_DATACENTER, OWN_NODE
 from dynomite_mp.proto.log.messages import AT_MAJORITY
 from dynomite_mp.proto.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.proto.memcache.log.transactions import ITEMS_PER_SHARD
@@ -143,13 +143,14 @@ class MemcacheDispatcher:
         if is_by_key and (refusal := await self._delete_each(session)):
             return refusal
         number, end_s = secrets.randbits(63), context.loop.time() + FLUSH_S
-        while not all(said := await context.broadcasts.ask(ALL_NODES, "flush", number, delay_s)):
+        whom = context.whom_to_tell(session)
+        while not all(said := await context.broadcasts.ask(whom, "flush", number, delay_s)):
             if context.loop.time() > end_s:
                 break
             await asyncio.sleep(LOOK_S)
         if refusal := next((one for one in said if one.startswith(b"CLIENT_ERROR")), b""):
             return refusal
-        if said.count(OK) == context.nodes or is_by_key:
+        if said.count(OK) == context.answering(whom) or is_by_key:
             return OK
         return error_line("not_everywhere")
 
@@ -165,12 +166,13 @@ class MemcacheDispatcher:
         ):
             await asyncio.sleep(LOOK_S)
         if len(context.near) < context.nodes:
-            if refusal := await self._delete_each(session):
-                return refusal
+            # This comes first, so that it is likely to arrive before the items that are stored after the reply.
             until_s = time.time() + FLUSH_S  # other datacenters may hold items that this one has evicted
-            asked = ALL_NODES, "flush_far_shards", number, context.config.datacenter, until_s
+            asked = context.whom_to_tell(session), "flush_far_shards", number, context.config.datacenter, until_s
             while not all(await context.broadcasts.ask(*asked)) and time.time() < until_s:
                 await asyncio.sleep(LOOK_S)
+            if refusal := await self._delete_each(session):
+                return refusal
         while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number)) == [b""]:
             await asyncio.sleep(LOOK_S)
         if said == [error_line("no_majority")] and session.write_consistency is Consistency.DC_ONE:
@@ -185,7 +187,7 @@ class MemcacheDispatcher:
         return outboxes.is_confirmed(self._serials.setdefault(number, outboxes.serial))
 
     def _flush_far_shards(self, number: int, datacenter: str, until_s: float) -> bytes | None:
-        """Flush the shards that this node leads, for a client in another datacenter who is still waiting."""
+        """Flush the shards that this node leads, for a client in another datacenter. A late request is ignored."""
         is_wanted = datacenter != self.context.config.datacenter and time.time() < until_s
         return self._flush_shards(number, only_led=True) if is_wanted else None
 
@@ -220,7 +222,7 @@ class MemcacheDispatcher:
         """
         context, began_ns = self.context, time.monotonic_ns()
         while len(context.near) == context.nodes and time.monotonic_ns() - began_ns < ARRIVAL_S * 1e9:
-            said = await context.broadcasts.ask(ALL_NODES, "lagging", time.monotonic_ns() - began_ns)
+            said = await context.broadcasts.ask(OWN_DATACENTER, "lagging", time.monotonic_ns() - began_ns)
             answers = Counter(place for place, _, _ in said)
             if len(answers) == context.nodes and all(answers[at] == count and not lag for at, count, lag in said):
                 return True

@@ -8,7 +8,7 @@ Invariant: one of the two KILL commands stops whatever runs, even if scripts and
 
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
+from dynomite_mp.proto.dnode.questions import OWN_DATACENTER, OWN_NODE
 from dynomite_mp.proto.redis.framer import frame_requests
 from dynomite_mp.proto.redis.replies import Reply, encode_reply
 from dynomite_mp.proto.redis.script_notes import as_called
@@ -35,8 +35,8 @@ class RunningScripts:
         self._functions = functions
         context.broadcasts.handlers["running_scripts"] = self._own
         self.handlers: Handlers = {
-            "script|kill": lambda *_: Later(self._kill_script()),
-            "function|kill": lambda *_: Later(self._kill_function()),
+            "script|kill": lambda session, _: Later(self._kill_script(context.whom_to_ask(session))),
+            "function|kill": lambda session, _: Later(self._kill_function(context.whom_to_ask(session))),
         }
 
     async def refusal(self, said: bytes) -> bytes:
@@ -53,14 +53,18 @@ class RunningScripts:
         engines: Reply = {"LUA": {"libraries_count": libraries, "functions_count": functions}}
         return encode_reply({"running_script": script, "engines": engines}, session.protocol)
 
-    async def _kill_script(self) -> bytes:
-        if _are_functions(await self._running(ALL_NODES)):
+    async def _kill_script(self, whom: str) -> bytes:
+        if _are_functions(await self._running(whom)):
             return BUSY_WITH_FUNCTION
-        return await self._context.ask_all("end_script", 2, 0, [])
+        return await self._kill(whom, [])
 
-    async def _kill_function(self) -> bytes:
-        is_script = any(words for words, _ in await self._running(ALL_NODES))
-        return await self._context.ask_all("end_script", 2, 0, [] if is_script else [b"function"])
+    async def _kill_function(self, whom: str) -> bytes:
+        is_script = any(words for words, _ in await self._running(whom))
+        return await self._kill(whom, [] if is_script else [b"function"])
+
+    async def _kill(self, whom: str, options: list[bytes]) -> bytes:
+        word = "end_local_script" if whom == OWN_DATACENTER else "end_script"
+        return await self._context.ask_all(word, 2, 0, options)
 
     async def _running(self, whom: str) -> list[Running]:
         return [one for own in await self._context.broadcasts.ask(whom, "running_scripts") for one in own]

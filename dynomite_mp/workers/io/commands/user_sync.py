@@ -11,10 +11,12 @@ from typing import Any, Final
 
 from dynomite_mp.config.values import AclScope
 from dynomite_mp.errors import ConfigError
-from dynomite_mp.node import user_changes, user_file
+from dynomite_mp.node import user_file
 from dynomite_mp.node.user_changes import Changes
+from dynomite_mp.node.users_in_force import UsersInForce
 from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
 from dynomite_mp.workers.io.commands.context import CommandContext
+from dynomite_mp.workers.io.commands.sessions import Session
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -27,8 +29,9 @@ Answers = list[tuple[str, str]]  # of io workers: the node's place, and a proble
 class UserSync:
     """`load()` makes this io worker use the users in force, and returns a problem or ""."""
 
-    def __init__(self, context: CommandContext, load: Callable[[], str]) -> None:
+    def __init__(self, context: CommandContext, in_force: UsersInForce, load: Callable[[], str]) -> None:
         self._context = context
+        self._in_force = in_force
         self._load = load
         self._ticks = 0
         self._is_behind = False
@@ -37,47 +40,51 @@ class UserSync:
         )
 
     @property
-    def scope(self) -> str:
-        """The nodes that ACL commands reach."""
-        return ALL_NODES if self._context.config.acl_scope is AclScope.CLUSTER else OWN_NODE
+    def _is_shared(self) -> bool:
+        return self._context.config.acl_scope is AclScope.CLUSTER
 
-    async def spread(self, change: Changes) -> Answers:
-        return await self._ask("change_users", change.packed())
+    def whom_to_tell(self, session: Session) -> str:
+        """Return the audience of this client's change of users."""
+        return self._context.whom_to_tell(session) if self._is_shared else OWN_NODE
 
-    async def save(self) -> Answers:
-        return await self._ask("save_users")
+    def whom_to_ask(self, session: Session) -> str:
+        return self._context.whom_to_ask(session) if self._is_shared else OWN_NODE
+
+    async def spread(self, session: Session, change: Changes) -> Answers:
+        return await self._ask(self.whom_to_tell(session), "change_users", change.packed())
+
+    async def save(self, session: Session) -> Answers:
+        return await self._ask(self.whom_to_tell(session), "save_users")
 
     def tick(self, *, needs_login: bool) -> None:
         context = self._context
-        if context.is_alone or self.scope == OWN_NODE or not context.conversations.is_first_worker:
+        if context.is_alone or not self._is_shared or not context.conversations.is_first_worker:
             return
         self._ticks += 1
         must_ask = self._is_behind or (needs_login and self._ticks <= FIRST_TICKS)
-        if must_ask or (self._ticks % COMPARE_TICKS == 0 and user_changes.read(context.config).digest):
+        if must_ask or (self._ticks % COMPARE_TICKS == 0 and self._in_force.digest()):
             self._is_behind = False
             context.spawn(self._compare())
 
     async def _compare(self) -> None:
-        known = user_changes.read(self._context.config)
-        digest = known.digest
-        for packed in await self._context.broadcasts.ask(ALL_NODES, "compare_users", digest):
-            known.merge(Changes.unpacked(packed))
-        if known.digest != digest:
+        digest = self._in_force.digest()
+        for packed in set(await self._context.broadcasts.ask(ALL_NODES, "compare_users", digest)):
+            await self._ask(OWN_NODE, "change_users", packed)
+        if self._in_force.digest() != digest:
             log.info("changes of users have come from other nodes")
-            await self._context.broadcasts.ask(OWN_NODE, "change_users", self._context.broadcasts.place, known.packed())
 
-    async def _ask(self, verb: str, *args: Any) -> Answers:
-        answers = await self._context.broadcasts.ask(self.scope, verb, self._context.broadcasts.place, *args)
+    async def _ask(self, whom: str, verb: str, *args: Any) -> Answers:
+        answers = await self._context.broadcasts.ask(whom, verb, self._context.broadcasts.place, *args)
         return [(place, problem) for place, problem in answers]
 
     def _hears(self, sender: str) -> bool:
-        return self.scope == ALL_NODES or sender == self._context.broadcasts.place
+        return self._is_shared or sender == self._context.broadcasts.place
 
     def _on_change(self, sender: str, packed: bytes) -> tuple[str, str] | None:
         if not self._hears(sender):
             return None
         try:
-            problem = user_changes.take(self._context.config, Changes.unpacked(packed))
+            problem = self._in_force.take(Changes.unpacked(packed))
         except (ConfigError, OSError) as failure:
             problem = str(failure)
         if problem:
@@ -90,17 +97,16 @@ class UserSync:
             return None
         try:
             if context.conversations.is_first_worker:
-                with user_file.changing(context.config) as users:
+                with self._in_force.locked() as users:
                     user_file.save(context.config, users)
         except (ConfigError, OSError) as failure:
             return context.broadcasts.place, str(failure)
         return context.broadcasts.place, ""
 
     def _on_compare(self, digest: bytes) -> bytes | None:
-        if self.scope == OWN_NODE or not self._context.conversations.is_first_worker:
+        if not self._is_shared or not self._context.conversations.is_first_worker:
             return None
-        known = user_changes.read(self._context.config)
-        if known.digest == digest:
+        if self._in_force.digest() == digest:
             return None
         self._is_behind = bool(digest)
-        return known.packed()
+        return self._in_force.changes().packed()
