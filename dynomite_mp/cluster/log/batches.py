@@ -199,8 +199,7 @@ class Batches:
         if source not in self._merges and not merge.is_complete:
             self._around.host.count("log_incomplete_merges")
         self._merges[source] = merge, 0
-        if not batch.works:
-            yield from merge.read_log()
+        yield from merge.read_log()
         wanted = batch.wanted[number] = []
         if kind == VALUES:
             writes, timestamps = payload

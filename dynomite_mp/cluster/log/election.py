@@ -10,7 +10,7 @@ With two racks either replica has every committed entry by itself.
 An old leader is fenced by the epoch: replicas that have voted refuse its entries, so it can commit nothing more.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import IntEnum
 
 from dynomite_mp.cluster.log.shards import Shard
@@ -26,9 +26,16 @@ class Verdict(IntEnum):
 
 
 def verdict(
-    shard: Shard, candidate: str, voters: Mapping[str, Status], *, has_waited: bool, is_forced: bool
+    shard: Shard,
+    candidate: str,
+    voters: Mapping[str, Status],
+    *,
+    has_waited: bool,
+    is_forced: bool,
+    seniors: Sequence[str] = (),
 ) -> Verdict:
-    """`voters` includes the candidate. `has_waited`: replicas that start together have had time to meet."""
+    """`voters` includes the candidate. `has_waited`: replicas that start together have had time to meet.
+    `seniors`: see Limits."""
     own = voters[candidate]
     are_all = len(voters) == len(shard.members)
     if not own.can_lead or (len(voters) < shard.majority and not is_forced):
@@ -36,7 +43,9 @@ def verdict(
     if all(is_new(status) for status in voters.values()):
         has_data = any(status.contents == Contents.UNKNOWN for status in voters.values())
         is_ready = all(status.is_open for status in voters.values()) and (are_all or (has_waited and not has_data))
-        is_best = own.contents == Contents.UNKNOWN or not has_data
+        holders = [one for one, status in voters.items() if status.contents == Contents.UNKNOWN or not has_data]
+        senior = next((one for one in seniors if one in holders and voters[one].can_lead), candidate)
+        is_best = candidate in holders and candidate == senior
         return Verdict.FIRST if (is_ready or is_forced) and is_best else Verdict.NO
     if _has_all(shard, own, voters) and len(voters) >= shard.majority:
         return Verdict.CLEAN
@@ -68,4 +77,5 @@ def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
     """Among replicas that may lead, the highest stands first. It is the one that leaves the least to merge and to
     reload."""
     is_whole = status.contents <= Contents.AHEAD
-    return is_whole, status.unmerged, not status.is_dirty, status.position, -shard.members.index(member)
+    is_clean = not (status.is_dirty or status.is_founder)
+    return is_whole, status.unmerged, is_clean, status.position, -shard.members.index(member)

@@ -7,6 +7,9 @@
 
 Values are applied exactly behind the entry at which the leader read them. A full sync is therefore a reload of all
 keys while the log goes on: an entry that meets a key which has not been copied yet finds it missing, and reloads it.
+
+A founder, whose keys predate the log, follows from the first entry, so that the shard has a majority at once. While it
+follows, it hands its keys to the leader, and then takes the leader's values. It serves no reads until that is done.
 """
 
 import logging
@@ -15,7 +18,7 @@ from itertools import islice
 from typing import Final
 
 from dynomite_mp.cluster.log.hand_over import HandOver
-from dynomite_mp.cluster.log.local_copy import ALL_KEYS, LocalCopy
+from dynomite_mp.cluster.log.local_copy import ALL_KEYS, FIRST_BEHIND_KEYS, LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job
@@ -130,16 +133,21 @@ class Follower:
         if ALL_KEYS in copy.dirty:
             self._ask_again()
             return None
+        if self._hand_over is not None and self._hand_over.is_done:
+            self._hand_over, self._cursor = None, 0
         if self._fetch is None and (copy.dirty or self._cursor is not None):
             self._ask_values()
         state = copy.clean, copy.log.last, self._round
         if state != self._acked and (state[:2] != self._acked[:2] or not self._unapplied):
             self._acked = state
             self._send(Ack(self.epoch, *state, 0))
+        if self._hand_over is not None and (job := self._hand_over.next_job()):
+            return job
         return self._apply() if self._unapplied else None
 
     def _ask_again(self) -> None:
         self.is_matched, self._outline, self._question, self._asked_ms = False, None, self._around.host.nonce(), -1e9
+        self._hand_over = None
         self.tick()
 
     def _match(self, outline: Outline) -> Job[None] | None:
@@ -147,8 +155,11 @@ class Follower:
         if copy.contents is Contents.UNKNOWN and not copy.ballot.is_founder:
             self.trouble = HAS_FOREIGN_KEYS
             return None
+        if copy.contents is Contents.UNKNOWN and not copy.log.last and outline.first == FIRST_BEHIND_KEYS:
+            return copy.adopt(outline.terms)
         fork = copy.log.common(outline.terms, outline.last)
-        has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or copy.contents is Contents.UNKNOWN
+        needs_sync = not copy.has_position or ALL_KEYS in copy.dirty or fork + 1 < max(outline.first, copy.log.first)
+        has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or (copy.ballot.is_founder and needs_sync)
         if has_own and not self._has_handed_over:
             if self._hand_over is None:
                 self._hand_over = HandOver(self._around, self._shard, copy, self.leader, self.epoch, fork)
@@ -159,9 +170,7 @@ class Follower:
             self._hand_over, self._has_handed_over = None, True
         if self._is_wiped:
             return self._begin_sync(outline)
-        if not copy.has_position or ALL_KEYS in copy.dirty or fork + 1 < max(outline.first, copy.log.first):
-            return self._wipe()
-        return self._join(outline, fork)
+        return self._wipe() if needs_sync else self._join(outline, fork)
 
     def _join(self, outline: Outline, fork: int) -> Job[None]:
         copy = self._copy
@@ -169,6 +178,10 @@ class Follower:
             self._around.host.count("log_rollbacks")
             yield from copy.roll_back(fork)
             self._lower_unmerged(fork)
+        if copy.ballot.is_founder or copy.ballot.base != outline.base:
+            copy.promise(is_founder=True, base=outline.base)
+            self._hand_over = HandOver(self._around, self._shard, copy, self.leader, self.epoch, None)
+            self._cursor = None
         self._start(outline)
 
     def _start(self, outline: Outline) -> None:
@@ -201,6 +214,7 @@ class Follower:
         copy = self._copy
         copy.log.reset(outline.terms, outline.last)
         self._lower_unmerged(outline.last)
+        copy.promise(base=outline.base)
         copy.commit, copy.origins, self._is_wiped, self._cursor = 0, {}, False, 0
         yield from copy.save()
         self._start(outline)
@@ -259,6 +273,10 @@ class Follower:
             self.trouble = f"it cannot take the value of {next(iter(refused))!r:.200}: {copy.refusal}"
             self._fetch_again_ms = self._around.now_ms + RETRY_MS
         self._is_portable = self._is_portable or bool(refused)
+        if copy.ballot.is_founder and self._hand_over is None and self._cursor is None and not copy.dirty:
+            log.info("shard %s: this replica's keys are merged with the leader's", self._shard.name)
+            copy.promise(is_founder=False)
+            self._around.has_news = True
         if copy.contents is Contents.LOST and self._cursor is None and not copy.dirty:
             log.info("shard %s: the full sync is complete", self._shard.name)
             copy.contents = Contents.EXACT

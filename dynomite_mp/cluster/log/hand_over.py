@@ -18,7 +18,7 @@ from dynomite_mp.cluster.log.stream import Pending, Stream
 from dynomite_mp.cluster.log.surroundings import Surroundings
 from dynomite_mp.proto.log.datastore import Job
 from dynomite_mp.proto.log.entries import AT_QUORUM, CANCELLED, FROM_REMOTE, FROM_REMOTE_VALUE, Entry, Operation, unpack
-from dynomite_mp.proto.log.messages import AT_ANY, MERGE, VALUES, Contents, Replies
+from dynomite_mp.proto.log.messages import AT_ANY, MERGE, VALUES, Replies
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -29,12 +29,16 @@ NEVER_EARLY: Final = (AT_QUORUM, FROM_REMOTE, FROM_REMOTE_VALUE)  # their sender
 
 
 class HandOver:
-    """`fork` is the last entry that this replica's log shares with the leader's."""
+    """`fork` is the last entry that this replica's log shares with the leader's. It is None for a founder that follows
+    the leader meanwhile, and so has only keys to hand over."""
 
-    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, leader: str, epoch: int, fork: int) -> None:
+    def __init__(
+        self, around: Surroundings, shard: Shard, copy: LocalCopy, leader: str, epoch: int, fork: int | None
+    ) -> None:
         self._around = around
         self._copy = copy
-        self._fork = fork
+        self._is_following = fork is None
+        self._fork = fork = copy.log.last if fork is None else fork
         ballot = copy.ballot
         self._source = ballot.unmerged_origin or around.host.nonce()
         self._entries = Stream(around, shard.name, self._source, self._merged)
@@ -42,11 +46,11 @@ class HandOver:
         self._entries.aim(leader, epoch)
         self._values.aim(leader, epoch)
         after = max(fork, ballot.unmerged_from - 1) if ballot.unmerged_from else copy.log.last
-        self._pages: Iterator[list[Entry]] | None = copy.log.pages(after)
+        self._pages: Iterator[list[Entry]] | None = None if self._is_following else copy.log.pages(after)
         self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
         self._wanted: dict[bytes, None] = {}
         self._has_overflowed = after + 1 < copy.log.first and copy.has_position
-        self._cursor = 0 if self._has_overflowed or copy.contents is Contents.UNKNOWN else None
+        self._cursor = 0 if self._has_overflowed or ballot.is_founder else None
         if self._has_overflowed:
             around.host.count("log_incomplete_merges")
             log.error(
@@ -99,6 +103,8 @@ class HandOver:
     def _send_values(self) -> Job[None]:
         datastore = self._copy.datastore
         is_wanted = bool(self._wanted)
+        if self._is_following:  # each page is a merge of its own, so the leader keeps only a few entries in memory
+            self._source, self._fork = self._around.host.nonce(), self._copy.clean
         if is_wanted:
             keys = [self._wanted.popitem()[0] for _ in range(min(KEYS_AT_ONCE, len(self._wanted)))]
             cursor = self._cursor

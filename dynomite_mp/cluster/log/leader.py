@@ -177,7 +177,8 @@ class Leader:
             yield from self._restate()
             if copy.ballot.unmerged_from:
                 self._early = copy.log.last
-            copy.promise(remembers=True, is_founder=False)
+            base = self._around.host.nonce() if copy.ballot.is_founder else copy.ballot.base
+            copy.promise(remembers=True, is_founder=False, base=base)
         elif not copy.has_position:  # the record is gone, and the log still knows which requests were executed
             for page in copy.log.pages(copy.log.last - RETRIED_ENTRIES):
                 copy.origins = copy.origins_with(entry.origins for entry in page)
@@ -309,7 +310,7 @@ class Leader:
             self._followers[member] = Progress(current_ms=known.current_ms, applied=known.applied)
             self._drop([member])
             copy = self._copy
-            outline = Outline(self.term, copy.log.terms, copy.log.first, copy.log.last, number)
+            outline = Outline(self.term, copy.log.terms, copy.log.first, copy.log.last, number, copy.ballot.base)
             self._around.send(member, self._shard.name, outline)
 
     def on_remote_replies(self, sender: str, shard: str, message: Replies) -> None:

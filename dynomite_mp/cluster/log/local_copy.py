@@ -33,6 +33,8 @@ ORIGINS: Final = RESERVED + b"origins"
 """Among dirty keys: `origins` may name requests that the log does not have."""
 DIRTY_KEYS_STORED: Final = 1000
 PAGE_KEYS: Final = 1000
+FIRST_BEHIND_KEYS: Final = 2
+"""The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
 
 Dirty = dict[bytes, int]
 """The first entry that each key does not reflect, lowest first."""
@@ -67,11 +69,13 @@ class Ballot:
     floor: Position = START
     """It has acknowledged entries up to here, whatever it holds now."""
     is_founder: bool = False
-    """It voted when no replica had a position, so its keys belong to this cluster and are to be merged."""
+    """It voted when no replica had a position, so its keys belong to this cluster and are still to be merged."""
     unmerged_from: int = 0
     """The first entry whose replies did not wait for a majority; 0: none."""
     unmerged_origin: int = 0
     """The origin under which those entries are handed to a leader."""
+    base: int = 0
+    """Changes when a founder is elected before its keys are merged. A follower with another one merges again."""
 
 
 class LocalCopy:
@@ -230,6 +234,12 @@ class LocalCopy:
             self.log.reset(self.log.terms, seq)
 
     # ---- a follower's changes
+
+    def adopt(self, terms: Sequence[tuple[int, int]]) -> Job[None]:
+        """A founder takes its own keys as the start of the leader's log. `is_founder` says that they may differ."""
+        self.log.reset(terms, FIRST_BEHIND_KEYS - 1)
+        self.contents = Contents.EXACT
+        yield from self.save()
 
     def apply(self, entries: Sequence[Entry], packed: Sequence[bytes]) -> Job[None]:
         origins = yield from self._execute(entries, self.dirty)

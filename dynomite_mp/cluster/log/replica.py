@@ -77,7 +77,7 @@ class Replica:
         status = Status(
             ballot.log_id, ballot.epoch, self._leader, 0, copy.position, copy.acknowledged,
             copy.log.position_at(copy.commit), copy.contents, bool(copy.dirty), self._is_open and not self.is_resting,
-            self._can_lead, max(unmerged, bool(ballot.unmerged_from)),
+            self._can_lead, max(unmerged, bool(ballot.unmerged_from)), is_founder=ballot.is_founder,
         )  # fmt: skip
         if not isinstance(role, Leader):
             return status
@@ -415,7 +415,7 @@ class Replica:
         is_trusted = not self._clock_error_us and self._around.now_ms >= self._trusted_ms
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
         is_current = self._around.me in status.in_sync and self.copy.clean >= status.commit[1]
-        self._set_readable(is_trusted and is_matched and is_current)
+        self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)
 
     def _may_go_on(self, role: Leader, statuses: dict[str, Status]) -> bool:
         me, now_ms = self._around.me, self._around.now_ms
@@ -463,6 +463,9 @@ class Replica:
             usable = [
                 one for one, status in statuses.items() if status.can_lead and status.contents != Contents.UNKNOWN
             ]
+            has_old_keys = any(status.contents == Contents.UNKNOWN for status in statuses.values())
+            if has_old_keys and all(map(is_new, statuses.values())):
+                return  # an empty replica would serve as if those keys did not exist
             if usable and max(usable, key=lambda one: self._rank(one, statuses)) == me:
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
                 self._set_role(Leader(self._around, self.shard, self.copy, -self._host.nonce()))
@@ -470,7 +473,8 @@ class Replica:
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
         has_waited = self._around.now_ms > FIRST_ELECTION_SILENCES * self._around.limits.silence_ms
         is_forced = self.is_forced and member == self._around.me
-        return verdict(self.shard, member, voters, has_waited=has_waited, is_forced=is_forced)
+        seniors = self._around.limits.seniors
+        return verdict(self.shard, member, voters, has_waited=has_waited, is_forced=is_forced, seniors=seniors)
 
     def _stand(self, epoch: int) -> None:
         own = self.status()

@@ -95,6 +95,8 @@ class Status(NamedTuple):
     """Of a leader: each follower, and how many entries and milliseconds it is behind."""
     remote: Sequence[Any] | None = None
     """A RemoteStatus."""
+    is_founder: bool = False
+    """Its keys predate the log, and are still to be merged with the leader's."""
 
 
 class Heartbeat(NamedTuple):
@@ -145,6 +147,8 @@ class Outline(NamedTuple):
     last: int
     number: int
     """Of the Follow that it answers, or 0. An older outline would make the follower drop acknowledged entries."""
+    base: int = 0
+    """That of the leader's ballot."""
 
 
 class Append(NamedTuple):

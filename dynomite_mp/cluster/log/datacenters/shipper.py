@@ -113,7 +113,11 @@ class Shipper:
         # The log does not send on what it has merged, so it cannot replace a log that is gone.
         is_whole = seq + 1 >= copy.log.first and bool(position or remote_origins(copy.origins).keys() <= set(current))
         self._scan = 0 if not is_whole or sync_of(status.origins, origin) else None
-        self._waits_for_page = not is_whole
+        # A receiver with keys of its own keeps its values, so pages cannot stand in for the entries before them.
+        adds_keys = not (is_whole or position or status.is_filling)
+        if adds_keys:
+            self._pages.append((0, (False, []), 0))  # the first entry opens the sync
+        self._waits_for_page = not (is_whole or adds_keys)
         self._cursor = max(seq, copy.log.first) - 1  # that entry too: its reply says that a majority has it
         self._in_flight_bytes = 0
         if self._scan is not None:
@@ -174,7 +178,7 @@ class Shipper:
         if not entry.is_sent:
             return None
         writes, page = self._writes_of(entry), None
-        if self._pages and self._pages[0][0] == entry.seq:
+        if self._pages and self._pages[0][0] <= entry.seq:
             _, page, size_bytes = self._pages.popleft()
         states = (entry.present, entry.absent) if writes else ({}, ())
         payload = writes, *states, entry.seen, page, moves_in(entry.origins)

@@ -58,4 +58,6 @@ def _role(member: str, status: Status | None, leader: Status | None) -> str:
         return "no leader"
     if status.contents >= Contents.LOST:
         return "full sync" if status.contents == Contents.LOST else "unknown data"
+    if status.is_founder:
+        return "full sync"
     return "follower" if member in leader.in_sync else "catching up"
