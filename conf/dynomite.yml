@@ -443,6 +443,10 @@ dyn_o_mite:
   # Default: none. To read it from a file, add `_file` to the name of the setting.
   #admin_token: secret
 
+  # Whether requests from loopback may use stats_listen without credentials. Turn it off if a sidecar proxy or a
+  # tunnel makes remote callers look local.
+  #admin_trusts_loopback: true
+
   # ---- obsolete settings, accepted so that old files load --------------------
 
   # Not used: a datastore that was restarted gets a full sync. Milliseconds.

@@ -522,6 +522,10 @@ class Config:
         "logs", read.read_text, None,
         "Bearer token with which other machines may use every route of stats_listen. Requests from loopback need"
         " none.", default_doc="none", example="secret", secret=True)
+    admin_trusts_loopback: bool = setting(
+        "logs", read.read_bool, "true",
+        "Whether requests from loopback may use stats_listen without credentials. Turn it off if a sidecar proxy or a"
+        " tunnel makes remote callers look local.")
 
     stats_interval: int = c_number(
         "old", "30000", "Not used: statistics are read from shared memory when asked for.", unit="ms", ignored=True)

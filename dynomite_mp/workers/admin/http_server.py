@@ -53,14 +53,14 @@ PROXY_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
 # ---------------------------------------------------------------- who may change anything (headers by lower-case name)
 
 
-def is_local(transport: asyncio.BaseTransport | None) -> bool:
+def is_local(transport: asyncio.BaseTransport | None, trusts_loopback: bool = True) -> bool:
     """Whether the other end is on this machine."""
     if transport is None:
         return False
     sock = transport.get_extra_info("socket")
     if sock is not None and sock.family == socket.AF_UNIX:
         return True
-    return is_loopback(transport.get_extra_info("peername"))
+    return trusts_loopback and is_loopback(transport.get_extra_info("peername"))
 
 
 def is_loopback(peername: object) -> bool:
@@ -226,7 +226,9 @@ class HttpServer:
         life_s: float,
         users: Callable[[], Users] = unguarded,
         has_open_client_port: bool = False,
+        trusts_loopback: bool = True,
     ) -> None:
+        self._trusts_loopback = trusts_loopback
         self._users = users
         self._has_open_client_port = has_open_client_port
         self._service = service
@@ -272,7 +274,8 @@ class HttpServer:
         route, words = found
         try:
             access = self._admin_token, self._users, self._has_open_client_port
-            if refusal := refusal_of(route, is_local(transport), headers_of(request), *access):
+            local = is_local(transport, self._trusts_loopback)
+            if refusal := refusal_of(route, local, headers_of(request), *access):
                 return refusal
             if route.is_audited:
                 caller = transport.get_extra_info("peername") or ("this host",)

@@ -99,6 +99,7 @@ class AdminWorker(Worker):
             admin_http.CONNECTION_LIFE_S,
             UsersInForce(self.config).users,
             has_open_client_port(self.config),
+            self.config.admin_trusts_loopback,
         )
         loop = asyncio.get_running_loop()
         for sock in self.context.sockets:
