@@ -58,6 +58,10 @@ $(VENV)/.docs-installed: $(VENV)/.venv-made pyproject.toml
 	$(PIP) install --quiet --group docs
 	@touch $@
 
+$(VENV)/.wheels-installed: $(VENV)/.venv-made pyproject.toml
+	$(PIP) install --quiet --group wheels
+	@touch $@
+
 $(VENV)/.servers: .ci/servers
 	.ci/servers
 	@touch $@
@@ -82,6 +86,21 @@ $(VENV)/.engine-%: $(VENV)/.installed
 .PHONY: run
 run: build $(addprefix $(VENV)/.engine-,$(filter-out valkey,$(ENGINE))) ## start a node on 127.0.0.1:8102 with a datastore of its own; ARGS="--conf FILE" for another
 	@exec $(BIN)/dynomite-mp start $(ARGS)
+
+# ---- packages --------------------------------------------------------------------------------------------------------
+
+PYTHONS ?= python3.11 python3.12 python3.13
+
+.PHONY: wheels
+wheels: $(VENV)/.wheels-installed ## manylinux wheels in dist/, one for each of PYTHONS
+	PATH="$(CURDIR)/$(BIN):$$PATH" packaging/build-wheels $(PYTHONS)
+
+BUILDER ?= $(firstword $(shell for name in docker podman buildah; do command -v $$name; done) docker)
+IMAGE ?= dynomite-mp:$(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
+
+.PHONY: image
+image: ## the container image IMAGE, built by docker, podman or buildah (BUILDER); ARGS are passed on
+	$(BUILDER) build --file packaging/image/Containerfile --tag $(IMAGE) $(ARGS) .
 
 # ---- tests -----------------------------------------------------------------------------------------------------------
 

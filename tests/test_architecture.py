@@ -1,6 +1,7 @@
 """Which module may import which, kept by reading every .py, .pyx, .pxd and .pyi of the package.
 
-    L7  cli
+    L8  cli
+    L7  deploy
     L6  local_cluster
     L5  supervisor
     L4  workers         io, replication, gossip, admin: none imports another; all use links and base
@@ -38,7 +39,8 @@ LAYERS = {
     "workers": 4,
     "supervisor": 5,
     "local_cluster": 6,
-    "cli": 7, "__main__": 7, "settings": 7,
+    "deploy": 7,
+    "cli": 8, "__main__": 8, "settings": 8,
 }  # fmt: skip
 # Beyond the layers: the client library works where there is no shared memory.
 FORBIDDEN = {("client", "ipc")}

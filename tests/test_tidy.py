@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[1]
-FOLDERS = ("dynomite_mp", "tests", "docs", "conf", ".ci")
+FOLDERS = ("dynomite_mp", "tests", "docs", "conf", ".ci", "packaging")
 TOP_FILES = ("Makefile", "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "pyproject.toml", "setup.py", ".gitignore")
 CODE = {".py", ".pyx", ".pxd", ".pyi", ".h"}
-TEXT = CODE | {".md", ".yml", ".toml", ".txt", ".html", ".css", ".js", ".sh", ""}
+TEXT = CODE | {".md", ".yml", ".yaml", ".toml", ".txt", ".html", ".css", ".js", ".sh", ""}
 SKIP = {"__pycache__", "_build", ".hypothesis"}
 
 LINE_LIMIT = 120

@@ -33,7 +33,7 @@ POLL_S = 0.05
 class Commands(click.Group):
     """The commands below, and those of other modules, which are imported when one of their commands is named."""
 
-    elsewhere = ("backup", "cluster", "export", "home", "import", "repair", "restore", "tokens")
+    elsewhere = ("backup", "cluster", "export", "home", "import", "init", "kubernetes", "repair", "restore", "tokens")
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *self.elsewhere])
@@ -49,6 +49,14 @@ class Commands(click.Group):
             from dynomite_mp.cli import home as home_command
 
             return home_command.home
+        if cmd_name == "init":
+            from dynomite_mp.cli import init as init_command
+
+            return init_command.init
+        if cmd_name == "kubernetes":
+            from dynomite_mp.cli import kubernetes as kubernetes_command
+
+            return kubernetes_command.kubernetes
         if cmd_name == "backup":
             from dynomite_mp.cli import backup as backup_command
 

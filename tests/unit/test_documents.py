@@ -5,6 +5,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+import yaml
 
 from docs import reference_tables
 from dynomite_mp import __version__
@@ -73,6 +74,13 @@ def test_no_retired_error_is_sent():
 
 def test_the_package_and_the_program_have_one_version():
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == __version__
+
+
+def test_the_chart_and_the_compose_file_name_this_version():
+    chart = yaml.safe_load((ROOT / "packaging/helm/dynomite-mp/Chart.yaml").read_text())
+    services = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
+    assert chart["appVersion"] == __version__
+    assert {service["image"] for service in services.values()} == {f"dynomite-mp:{__version__}"}
 
 
 def test_a_plain_installation_can_encrypt():

@@ -1,0 +1,1 @@
+"""Setting up real clusters: the files of `dynomite-mp init`, and the programs that the Helm chart runs."""

@@ -1,0 +1,120 @@
+"""The pods of a release, as a job sees them: through the Kubernetes API, and at their admin ports."""
+
+import http.client
+import json
+import os
+import ssl
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import urlencode
+
+from dynomite_mp.deploy.release import Release
+from dynomite_mp.errors import DynomiteError
+from dynomite_mp.local_cluster.addresses import STATS_PORT
+
+SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+ANSWER_S: Final = 15.0
+
+
+class Unreachable(DynomiteError):
+    """The API server or a node gave no usable answer. Another attempt may succeed."""
+
+
+class Refused(DynomiteError):
+    """The API server or a node refused a request."""
+
+
+@dataclass(frozen=True, slots=True)
+class Pod:
+    name: str
+    uid: str
+    rack: str
+    is_ready: bool
+    is_outdated: bool
+    """The pod's StatefulSet has a newer template."""
+    has_tls: bool
+    """It follows from the pod and not from the release, because an upgrade may turn TLS on or off."""
+
+
+class Pods:
+    def __init__(self, release: Release, admin_token: str, context: ssl.SSLContext) -> None:
+        self._release = release
+        self._admin_token = admin_token
+        self._context = context
+        if "KUBERNETES_SERVICE_HOST" not in os.environ:
+            raise Refused("this is not a Kubernetes pod", "the jobs of the Helm chart run this command")
+        self._api = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+        self._api_context = ssl.create_default_context(cafile=SERVICE_ACCOUNT / "ca.crt")
+        # Python 3.13 demands key identifiers that the CAs of older Kubernetes clusters do not have.
+        self._api_context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+
+    def list(self) -> dict[str, Pod]:
+        """Return the pods of the nodes by name. Raise Unreachable while a StatefulSet's revision is not known."""
+        labels = f"app.kubernetes.io/instance={self._release.instance},app.kubernetes.io/component=node"
+        query = urlencode({"labelSelector": f"app.kubernetes.io/name=dynomite-mp,{labels}"})
+        revisions = set()
+        for one in self._call("GET", "/apis/apps/v1", f"statefulsets?{query}")["items"]:
+            if one["status"].get("observedGeneration") != one["metadata"]["generation"]:
+                raise Unreachable(f"Kubernetes has not yet processed the StatefulSet {one['metadata']['name']}")
+            revisions.add(one["status"]["updateRevision"])
+        found = (pod_of(one, revisions) for one in self._call("GET", "/api/v1", f"pods?{query}")["items"])
+        return {pod.name: pod for pod in found}
+
+    def delete(self, pod: Pod) -> None:
+        """Delete this instance of the pod. A successor with the same name is left alone."""
+        self._call("DELETE", "/api/v1", f"pods/{pod.name}", {"preconditions": {"uid": pod.uid}})
+
+    def unsettled_reasons(self, pod: Pod) -> tuple[str, ...]:
+        """Ask /health/settled. Like a probe of Kubernetes, the request has no secret and checks no certificate."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        status, body = _request(self._admin_port(pod, context), "GET", "/health/settled")
+        if status == http.HTTPStatus.OK:
+            return ()
+        return tuple(json.loads(body)["reasons"]) if body.startswith("{") else (f"HTTP status {status}",)
+
+    def _admin_port(self, pod: Pod, context: ssl.SSLContext) -> http.client.HTTPConnection:
+        host = f"{pod.name}.{self._release.domain}"
+        if pod.has_tls:
+            return http.client.HTTPSConnection(host, STATS_PORT, timeout=ANSWER_S, context=context)
+        return http.client.HTTPConnection(host, STATS_PORT, timeout=ANSWER_S)
+
+    def _call(self, method: str, group: str, resource: str, document: object = None) -> Any:
+        connection = http.client.HTTPSConnection(*self._api, timeout=ANSWER_S, context=self._api_context)
+        token = (SERVICE_ACCOUNT / "token").read_text().strip()  # Kubernetes renews the file
+        path = f"{group}/namespaces/{self._release.namespace}/{resource}"
+        status, body = _request(connection, method, path, token, document)
+        if status < 300 or (method == "DELETE" and status in (http.HTTPStatus.NOT_FOUND, http.HTTPStatus.CONFLICT)):
+            return json.loads(body)
+        detail = f"the API server answers {method} {path} with {status}: {body[:300]}"
+        raise Unreachable(detail) if status >= 500 or status == http.HTTPStatus.TOO_MANY_REQUESTS else Refused(detail)
+
+
+def pod_of(document: dict[str, Any], revisions: set[str]) -> Pod:
+    """Read a pod of the API. `revisions` are the newest revisions of the StatefulSets."""
+    metadata = document["metadata"]
+    conditions = {row["type"]: row["status"] for row in document["status"].get("conditions", ())}
+    (node,) = (container for container in document["spec"]["containers"] if container["name"] == "node")
+    return Pod(
+        metadata["name"],
+        metadata["uid"],
+        metadata["labels"]["dynomite-mp/rack"],
+        is_ready=conditions.get("Ready") == "True" and "deletionTimestamp" not in metadata,
+        is_outdated=metadata["labels"]["controller-revision-hash"] not in revisions,
+        has_tls=node["startupProbe"]["httpGet"]["scheme"] == "HTTPS",
+    )
+
+
+def _request(
+    connection: http.client.HTTPConnection, method: str, path: str, token: str = "", document: object = None
+) -> tuple[int, str]:
+    headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+    try:
+        connection.request(method, path, None if document is None else json.dumps(document), headers)
+        response = connection.getresponse()
+        return response.status, response.read().decode(errors="replace")
+    except (OSError, http.client.HTTPException) as error:
+        raise Unreachable(f"{connection.host} does not answer: {error}") from None
+    finally:
+        connection.close()

@@ -1,0 +1,65 @@
+"""A release of the Helm chart, and the configuration of each of its pods.
+
+The chart's template `dynomite-mp.release` writes the JSON document that `Release.parse` reads.
+"""
+
+import json
+from dataclasses import dataclass, replace
+from typing import Any, Self
+
+from dynomite_mp.deploy.hosts import Host, Settings, check_settings, check_shared, own_settings, seed_of, tokens_of
+from dynomite_mp.errors import ConfigError
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    instance: str
+    namespace: str
+    prefix: str
+    domain: str
+    datacenter: str
+    racks: list[str]
+    nodes_per_rack: int
+    settings: Settings
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        try:
+            document = json.loads(text)
+            settings: Settings = {key: _setting_of(key, value) for key, value in document.pop("settings").items()}
+            release = cls(**document, settings=settings)
+        except (ValueError, TypeError, KeyError, AttributeError) as error:
+            raise ConfigError(f"RELEASE cannot be read: {error}", "use a chart of the image's version") from None
+        check_shared(settings)
+        return release
+
+    @property
+    def hosts(self) -> dict[str, Host]:
+        """The node of each pod, by the pod's name."""
+        pods = {f"{self.prefix}-{rack}-{number}": rack for rack in self.racks for number in range(self.nodes_per_rack)}
+        return {pod: Host(f"{pod}.{self.domain}", self.datacenter, rack) for pod, rack in pods.items()}
+
+    def with_layout(self, text: str) -> Self:
+        """Return the release with the `racks` and `nodes_per_rack` of a JSON document."""
+        layout = json.loads(text)
+        return replace(self, racks=layout["racks"], nodes_per_rack=layout["nodes_per_rack"])
+
+    def settings_of(self, pod: str, initial: "Release") -> Settings:
+        """Return the checked settings of a pod. Tokens follow from the initial layout, never from the current one."""
+        tokens = tokens_of(list(initial.hosts.values()), str(self.settings.get("hash") or "murmur"))
+        host = initial.hosts.get(pod)
+        if host is None:
+            raise ConfigError(f"{pod} is not in the release's layout", "do not scale a StatefulSet with kubectl")
+        settings = {key: value for key, value in (own_settings(host, tokens[host]) | self.settings).items() if value}
+        settings["dyn_seeds"] = [seed_of(other, token) for other, token in tokens.items()]
+        check_settings(settings)
+        return settings
+
+
+def _setting_of(key: str, value: Any) -> str | list[str]:
+    """Convert a value that Helm has read from YAML back to the text that a configuration has."""
+    if isinstance(value, dict):
+        raise ConfigError(f"the setting {key} is a mapping", "put quotes around a value that begins with a brace")
+    if isinstance(value, list):
+        return [str(entry) for entry in value]
+    return "" if value is None else value if isinstance(value, str) else json.dumps(value)
