@@ -8,6 +8,7 @@ Invariant: a write is executed only if its number is above the highest of its or
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from itertools import repeat
 from typing import Any, Final
 
 from dynomite_mp.cluster.log.datacenters.arrivals import Arrivals
@@ -35,6 +36,7 @@ WORKS_MOST: Final = 1024
 KEYS_MOST: Final = 4096
 BYTES_MOST: Final = 4 << 20
 MERGE_IDLE_ROUNDS: Final = 30
+NONES: Final = repeat(None)
 
 Answer = tuple[str, int, int, int, bytes | None]
 """The node that has asked, the origin, the level, the request's number, and the reply."""
@@ -71,7 +73,7 @@ class Batch:
         self.size_bytes += work.size_bytes
         if work.is_write:
             self.origins[origin] = max(number, self.origins.get(origin, 0))
-            self.journal |= dict.fromkeys(work.keys)
+            self.journal.update(zip(work.keys, NONES, strict=False))
             if work.has_other_keys:
                 self.journal[ALL_KEYS] = None
 
@@ -183,7 +185,7 @@ class Batches:
     def _add_command(self, batch: Batch, work: Work, origin: int, number: int, level: int) -> None:
         batch.add(work, origin, number, batch.started_us, None, AT_ONE if level == AT_ANY else AT_QUORUM)
         if keys := work.keys if work.is_overwrite else work.overwritten:
-            self._overwrites.newer |= dict.fromkeys(keys, (batch.started_us, origin, self._copy.log.last + 1))
+            self._overwrites.note_keys(keys, batch.started_us, origin)
 
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> None:
         number, _, _, _, writes, since, timestamp = request
@@ -191,7 +193,7 @@ class Batches:
         if losing := self._overwrites.newer_among(work.keys, origin, since, timestamp):
             work = self._executor.prepare_writes([write for write in writes if write[2][0] not in losing])
         batch.add(work, origin, number, timestamp, b"", AT_ONE)
-        self._overwrites.newer |= dict.fromkeys(work.keys, (timestamp, origin, self._copy.log.last + 1))
+        self._overwrites.note_keys(work.keys, timestamp, origin)
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         number, kind, _, _, (source, *payload), since, _ = request

@@ -11,6 +11,7 @@ Invariants:
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
+from itertools import chain, repeat, takewhile
 from typing import Any, Final
 
 from dynomite_mp.cluster.log.datacenters.forwarding import Forwarding
@@ -45,6 +46,8 @@ class Outboxes:
         self.tokens: dict[int, Pending] = {}
         """The newest one of each token. A read of such a key must not go to a replica directly."""
         self.serial = 0
+        self.is_delaying = False
+        """More overwrites are expected soon, so those in the outboxes are sent only with other requests."""
         self.coordinators: list[Coordinator] = []
 
     def is_confirmed(self, serial: int) -> bool:
@@ -88,6 +91,7 @@ class Coordinator:
         self._earlier = self._recover()  # streams of earlier processes go first
         self._commands = around.host.commands
         self._run: Pending | None = None  # the blind overwrites of this turn
+        self._delayed: list[Pending] = []  # those of earlier turns that were not sent
         self._shape: tuple[bool, int, int] | None = None  # of the last request of this turn, if others can join it
         self._blind: deque[Pending] = deque()  # unconfirmed, oldest first
         self._blind_bytes = self._blind_writes = 0
@@ -143,7 +147,7 @@ class Coordinator:
         if is_write and self.forwarding is not None and self.forwarding.take_write(asker, command, level, protocol):
             return
         if level == AT_ANY and token >= 0 and (
-            self._take_blind(asker, command, token) if is_write else self._answer(asker, command, token, protocol)
+            self._take_blind([asker], [command], [token]) if is_write else self._answer(asker, command, token, protocol)
         ):
             return
         shape, unsent = (is_write, level, protocol), self._stream.unsent
@@ -161,20 +165,46 @@ class Coordinator:
             self._shape = shape if joins else None
         pending.barrier = self._outboxes.serial if is_write else 0
 
+    def submit_all(
+        self, askers: list[Any], commands: list[bytes], tokens: list[int], is_write: bool, level: int, protocol: int
+    ) -> None:
+        """Does the same as `submit` for each of several requests, at a fraction of the cost if all can be joined."""
+        taken = self.take_overwrites(askers, commands, tokens) if is_write and level == AT_ANY else 0
+        is_run = len(askers) > 1 and not taken and self._status is not None and (is_write or level != AT_ANY)
+        is_run = is_run and -1 not in tokens and all(map(self._commands.joins, commands))
+        if not is_run or (is_write and self.forwarding is not None and self.forwarding.takes_any(commands, level)):
+            for at in range(taken, len(askers)):
+                self.submit(askers[at], commands[at], tokens[at], is_write, level, protocol)
+            return
+        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        for at in range(0, len(askers), RUN_MOST):
+            run = commands[at : at + RUN_MOST]
+            payload, own = run if len(run) > 1 else run[0], askers[at : at + RUN_MOST]
+            self.enqueue(Pending(WRITE if is_write else READ, level, protocol, payload, own, deadline_ms=deadline_ms))
+
+    def take_overwrites(self, askers: list[Any], commands: list[bytes], tokens: list[int]) -> int:
+        """Of writes at DC_ONE, puts the first ones into the outbox while they are blind. Returns their number."""
+        if -1 in tokens:
+            commands = commands[: tokens.index(-1)]
+        if self.forwarding is not None and self.forwarding.takes_any(commands, AT_ANY):
+            return 0
+        return self._take_blind(askers, commands, tokens)
+
     def enqueue(self, pending: Pending) -> None:
         self._shape, pending.barrier = None, self._outboxes.serial if pending.kind == WRITE else 0
         self._stream.unsent.append(pending)
 
-    def _take_blind(self, asker: Any, command: bytes, token: int) -> bool:
-        run = self._run
-        if self._stream.unsent or self._blind_writes >= OUTBOX_WRITES_MOST or self._blind_bytes >= OUTBOX_BYTES_MOST:
-            return False
+    def _take_blind(self, askers: list[Any], commands: list[bytes], tokens: list[int]) -> int:
+        run, room = self._run, OUTBOX_WRITES_MOST - self._blind_writes
+        if self._stream.unsent or room <= 0 or self._blind_bytes >= OUTBOX_BYTES_MOST:
+            return 0
         if run is None and (self._status is None or self._status.is_full or self._earlier):
-            return False
+            return 0
         timestamp = self._leader_time_us() if run is None else run.timestamp
-        writes = self._commands.blind(command, timestamp // 1000) if timestamp else None
-        if writes is None:
-            return False
+        each = map(self._commands.blind, commands[:room] if timestamp else (), repeat(timestamp // 1000))
+        found: list[Any] = list(takewhile(bool, each))
+        if not found:
+            return 0
         if run is None:
             self._outboxes.serial += 1
             run = self._run = Pending(BLIND, AT_ANY, 0, [], [], {}, since=self._since, timestamp=timestamp)
@@ -182,13 +212,16 @@ class Coordinator:
             self._stream.take(run)
             self._blind.append(run)
         assert run.tokens is not None
+        taken, writes = len(found), list(chain.from_iterable(found))
+        size_bytes = sum(map(len, commands[:taken]))
         run.payload += writes
-        run.askers.append(asker)
-        run.tokens[token], self._outboxes.tokens[token] = writes[-1], run
-        run.size_bytes += len(command)
-        self._blind_bytes += len(command)
+        run.askers += askers[:taken]
+        run.tokens.update(zip(tokens, found, strict=False))
+        self._outboxes.tokens.update(zip(tokens[:taken], repeat(run)))
+        run.size_bytes += size_bytes
+        self._blind_bytes += size_bytes
         self._blind_writes += len(writes)
-        return True
+        return taken
 
     def _leader_time_us(self) -> int:
         """No earlier than the leader's clock, so an overwrite never loses to one that the leader executed before."""
@@ -202,7 +235,7 @@ class Coordinator:
         newest = self._outboxes.tokens.get(token)
         if newest is None or newest.tokens is None or not self.leader:
             return False
-        write: Write = newest.tokens[token]
+        write: Write = newest.tokens[token][-1]
         reply = self._commands.answer(command, write, protocol, self._leader_time_us() // 1000)
         if reply is not None:
             self._host.reply(asker, reply)
@@ -211,11 +244,15 @@ class Coordinator:
     def flush(self) -> None:
         """Sends what has come in this turn."""
         stream, fresh = self._stream, [] if self._run is None else [self._run]
-        if not (fresh or stream.unsent or stream.is_due or self._earlier):
+        if not (fresh or stream.unsent or stream.is_due or self._earlier or self._delayed):
             return
         self._run = self._shape = None
         if fresh:
             self._log_outbox(fresh[0])
+        self._delayed += fresh
+        if self._outboxes.is_delaying and not (stream.unsent or stream.is_due or self._earlier):
+            return
+        fresh, self._delayed = self._delayed, []
         while self._earlier and not self._earlier[0]:
             del self._earlier[0]
         if self._earlier:

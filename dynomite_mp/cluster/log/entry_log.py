@@ -3,7 +3,7 @@
 Invariant (log matching): two logs that have an entry with the same term and sequence number are equal up to it.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.cluster.log.ports import Disk
@@ -20,6 +20,7 @@ class EntryLog:
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._records = disk.records("entries")
+        self.last = self._records.last  # an attribute, because it is read dozens of times for each entry
         stored = disk.load("terms")
         self.terms: Terms = [(term, first) for term, first in (unpack(stored) if stored else ()) if first <= self.last]
         newest = self.read(self.last, 0)
@@ -31,15 +32,14 @@ class EntryLog:
         return self._records.first
 
     @property
-    def last(self) -> int:
-        return self._records.last
-
-    @property
     def term(self) -> int:
         return self.terms[-1][0] if self.terms else 0
 
     def term_at(self, seq: int) -> int:
-        return next((term for term, first in reversed(self.terms) if first <= seq), 0)
+        for term, first in reversed(self.terms):
+            if first <= seq:
+                return term
+        return 0
 
     def position_at(self, seq: int) -> Position:
         """Of the last entry up to `seq` that an elected leader made. Entries of isolated leaders do not count."""
@@ -61,14 +61,14 @@ class EntryLog:
 
     def append(self, entries: Sequence[Entry], packed: Sequence[bytes]) -> None:
         assert entries[0].seq == self.last + 1 and entries[-1].seq == self.last + len(entries)
-        terms = list(self.terms)
+        terms = self.terms
         for entry in entries:
             if not terms or entry.term != terms[-1][0]:
-                terms.append((entry.term, entry.seq))
-        if len(terms) > len(self.terms):
+                terms = [*terms, (entry.term, entry.seq)]
+        if terms is not self.terms:
             self._save(terms)
         self._records.append(packed)
-        self.terms = terms
+        self.terms, self.last = terms, self._records.last
 
     def read(self, seq: int, size_bytes: int = READ_BYTES) -> list[bytes]:
         """Packed entries from `seq` on; none if the log no longer has that one."""
@@ -82,16 +82,22 @@ class EntryLog:
             yield page
 
     def truncate(self, last: int) -> None:
-        self._records.truncate(last)
+        self._cut(self._records.truncate, last)
         self.terms = [(term, first) for term, first in self.terms if first <= last]
         self._save(self.terms)
 
     def reset(self, terms: Sequence[tuple[int, int]], last: int) -> None:
         """Drops all entries and continues behind `last`."""
-        self._records.reset(0)
+        self._cut(self._records.reset, 0)
         self.terms = [(term, first) for term, first in terms if first <= last]
         self._save(self.terms)
-        self._records.reset(last)
+        self._cut(self._records.reset, last)
+
+    def _cut(self, action: Callable[[int], None], last: int) -> None:
+        try:
+            action(last)
+        finally:  # it may have failed half-way
+            self.last = self._records.last
 
     def trim(self, keep_from: int, least_bytes: int, most_bytes: int) -> None:
         self._records.trim(keep_from, least_bytes, most_bytes)

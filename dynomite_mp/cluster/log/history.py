@@ -5,6 +5,7 @@ All three are read from the log on demand, so they need no replication of their 
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from itertools import repeat
 from typing import Final
 
 from dynomite_mp.cluster.log.local_copy import LocalCopy
@@ -79,6 +80,7 @@ class Overwrites:
         self._copy = copy
         self.newer: dict[bytes, Overwrite] = {}
         self._older: dict[bytes, Overwrite] = {}
+        self._latest: dict[int, int] = {}  # by origin: no timestamp in the two is higher
         self._newer_since = self._since = copy.log.last  # every overwrite behind `_since` is in one of the two
         self._newer_since_us = self._since_us = 1 << 62  # and so is every one that is later than this
 
@@ -101,9 +103,17 @@ class Overwrites:
         for key in [key for write in operation[4] if write[0] == OVERWRITE for key in write[2]]:
             if table.get(key, (0, 0, 0))[2] <= seq:
                 table[key] = operation[2], operation[0], seq
+                self._latest[operation[0]] = max(operation[2], self._latest.get(operation[0], 0))
+
+    def note_keys(self, keys: Sequence[bytes], timestamp: int, origin: int) -> None:
+        """Takes overwrites that are about to become part of the next entry."""
+        self.newer.update(zip(keys, repeat((timestamp, origin, self._copy.log.last + 1))))
+        self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
 
     def newer_among(self, keys: Sequence[bytes], origin: int, since: int, timestamp: int) -> set[bytes]:
         """The keys that have a newer overwrite, which the origin cannot have known."""
+        if not [other for other, latest in self._latest.items() if latest > timestamp and other != origin]:
+            return set()
         lasts = zip(keys, map(self.newer.get, keys, map(self._older.get, keys)), strict=True)
         return {key for key, last in lasts if last and last[0] > timestamp and last[1] != origin and last[2] > since}
 

@@ -86,6 +86,7 @@ class Leader:
     def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, term: int) -> None:
         self._around = around
         self._shard = shard
+        self._majority = shard.majority
         self._copy = copy
         self.term = term
         self.exchange = Exchange(around, shard, copy) if around.remote and term > 0 else None
@@ -244,10 +245,13 @@ class Leader:
                 self.exchange.on_merged(*batch.last_remote, entry)
         self._round += 1
         sent = self.exchange.last_sent if self.exchange is not None else 0
-        for level, waiting in enumerate(self._waiting):
-            if answers := [answer for answer in batch.answers if answer[2] == level]:
-                waiting.append(Unanswered(copy.log.last, self._round, now_ms, answers, batch.messages, sent))
-                batch.messages = []
+        by_level: dict[int, list[Answer]] = {}
+        for answer in batch.answers:
+            by_level.setdefault(answer[2], []).append(answer)
+        for level in sorted(by_level):
+            unanswered = Unanswered(copy.log.last, self._round, now_ms, by_level[level], batch.messages, sent)
+            self._waiting[level].append(unanswered)
+            batch.messages = []
         for member, progress in self._followers.items():
             if packed and progress.next == copy.log.last and progress.in_flight_bytes < WINDOW_BYTES:
                 self._send(member, progress, packed)
@@ -331,7 +335,8 @@ class Leader:
         progress.clean, progress.applied, progress.round = ack.clean, ack.applied, max(progress.round, ack.round)
         while progress.in_flight and progress.in_flight[0][0] <= ack.applied:
             progress.in_flight_bytes -= progress.in_flight.popleft()[1]
-        self._catch_up(member, progress)
+        if progress.next <= self._copy.log.last:
+            self._catch_up(member, progress)
         if ack.resume and progress.next:
             self._send(member, progress, [])
         if ack.clean >= self._answered:
@@ -358,7 +363,9 @@ class Leader:
             progress.in_flight_bytes += size_bytes
 
     def _keep_from(self) -> int:
-        first = min([self._copy.commit, *(progress.applied for progress in self._followers.values())]) + 1
+        first = self._copy.commit + 1
+        for progress in self._followers.values():
+            first = min(first, progress.applied + 1)
         if self.exchange is None:  # an isolated leader does not know what other datacenters have
             return 0 if self._around.remote else first
         return min(first, self.exchange.keep_from)
@@ -378,9 +385,11 @@ class Leader:
     def _advance(self) -> None:
         copy = self._copy
         if self.term > 0 and self._first:
-            followers, majority = self._followers.values(), self._shard.majority
-            self._confirmed = sorted([self._round, *[one.round for one in followers]])[-majority]
-            held = sorted([copy.log.last, *[one.clean for one in followers]])[-majority]
+            rounds, cleans = [self._round], [copy.log.last]
+            for progress in self._followers.values():
+                rounds.append(progress.round)
+                cleans.append(progress.clean)
+            self._confirmed, held = sorted(rounds)[-self._majority], sorted(cleans)[-self._majority]
             if held >= self._first and held > copy.commit:  # as in Raft, only by an entry of its own epoch
                 self._commit(held)
         self._answer()

@@ -8,8 +8,9 @@ The node has a Coordinator for every shard of its datacenter, and a Replica for 
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from operator import attrgetter
 from types import MappingProxyType
-from typing import Any
+from typing import Any, Final
 
 from dynomite_mp.cluster.log.coordinator import Coordinator, Outboxes
 from dynomite_mp.cluster.log.peers import Peers
@@ -33,6 +34,8 @@ from dynomite_mp.proto.log.messages import (
     frame_of,
     opened,
 )
+
+CAN_SEND: Final = attrgetter("can_send")
 
 
 class LogNode:
@@ -215,7 +218,7 @@ class LogNode:
             self._send_all()
 
     def _can_send_more(self) -> bool:
-        return any(coordinator.can_send for coordinator in self._all)
+        return any(map(CAN_SEND, self._all))
 
     def _beat(self) -> None:
         """Heartbeats go first in their frames, and also by the direct way while that does not seem to work."""

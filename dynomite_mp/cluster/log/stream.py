@@ -24,7 +24,7 @@ class Pending:
     askers: list[Any] = field(default_factory=list)
     """Who waits for its reply. With several, it is a run of commands or of blind overwrites."""
     tokens: dict[int, Any] | None = None
-    """Of blind overwrites: the last write of each token."""
+    """Of blind overwrites: the writes of the last command of each token."""
     size_bytes: int = 0
     deadline_ms: float = float("inf")
     since: int = 0

@@ -8,7 +8,8 @@ Writes and operations are plain tuples, because a leader makes several for each 
 the same bytes go to the log file and to the followers. docs/internals/replication.md has the terms.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgpack  # type: ignore[import-untyped]
@@ -90,8 +91,7 @@ def pack(value: Any) -> bytes:
     return packed
 
 
-def unpack(packed: bytes) -> Any:
-    return msgpack.unpackb(packed, use_list=False, strict_map_key=False)
+unpack: Final[Callable[[bytes], Any]] = partial(msgpack.unpackb, use_list=False, strict_map_key=False)
 
 
 def entry_of(packed: bytes) -> Entry:

@@ -8,7 +8,7 @@ A later release may append fields with defaults and append messages; a reader ig
 """
 
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
@@ -244,10 +244,16 @@ def compressed(frame: bytes) -> bytes:
     return smaller if len(smaller) < len(frame) else frame
 
 
-def opened(frame: bytes) -> tuple[str, Iterator[tuple[str, Message]]]:
+def opened(frame: bytes) -> tuple[str, list[tuple[str, Message]]]:
     """The sender of a frame, and its messages with their shards."""
     sender, rows = unpack(zlib.decompress(frame) if frame[0] == ZLIB_MARK else frame)
-    return sender, ((shard, known(MESSAGES[index], fields)) for index, shard, fields in rows if index < len(MESSAGES))
+    messages = []
+    for index, shard, fields in rows:
+        if index < len(MESSAGES):
+            kind = MESSAGES[index]
+            is_whole = len(fields) == len(kind._fields)  # then its constructor has nothing to do
+            messages.append((shard, tuple.__new__(kind, fields) if is_whole else known(kind, fields)))
+    return sender, messages
 
 
 def known(kind: Any, fields: Sequence[Any]) -> Any:

@@ -221,3 +221,21 @@ def test_repair_finds_nothing_until_a_datastore_is_changed_behind_its_node(clust
     assert repair(node) == (3, 3)
     wait_for(lambda: not cluster.replica_problems())
     assert changed.call("LRANGE", "k2", 0, -1) == [b"a"]
+
+
+@pytest.mark.parametrize("place", range(2), ids=["leader", "follower"])
+def test_many_clients_share_entries_and_each_keeps_its_order(cluster, place):
+    node, rounds = leader_first(cluster)[place], 20
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(node.connect(30)) for _ in range(40)]
+        counts = []
+        for number in range(rounds):
+            for own, client in enumerate(clients):
+                client.send("SET", own, number)
+                for words in (("INCR", own), ("INCR", "n"), ("SET", f"last:{own}", number), ("GET", own)):
+                    client.send(*words)
+            for client in clients:
+                replies = [client.reply() for _ in range(5)]
+                counts.append(replies.pop(2))
+                assert replies == [b"OK", number + 1, b"OK", b"%d" % (number + 1)]
+        assert sorted(counts) == list(range(1, rounds * len(clients) + 1))

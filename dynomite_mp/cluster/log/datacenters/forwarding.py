@@ -43,6 +43,10 @@ class Forwarding:
     def note_status(self, status: RemoteStatus) -> None:
         self.moves |= moves_in(status.origins)
 
+    def takes_any(self, commands: Sequence[bytes], level: int) -> bool:
+        """Returns whether `take_write` would take one of these."""
+        return level == AT_EVERY_DATACENTER or self.homes.has_any(commands)
+
     def take_write(self, asker: Any, command: bytes, level: int, protocol: int) -> bool:
         """Returns whether one datacenter orders the write, and it is on its way there."""
         if level != AT_EVERY_DATACENTER and self.homes.rule_of(command) is None:

@@ -8,7 +8,7 @@ Each shard's moves are kept among the origins: the generation of the move, and t
 """
 
 import zlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.cluster.log.datacenters.origins import LOG_BITS, RemoteShard, overlaps
@@ -51,6 +51,10 @@ class Homes:
                 if test(*self._commands.split_key(key)):
                     return rule, key
         return (STREAMS, keys[0]) if is_stream and keys else None
+
+    def has_any(self, commands: Iterable[bytes]) -> bool:
+        """Whether one of these writes has a rule."""
+        return any(map(self.rule_of if self._tests else self._commands.writes_stream, commands))
 
     def home_of(self, rule: str, key: bytes | None, origins: Mapping[int, int]) -> str:
         """Without a key: by the latest move that is known of any key of the shard."""

@@ -34,9 +34,9 @@ from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import named, unaddressed
 from dynomite_mp.proto.redis.expiry import absolute
 from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.log.per_write import EntryKeys, Run, about_each, are_plain
+from dynomite_mp.proto.redis.log.per_write import EntryKeys, Run, about_each, are_plain, steps_of, survey
 from dynomite_mp.proto.redis.log.transactions import EXEC, MULTI, Full, Rejected, Step, Transactions, force, trouble
-from dynomite_mp.proto.redis.log.writes import JOINING, Words, keys_of, row_of, writes_of
+from dynomite_mp.proto.redis.log.writes import Words, keys_of, row_of, writes_of
 from dynomite_mp.proto.redis.refusals import BECAUSE, fate
 from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.proto.redis.requests import request
@@ -116,11 +116,9 @@ class RedisExecutor:
         return Work(True, keys, plan, len(bare), protocol, is_overwrite)
 
     def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
-        size_bytes, run = sum(map(len, commands)), Run(commands, JOINING, now_ms)
-        if JOINING[words_in(commands[0])[0]].access == "read":
-            return Work(False, (), Plan(0, run.commands, run=run), size_bytes, protocol)
-        plan = Plan(0, run.commands, run.probed, run=run)
-        return Work(True, run.keys, plan, size_bytes, protocol, overwritten=run.overwritten)
+        run = Run(commands, now_ms)
+        plan = Plan(0, [], run.probed, run=run)
+        return Work(run.is_write, run.keys, plan, sum(map(len, commands)), protocol, overwritten=run.overwritten)
 
     def _prepare_transaction(self, database: int, words: Words, size_bytes: int, protocol: int, now_ms: int) -> Work:
         count = int(words[1])
@@ -155,16 +153,14 @@ class RedisExecutor:
         return Work(True, plan.probed, plan, size_bytes, protocol, has_other_keys=has_scripts)
 
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
-        keys = [key for write in writes for key in write[2]]
-        probed = [key for write in writes if write[0] != OVERWRITE for key in write[2]]
-        size_bytes = sum(len(write[3]) for write in writes)
+        keys, probed, size_bytes = survey(writes)
         return Work(True, keys, Plan(0, [], probed, writes=writes), size_bytes, is_overwrite=not probed)
 
     # ---- the transaction
 
     def run(self, works: Sequence[Work], record: bytes | None, clock_ms: Callable[[], int]) -> Job[Executed]:
         started_ms = clock_ms()
-        protocol = max(work.protocol for work in works) if works else 0
+        protocol = max([work.protocol for work in works], default=0)
         probed = list(dict.fromkeys(chain.from_iterable([work.plan.probed for work in works])))
         probes = about_each(b"PTTL", probed)
         groups = {at: steps for at, work in enumerate(works) if (steps := self._steps_of(work, started_ms))}
@@ -185,7 +181,7 @@ class RedisExecutor:
             work, plan, own = works[place], works[place].plan, replies[at : at + len(group)]
             at += len(group)
             if plan.run is not None:
-                for index, refusal in sorted((plan.refused or {}).items()):
+                for index, refusal in sorted(plan.refused.items()) if plan.refused else ():
                     own.insert(index, refusal)
                 work.reply = pack(own)
                 work.writes = entry.checked(plan.run.writes(own, writes_of)) if work.is_write else ()
@@ -207,6 +203,8 @@ class RedisExecutor:
 
     def _steps_of(self, work: Work, now_ms: int) -> list[Step]:
         plan: Plan = work.plan
+        if plan.run is not None:
+            return plan.run.steps
         if (
             plan.watch
             and plan.how != transactions.WATCH
@@ -215,8 +213,10 @@ class RedisExecutor:
             work.reply = no_array(work.protocol or 2)
             return []
         if plan.writes:
-            work.writes = [write for write in plan.writes if write[0] == CANCELLED]
-            return [(write[1], write[3]) for write in plan.writes if write[3]]
+            steps = steps_of(plan.writes)
+            if len(steps) < len(plan.writes):
+                work.writes = [write for write in plan.writes if write[0] == CANCELLED]
+            return steps
         if not plan.commands:
             work.reply = plan.refusal or array_of([])
         return [(plan.database, command) for command in plan.commands]
@@ -230,7 +230,7 @@ class RedisExecutor:
             work = works[place]
             if work.plan.run is not None:
                 refused = work.plan.refused = work.plan.refused or {}
-                left = [index for index in range(len(work.plan.commands)) if index not in refused]
+                left = [index for index in range(len(work.plan.run.steps)) if index not in refused]
                 refused |= {index: refusals[one] for one, index in enumerate(left, at) if one in refusals}
                 groups[place] = [step for one, step in enumerate(group, at) if one not in refusals]
             elif said := next((refusals[one] for one in range(at, at + len(group)) if one in refusals), None):
@@ -254,7 +254,7 @@ class RedisExecutor:
         steps = list(probes)
         for place, group in groups.items():
             if works[place].plan.writes:
-                steps += [(database, force([command])) for database, command in group]
+                steps += [(database, force(command)) for database, command in group]
             elif _is_atomic(works[place].plan):
                 steps += [(group[0][0], MULTI), *group, (group[0][0], EXEC)]
             else:
@@ -419,7 +419,7 @@ def _is_transaction(plan: Plan) -> bool:
 
 
 def _is_atomic(plan: Plan) -> bool:
-    return _is_transaction(plan) or (len(plan.commands) > 1 and plan.run is None)
+    return _is_transaction(plan) or len(plan.commands) > 1
 
 
 def _aborted(refusal: bytes) -> bytes:

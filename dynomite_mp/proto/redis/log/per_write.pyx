@@ -4,11 +4,22 @@ entry, and stays in Python.
 What is rare leaves by the way of the general code: commands with several keys, other databases, scripts, and errors.
 """
 
+from cpython.bytes cimport PyBytes_FromStringAndSize
+from libc.stdint cimport int64_t, uint32_t
+from libc.string cimport memcpy
+
+from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_clear, buf_len, buf_ptr
+from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_OVERWRITE, CommandRow, command_lookup, command_row
+from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, arg_is, request_scan_reset
+from dynomite_mp.proto.redis.expiry cimport absolute_expiry
+from dynomite_mp.proto.redis.request_writer cimport put_array, put_bulk
+from dynomite_mp.proto.redis.resp cimport next_request
+from dynomite_mp.proto.verdicts cimport EXPIRY_ABSOLUTE
+
 from dynomite_mp.proto.log.datastore import Executed
 from dynomite_mp.proto.log.entries import CANCELLED, EXPECT, MODIFY, NO_DEADLINE, OVERWRITE, RELOAD
+from dynomite_mp.proto.redis.commands import COMMAND_IDS, COMMANDS
 from dynomite_mp.proto.redis.databases import NAME_MARK
-from dynomite_mp.proto.redis.expiry import absolute
-from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.transaction_commands import words_in
 
 cdef enum:
@@ -17,10 +28,17 @@ cdef enum:
     MISSING = -2                    # the reply of PTTL
 
 cdef Py_ssize_t HEAD_BYTES = len(NAME_MARK) + 2
+cdef long KIND_OVERWRITE = OVERWRITE, KIND_RELOAD = RELOAD, KIND_CANCELLED = CANCELLED
+cdef uint32_t SET_ID = COMMAND_IDS["set"]
+cdef list BY_ID = [None, *COMMANDS]
+cdef bytes JOINS = bytes([
+    row is not None and row.key_spec == "1:1:1" and row.routing == "normal" and row.session == "none"
+    and ":" not in row.name and (row.access == "read" or row.replicate != "none") for row in BY_ID])
 # Followers run these as they are, and must get the same number. writes.writes_of says the same, more slowly.
-cdef frozenset AS_THEY_ARE = frozenset({
+cdef bytes AS_THEY_ARE = bytes([row is not None and row.name in (
     "incr", "incrby", "decr", "decrby", "hincrby", "sadd", "srem", "hset", "hdel", "lpush", "rpush", "append", "zrem",
-})
+) for row in BY_ID])
+cdef list SELECTS = [b"*2\r\n$6\r\nSELECT\r\n$%d\r\n%d\r\n" % (len(str(number)), number) for number in range(16)]
 
 
 cpdef tuple split_name(bytes name):
@@ -30,93 +48,188 @@ cpdef tuple split_name(bytes name):
     return 0, name
 
 
-cdef tuple about(bytes word, bytes name):
-    database, key = split_name(name)
-    return database, request(word, key)
+cdef tuple about(bytes word, bytes name, ByteBuffer room):
+    cdef Buf* out = &room.buf
+    database = 0
+    if len(name) and name[0] == MARK:
+        database, name = split_name(name)
+    buf_clear(out)
+    if put_array(out, 2) < 0 or put_bulk(out, word, len(word)) < 0 or put_bulk(out, name, len(name)) < 0:
+        raise MemoryError
+    return database, buf_ptr(out)[:buf_len(out)]
 
 
 def about_each(bytes word, names):
     """That command for each key, behind its database."""
-    return [about(word, name) for name in names]
+    cdef ByteBuffer room = ByteBuffer()
+    return [about(word, name, room) for name in names]
 
 
 cpdef tuple expectation(bytes name, deadline):
-    database, command = about(b"EXISTS", name)
+    database, command = about(b"EXISTS", name, ByteBuffer())
     return EXPECT, database, (name,), command, b":1\r\n", deadline
 
 
 cdef tuple removal(bytes name):
-    database, command = about(b"UNLINK", name)
+    database, command = about(b"UNLINK", name, ByteBuffer())
     return OVERWRITE, database, (name,), command, b"", 0
+
+
+def steps_of(writes):
+    """The database and the command of each write that has a command."""
+    cdef tuple write
+    return [(write[1], write[3]) for write in writes if len(<bytes?>write[3])]
+
+
+def in_turn(steps, bytes head, bytes tail):
+    """Join the steps' commands between `head` and `tail`, with SELECT wherever the database changes from 0 or back.
+
+    Return those bytes, the number of commands between the two, and the places of the SELECTs among them.
+    """
+    cdef list commands = [], selects = []
+    cdef tuple step
+    cdef bytes command, payload
+    cdef Py_ssize_t selected = 0, size = len(head) + len(tail)
+    cdef char* at
+    for step in steps:
+        if <Py_ssize_t>step[0] != selected:
+            selected = step[0]
+            if not 0 <= selected < len(SELECTS):
+                raise ValueError(f"there is no database {selected}")
+            selects.append(len(commands))
+            commands.append(SELECTS[selected])
+        commands.append(step[1])
+    if selected:
+        selects.append(len(commands))
+        commands.append(SELECTS[0])
+    for command in commands:
+        size += len(command)
+    payload = PyBytes_FromStringAndSize(NULL, size)
+    at = copied(payload, head)
+    for command in commands:
+        at = copied(at, command)
+    copied(at, tail)
+    return payload, len(commands), selects
+
+
+cdef inline char* copied(char* target, bytes source) except NULL:
+    memcpy(target, <char*>source, len(source))
+    return target + len(source)
+
+
+cdef uint32_t framed(bytes command, RequestScan* scan) except? 0:
+    """Parse a request in array form, and return the id of its command; 0 if it is unknown."""
+    request_scan_reset(scan)
+    if next_request(command, len(command), scan) != FRAME_OK or scan.is_inline or scan.argc < 1:
+        raise ValueError("not a request")
+    return command_lookup(<char*>command + scan.args[0].off, scan.args[0].len)
+
+
+cdef inline bint has_plain_key(const char* p, const RequestScan* scan) noexcept:
+    return scan.argc > 1 and scan.args[1].len > 0 and <unsigned char>p[scan.args[1].off] != MARK
+
+
+cdef inline bytes first_key(const char* p, const RequestScan* scan):
+    return p[scan.args[1].off:scan.args[1].off + scan.args[1].len]
 
 
 # ---- at the coordinator
 
-cdef bint has_plain_key(list words):
-    return len(words) > 1 and len(<bytes>words[1]) > 0 and (<bytes>words[1])[0] != MARK
-
-
-def joins(bytes command, dict rows):
-    """Whether it can be part of a Run. `rows` has the commands that can, by their spellings."""
-    if len(command) > JOINED_BYTES_MOST:
-        return False
-    cdef list words = words_in(command)
-    return has_plain_key(words) and words[0] in rows
+def joins(bytes command):
+    """Whether it can be part of a Run."""
+    cdef RequestScan scan
+    return len(command) <= JOINED_BYTES_MOST and JOINS[framed(command, &scan)] != 0 and has_plain_key(command, &scan)
 
 
 def plain_set(bytes command):
     """The write of a SET without options, or None."""
-    if len(command) > JOINED_BYTES_MOST:
+    cdef RequestScan scan
+    if len(command) > JOINED_BYTES_MOST or framed(command, &scan) != SET_ID:
         return None
-    cdef list words = words_in(command)
-    if len(words) == 3 and has_plain_key(words) and (words[0] == b"SET" or words[0] == b"set"):
-        return [(OVERWRITE, 0, (words[1],), command, b"", 0)]
+    if scan.argc == 3 and has_plain_key(command, &scan):
+        return [(OVERWRITE, 0, (first_key(command, &scan),), command, b"", 0)]
     return None
 
 
 # ---- at the leader
 
 cdef class Run:
-    """Commands with one key each, in database 0, that travel as one request."""
+    """Commands with one key each, in database 0, that travel as one request. All are reads, or all are writes."""
 
-    cdef readonly list commands, keys, probed, overwritten
-    cdef list words, rows
+    cdef readonly list steps, keys, probed, overwritten
+    cdef readonly bint is_write
+    cdef list ids                   # of the commands; negative for a SET without options
 
-    def __init__(self, commands, dict rows, now_ms):
-        cdef list words
-        self.commands, self.keys, self.probed, self.overwritten, self.words, self.rows = [], [], [], [], [], []
-        for asked in commands:
-            command = absolute(asked, now_ms)
-            words = words_in(command)
-            row = rows[words[0]]
-            self.commands.append(command)
-            self.words.append(words)
-            self.rows.append(row)
-            self.keys.append(words[1])
-            is_overwrite = row.conflict == "overwrite" and (
-                row.leader_if is None or len(words) == 3 or (len(words) == 5 and words[3] == b"PXAT"))
-            (self.overwritten if is_overwrite else self.probed).append(words[1])
+    def __init__(self, commands, int64_t now_ms):
+        cdef RequestScan scan
+        cdef ByteBuffer room = ByteBuffer()
+        cdef CommandRow* row
+        cdef bytes command
+        self.steps, self.keys, self.probed, self.overwritten, self.ids = [], [], [], [], []
+        for command in commands:
+            row = command_row(framed(command, &scan))
+            if row == NULL or scan.argc < 2:
+                raise ValueError("a command of a run is unknown, or has no key")
+            buf_clear(&room.buf)
+            if row.access == ACCESS_WRITE and (
+                    absolute_expiry(row, command, &scan, now_ms, &room.buf) == EXPIRY_ABSOLUTE):
+                command = buf_ptr(&room.buf)[:buf_len(&room.buf)]
+                row = command_row(framed(command, &scan))
+            self.steps.append((0, command))
+            if row.access != ACCESS_WRITE:
+                continue
+            key, self.is_write = first_key(command, &scan), True
+            self.ids.append(-1 if row.id == SET_ID and scan.argc == 3 else row.id)
+            self.keys.append(key)
+            if row.conflict == CONFLICT_OVERWRITE and (
+                    row.lead_words == NULL or scan.argc == 3
+                    or (scan.argc == 5 and arg_is(command, &scan.args[3], b"pxat"))):
+                self.overwritten.append(key)
+            else:
+                self.probed.append(key)
 
     def writes(self, list replies, writes_of):
         cdef list found = []
         cdef bytes reply
         cdef Py_ssize_t at
-        for at in range(len(replies)):
-            reply, row = replies[at], self.rows[at]
-            if reply[0] == c':' and row.name in AS_THEY_ARE:
-                found.append((MODIFY, 0, (self.keys[at],), self.commands[at], reply, 0))
-            elif reply[0] != c'-':                  # an error changes nothing
-                found += writes_of(0, row, self.words[at], self.commands[at], reply)
+        cdef int id
+        for at in range(min(len(replies), len(self.ids))):
+            reply, id, command = replies[at], self.ids[at], (<tuple>self.steps[at])[1]
+            if reply[0] == c'-':                    # an error changes nothing
+                continue
+            if id < 0:
+                found.append((OVERWRITE, 0, (self.keys[at],), command, b"", 0))
+            elif reply[0] == c':' and AS_THEY_ARE[id]:
+                found.append((MODIFY, 0, (self.keys[at],), command, reply, 0))
+            else:
+                found += writes_of(0, BY_ID[id], words_in(command), command, reply)
         return found
+
+
+def survey(writes):
+    """Return the keys of the writes, those of them that a write builds on, and the size of the commands."""
+    cdef list keys = [], probed = []
+    cdef tuple write
+    cdef size_t size = 0
+    for write in writes:
+        keys += write[2]
+        if <long>write[0] != KIND_OVERWRITE:
+            probed += write[2]
+        size += len(write[3])
+    return keys, probed, size
 
 
 def are_plain(writes, list replies):
     """Whether all are overwrites that have succeeded, and are their own effect."""
     cdef tuple write
+    cdef bytes reply
     for write in writes:
-        if write[0] != OVERWRITE or (<bytes>write[3]).endswith(b"ABSTTL\r\n"):
+        if <long>write[0] != KIND_OVERWRITE or (<bytes>write[3]).endswith(b"ABSTTL\r\n"):
             return False
-    return replies.count(b"+OK\r\n") == len(writes)
+    for reply in replies:
+        if reply != b"+OK\r\n":
+            return False
+    return len(replies) == len(writes)
 
 
 cdef class EntryKeys:
@@ -145,21 +258,25 @@ cdef class EntryKeys:
         cdef list found = [], absent = self.executed.absent
         cdef tuple write
         cdef bint builds
+        cdef long kind
+        cdef Py_ssize_t known
         for write in writes:
-            builds = write[0] != OVERWRITE and write[0] != RELOAD and write[0] != CANCELLED
+            kind = write[0]
+            builds = kind != KIND_OVERWRITE and kind != KIND_RELOAD and kind != KIND_CANCELLED
             for key in write[2]:
                 deadline = self.deadlines.pop(key, 0) if self.deadlines else 0
+                known = len(seen)
+                seen[key] = None
                 if deadline and builds:
                     found.append(self.after_deadline(key, deadline))
-                elif builds and key not in seen:
+                elif builds and len(seen) > known:
                     left_ms = self.before.get(key)
                     if left_ms is None:
                         found.append((RELOAD, write[1], (key,), b"", b"", 0))
-                    elif left_ms == MISSING:
+                    elif <int64_t>left_ms == MISSING:
                         absent.append(key)
                     else:
-                        present[key] = NO_DEADLINE if left_ms < 0 else self.started_ms + left_ms
-                seen[key] = None
+                        present[key] = NO_DEADLINE if <int64_t>left_ms < 0 else self.started_ms + left_ms
             found.append(write)
             if write[5]:
                 self.deadlines[write[2][0]] = write[5]
@@ -183,7 +300,7 @@ def to_apply(entry, bint checks_all):
     cdef tuple write
     cdef bint are_commands = True
     for name, end in (<dict?>entry.present).items():
-        if checks_all or end != NO_DEADLINE:
+        if checks_all or <int64_t>end >= 0:
             writes.append(expectation(name, 0))
     for operation in entry.operations:
         for write in operation[4]:

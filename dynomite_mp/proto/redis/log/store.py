@@ -15,7 +15,7 @@ from dynomite_mp.proto.log.entries import EXPECT, MODIFY, OVERWRITE, RELOAD, RES
 from dynomite_mp.proto.redis.databases import named
 from dynomite_mp.proto.redis.log.executor import PAUSE_EVERY, RedisExecutor
 from dynomite_mp.proto.redis.log.merge import KeyConflicts, by_key
-from dynomite_mp.proto.redis.log.per_write import about_each, are_expected, split_name, to_apply
+from dynomite_mp.proto.redis.log.per_write import about_each, are_expected, split_name, steps_of, to_apply
 from dynomite_mp.proto.redis.log.transactions import Full, Rejected, Step, Transactions, trouble
 from dynomite_mp.proto.redis.plain_values import plain_value
 from dynomite_mp.proto.redis.replies import NULLS, elements_of, is_error, text_of
@@ -112,7 +112,7 @@ class RedisStore:
             if len(writes) > PAUSE_EVERY:
                 yield from self.pause()
             try:
-                replies = yield from self._write([(write[1], write[3]) for write in writes], record)
+                replies = yield from self._write(steps_of(writes), record)
                 break
             except Rejected as rejection:
                 for at, reply in rejection.replies.items():

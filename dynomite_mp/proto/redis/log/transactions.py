@@ -9,22 +9,21 @@ script that has written before, which Redis lets finish whatever it allocates.
 """
 
 from collections.abc import Sequence
-from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.proto.log.datastore import DatastoreTrouble, Exchange, Job
 from dynomite_mp.proto.log.entries import RESERVED
+from dynomite_mp.proto.redis.framer import frame_requests
+from dynomite_mp.proto.redis.log.per_write import in_turn
 from dynomite_mp.proto.redis.refusals import fate
 from dynomite_mp.proto.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.transaction_commands import words_in
 
 Step = tuple[int, bytes]
 """A database, and a command for it."""
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
-SELECT: Final = [request(b"SELECT", database) for database in range(16)]
 FORCE: Final = b"""
 redis.call('DEL', KEYS[1])
 local at, replies = 1, {}
@@ -60,6 +59,7 @@ class Transactions:
     def __init__(self, shard: str) -> None:
         self._key = RESERVED + shard.encode()
         self._watch = request(b"WATCH", self._key)
+        self._end = EXEC + self._watch
         self._protocol = 2
         self.evicts = False
         self.is_full = False
@@ -80,10 +80,11 @@ class Transactions:
 
     def together(self, steps: Sequence[Step], record: bytes | None, protocol: int = 0) -> Job[list[bytes]]:
         """One reply for each step. Raises Full or Rejected."""
-        commands, selects = self._in_turn(steps, record)
-        payload = b"".join((MULTI, *commands, EXEC, self._watch))
+        payload, count, selects = in_turn(steps, MULTI, self._storing(record) + self._end)
         while True:
-            replies = yield from self._exchange(payload, len(commands) + 3, protocol)
+            if protocol and protocol != self._protocol:
+                yield from self._speak(protocol)
+            replies = yield Exchange(payload, count + (4 if record else 3))
             if replies[-2] not in NULLS:
                 break
             if not self.evicts or (yield from self.read_record()) is not None or record is None:
@@ -95,20 +96,22 @@ class Transactions:
             if is_error(results[at]):
                 raise trouble(results[at])
         self.is_full = self.is_full and not record
-        return _without(results, selects)[: len(steps)]
+        if record:
+            results.pop()
+        return _without(results, selects) if selects else results
 
     def one_by_one(self, steps: Sequence[Step], protocol: int = 0) -> Job[list[bytes]]:
         """The same without a transaction and without a record."""
-        commands, selects = self._in_turn(steps, None)
-        replies = yield from self._exchange(b"".join(commands), len(commands), protocol)
-        return _without(replies, selects)
+        payload, count, selects = in_turn(steps, b"", b"")
+        yield from self._speak(protocol)
+        return _without((yield Exchange(payload, count)), selects) if count else []
 
     def forced(self, steps: Sequence[Step], record: bytes | None) -> Job[list[bytes]]:
         """The same as one script, which also runs when the datastore is full."""
         self.is_full = True
-        commands, selects = self._in_turn(steps, record)
-        payload = request(b"UNWATCH") + force(commands) + self._watch
-        _, reply, _ = yield from self._exchange(payload, 3, 2)
+        commands, _, selects = in_turn(steps, b"", self._storing(record))
+        yield from self._speak(2)
+        _, reply, _ = yield Exchange(request(b"UNWATCH") + force(commands) + self._watch, 3)
         if is_error(reply):
             raise trouble(reply)
         results = elements_of(reply)
@@ -116,37 +119,23 @@ class Transactions:
             raise trouble(results[-1])
         return _without(results, selects)[: len(steps)]
 
-    def _exchange(self, payload: bytes, count: int, protocol: int) -> Job[list[bytes]]:
+    def _speak(self, protocol: int) -> Job[None]:
         if protocol and protocol != self._protocol:
             (reply,) = yield Exchange(request(b"HELLO", protocol), 1)
             if is_error(reply):
                 raise trouble(reply)
             self._protocol = protocol
-        return (yield Exchange(payload, count)) if count else []
 
-    def _in_turn(self, steps: Sequence[Step], record: bytes | None) -> tuple[list[bytes], list[int]]:
-        """The commands with SELECT where the database changes, and the places of these SELECTs."""
-        is_plain = not any(map(itemgetter(0), steps))
-        commands: list[bytes] = list(map(itemgetter(1), steps)) if is_plain else []
-        selects: list[int] = []
-        selected = 0
-        for database, command in () if is_plain else steps:
-            if database != selected:
-                selected = database
-                selects.append(len(commands))
-                commands.append(SELECT[database])
-            commands.append(command)
-        if selected:
-            selects.append(len(commands))
-            commands.append(SELECT[0])
-        if record:
-            commands.append(request(b"SET", self._key, record))
-        return commands, selects
+    def _storing(self, record: bytes | None) -> bytes:
+        return request(b"SET", self._key, record) if record else b""
 
 
-def force(commands: Sequence[bytes]) -> bytes:
+def force(commands: bytes) -> bytes:
     """One command that runs these although the datastore is full. Its reply is the array of theirs."""
-    arguments = [word for words in map(words_in, commands) for word in (b"%d" % len(words), *words)]
+    frames, _, error = frame_requests(commands)
+    if error:
+        raise ValueError(f"a command of a transaction cannot be parsed: {error}")
+    arguments = [word for frame in frames for word in (b"%d" % len(frame.args), *frame.args)]
     return request(b"EVAL", FORCE, 1, UNUSED_KEY, *arguments)
 
 

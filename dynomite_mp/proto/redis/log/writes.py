@@ -38,13 +38,6 @@ COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 """Equal datastores may reply differently to these, or the difference does not matter."""
 ROWS: Final = {spelling: row for row in COMMANDS for spelling in (row.name.encode(), row.name.upper().encode())}
 STREAM_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n[xX]")
-JOINING: Final = {
-    spelling: row
-    for spelling, row in ROWS.items()
-    if row.key_spec == ONE_KEY and row.routing == "normal" and row.session == "none" and ":" not in row.name
-    and (row.access == "read" or row.replicate != "none")
-}  # fmt: skip
-"""The commands that can be part of a per_write.Run."""
 
 
 def row_of(words: Words) -> Command | None:
@@ -135,6 +128,7 @@ class RedisCommands:
     """See proto.log.datastore.Commands."""
 
     ok = OK_LINE
+    joins = staticmethod(joins)
 
     def error(self, name: str) -> bytes:
         return error_line(name)
@@ -150,9 +144,6 @@ class RedisCommands:
 
     def writes_stream(self, command: bytes) -> bool:
         return STREAM_COMMAND.match(command) is not None
-
-    def joins(self, command: bytes) -> bool:
-        return joins(command, JOINING)
 
     def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
         return plain_set(command) or self._blind(command, now_ms)

@@ -17,9 +17,8 @@ import struct
 import zlib
 from array import array
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -64,24 +63,20 @@ class SpareSpace:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._is_reserved = False
+        self.is_reserved = False
 
     def reserve(self) -> None:
-        if not self._is_reserved:
-            with self._path.open("ab") as file:
-                os.posix_fallocate(file.fileno(), 0, SPARE_BYTES)
-            self._is_reserved = True
+        with self._path.open("ab") as file:
+            os.posix_fallocate(file.fileno(), 0, SPARE_BYTES)
+        self.is_reserved = True
 
-    def spend_on(self, write: Callable[[], None]) -> None:
-        """Calls `write`, and once more with the spare space if the disk is full."""
-        try:
-            write()
-        except OSError as failure:
-            if failure.errno not in (errno.ENOSPC, errno.EDQUOT) or not self._is_reserved:
-                raise
-            self._is_reserved = False
-            self._path.unlink(missing_ok=True)
-            write()
+    def spend(self, failure: OSError) -> bool:
+        """Frees the space if the disk is full. Returns whether the write that has failed should be repeated."""
+        if failure.errno not in (errno.ENOSPC, errno.EDQUOT) or not self.is_reserved:
+            return False
+        self.is_reserved = False
+        self._path.unlink(missing_ok=True)
+        return True
 
 
 class SegmentFiles:
@@ -129,30 +124,37 @@ class SegmentFiles:
         del self._segments[start:end]
 
     def append(self, records: Sequence[bytes]) -> None:
-        if self._spare is None:
+        if not records:
+            if self._spare is not None and not self._spare.is_reserved:
+                self._spare.reserve()
+            return
+        try:
             self._append(records)
-        elif records:
-            self._spare.spend_on(partial(self._append, records))
-        else:
-            self._spare.reserve()
+        except OSError as failure:
+            if self._spare is None or not self._spare.spend(failure):
+                raise
+            self._append(records)
 
     def _append(self, records: Sequence[bytes]) -> None:
         if self._segments[-1].size_bytes >= SEGMENT_BYTES:
             self._segments.append(self._new_segment(self.last + 1))
             self._reopen()
         newest = self._segments[-1]
-        content = b"".join([part for one in records for part in (HEAD.pack(len(one), zlib.crc32(one)), one)])
-        written = 0
+        parts, ends, end = [], [], newest.size_bytes
+        for record in records:
+            parts += [HEAD.pack(len(record), zlib.crc32(record)), record]
+            end += HEAD.size + len(record)
+            ends.append(end)
+        content = b"".join(parts)
         try:
+            written = os.pwrite(self._fd, content, newest.size_bytes)
             while written < len(content):
                 written += os.pwrite(self._fd, memoryview(content)[written:], newest.size_bytes + written)
         except OSError:
             os.ftruncate(self._fd, newest.size_bytes)
             raise
-        ends = newest.index()
-        for record in records:
-            newest.size_bytes += HEAD.size + len(record)
-            ends.append(newest.size_bytes)
+        newest.index().extend(ends)
+        newest.size_bytes = end
         self.last += len(records)
 
     def read(self, number: int, size_bytes: int) -> list[bytes]:
@@ -220,7 +222,12 @@ class ShardFiles:
             return None
 
     def save(self, name: str, content: bytes, *, sync: bool) -> None:
-        self._spare.spend_on(partial(self._save, name, content, sync))
+        try:
+            self._save(name, content, sync)
+        except OSError as failure:
+            if not self._spare.spend(failure):
+                raise
+            self._save(name, content, sync)
 
     def _save(self, name: str, content: bytes, sync: bool) -> None:
         fresh = self._directory / f"{name}.new"

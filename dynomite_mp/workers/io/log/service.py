@@ -102,8 +102,7 @@ class LogService:
         limits = limits_of(self._context.config)
         self.node = LogNode(self._me, shards, self, limits, self._mark.has_crashed, _remote_shards(topology))
         self._mark.begin()
-        submits = [coordinator.submit for coordinator in self.node.coordinators]
-        self._log_path.connect(self, self._map.ends, self._map.indexes, submits, self.node.outboxes.tokens)
+        self._log_path.connect(self, self._map.ends, self._map.indexes, self.node.coordinators, self.node.outboxes)
         self._readable = dict.fromkeys(self.node.replicas, False)
         self._on_readable(False)
         store = self._context.datastore
@@ -180,15 +179,16 @@ class LogService:
         self._log_path.wake()
 
     def _on_replies(self, shard: Shard, replies: list[bytes]) -> None:
-        self._log_path.is_due = True
+        self._log_path.wake()
         self.node.on_datastore_replies(shard, replies)
 
-    def flush(self) -> bool:
+    def flush(self) -> None:
+        if not self._is_closed:
+            self.node.flush()
+
+    def is_busy(self) -> bool:
         """Returns whether it needs ticks every few milliseconds."""
-        if self._is_closed:
-            return False
-        self.node.flush()
-        return self.node.is_busy
+        return not self._is_closed and self.node.is_busy
 
     def tick(self) -> bool:
         if self._is_closed:
@@ -378,4 +378,4 @@ def _has_owner(config: Config, key: bytes) -> bool:
 
 
 def leave_log_to_first_worker(path: RequestPath) -> None:
-    path.log.connect(None, [2**32 - 1], [0], [], {})
+    path.log.connect(None, [2**32 - 1], [0], [], None)

@@ -2,6 +2,7 @@
 cimport cython
 from libc.stdint cimport uint32_t, uint64_t
 
+from dynomite_mp.cluster.log.gathering cimport Gathered, Gathering
 from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport ReplyScan, RequestScan
 from dynomite_mp.workers.io.path.answers cimport Answers
@@ -25,7 +26,11 @@ cdef class LogPath:
     cdef Answers answers
     cdef Fanout fanout
     cdef object service             # None in an io worker that leaves the log to the first one
-    cdef list submits               # Coordinator.submit, by shard
+    cdef list coordinators          # by shard
+    cdef Gathering gathering
+    cdef object timer               # calls act every millisecond while requests are gathered
+    cdef bint is_timed
+    cdef bint has_event             # the log has events that it has not acted on
     cdef dict outbox                # Outboxes.tokens
     cdef uint32_t* ends             # the last token of each range, ascending
     cdef uint32_t* shards           # the shard of each range
@@ -35,20 +40,21 @@ cdef class LogPath:
     cdef uint64_t reads_seen
     cdef public uint64_t sample_mask  # one of so many + 1 reads is told to the service
     cdef public uint32_t await_id   # the command that asks a replica to report a key's next write
-    cdef public bint is_due         # the log has events that it has not acted on
+    cdef bint is_due                # act must be called at the end of this turn
 
     cdef uint32_t shard_of(self, uint32_t token) noexcept
     cdef int dispatch(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int serve_peer(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
-    cdef int submit(self, Request* request, const char* p, size_t n) except -1
+    cdef int submit(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int take_frame(self, PeerInConn peer, const char* p, RequestScan* scan) except -1
     cdef int act(self) except -1
     cdef bint tick(self) except -1
 
 
 @cython.final
-cdef class LogAsker:
+@cython.no_gc
+cdef class LogAsker(Gathered):
     cdef Request* request
 
 

@@ -1,19 +1,20 @@
 from collections.abc import Callable, Sequence
 from typing import Any, final
 
+from dynomite_mp.cluster.log.coordinator import Coordinator, Outboxes
+from dynomite_mp.cluster.log.gathering import Gathered
 from dynomite_mp.workers.links.hooks import DataPath
 from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
 from dynomite_mp.workers.links.target_conn import TargetConn
 
 @final
-class LogAsker:
+class LogAsker(Gathered):
     """A request that the log has to answer."""
 
 @final
 class LogPath:
     """Where the request path meets the replication log."""
 
-    is_due: bool
     sample_mask: int
     await_id: int
     def connect(
@@ -21,13 +22,14 @@ class LogPath:
         service: Any,
         ends: Sequence[int],
         shards: Sequence[int],
-        submits: Sequence[Callable[..., None]],
-        outbox: dict[int, Any],
+        coordinators: Sequence[Coordinator],
+        outboxes: Outboxes | None,
     ) -> None: ...
     def allow_reads(self, shard: int, racks: int) -> None: ...
     def serve_reads(self, shard: int, is_served: bool) -> None: ...
     def reply(self, waiting: LogAsker | Callable[[bytes], None], reply: bytes) -> None: ...
     def send(self, conn: PeerOutConn | None, request: bytes) -> None: ...
+    def on_timer(self) -> None: ...
     def wake(self) -> None: ...
 
 @final

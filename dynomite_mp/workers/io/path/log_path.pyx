@@ -1,7 +1,7 @@
 """Where the request path meets the replication log (cluster.log).
 
     read at DC_ONE --> a replica that is in sync, this rack's first --declined or lost--> the next one, then as below
-    anything else  --> the shard's Coordinator --> LogPath.reply
+    anything else  --> Gathering --> the shard's Coordinator --> LogPath.reply
 
 A direct read makes no Python object. The log's frames travel as requests `DYNO LOG part ..` on the ordinary peer
 connections, so they get whatever encryption and identity checks those have.
@@ -10,13 +10,14 @@ Invariant: only the log writes a replicated key. A peer that asks for a write, b
 refused.
 """
 
-cimport cython
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
+from libc.string cimport memcmp
 
+from dynomite_mp.cluster.log.gathering cimport Gathered, Gathering
 from dynomite_mp.cluster.route cimport LEVEL_ONE, PLAN_LOCAL, PLAN_ONE_READ
 from dynomite_mp.proto.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
-from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CommandRow
+from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_OVERWRITE, CommandRow
 from dynomite_mp.proto.dnode.header cimport DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_MOST, EXTENSION_NOT_EXECUTED
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, RequestScan, reply_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_STATE, E_TAKES_LESS
@@ -24,17 +25,20 @@ from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.fanout cimport Fanout
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
+from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.steps cimport DOWN
-from dynomite_mp.workers.links.conn cimport KEEP_BYTES
+from dynomite_mp.workers.links.conn cimport KEEP_BYTES, Timer
 from dynomite_mp.workers.links.hooks cimport REFUSED, TAKEN, DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
-from dynomite_mp.workers.links.request cimport SLOT_PROBE, Request, Slot, request_release
+from dynomite_mp.workers.links.request cimport SLOT_PROBE, Request, Slot, queue_len, request_release
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
 
 cdef enum:
     DIRECT_RACKS_MOST = 64
+    GATHERING_MS = 1                # the period of the timer
+    GATHERING_REST_NS = 120000      # between turns; without it, each returning client would wake this process
 
 # By the levels of cluster.route.
 cdef tuple LOG_LEVELS = (AT_ANY, AT_MAJORITY, AT_MAJORITY, AT_EVERY_DATACENTER)
@@ -48,6 +52,7 @@ cdef class LogPath:
         self.fanout = fanout
         self.outbox = {}
         self.unflushed = []
+        self.gathering = Gathering((), None)
         self.sample_mask = ~<uint64_t>0
 
     def __dealloc__(self):
@@ -55,9 +60,10 @@ cdef class LogPath:
         free(self.shards)
         free(self.reads)
 
-    def connect(self, service, ends, shards, submits, dict outbox):
+    def connect(self, service, ends, shards, coordinators, outboxes):
         """From now on all keys are served by the log. `ends` and `shards` are those of a ShardMap."""
         cdef size_t at
+        cdef Gathered asker
         free(self.ends)
         free(self.shards)
         free(self.reads)
@@ -69,7 +75,10 @@ cdef class LogPath:
             raise MemoryError
         for at in range(self.ranges):
             self.ends[at], self.shards[at] = ends[at], shards[at]
-        self.service, self.submits, self.outbox = service, list(submits), outbox
+        self.service, self.coordinators = service, list(coordinators)
+        self.outbox = {} if outboxes is None else outboxes.tokens
+        for asker in self.gathering.aim(coordinators, outboxes):
+            asker.shard = self.shard_of((<LogAsker>asker).request.token)
         self.owners.is_logged = True
         self.fanout.stamps.follow_table()
 
@@ -100,13 +109,13 @@ cdef class LogPath:
             self.answers.fail(request, E_TAKES_LESS)    # the datastore would close the log's connection
             return REFUSED
         if request.is_write:
-            return self.submit(request, p, n)
+            return self.submit(request, row, p, n)
         self.reads_seen += 0x9E3779B97F4A7C15ULL    # a step of 1 would skip keys that clients read in a cycle
         if self.reads_seen >> 32 & self.sample_mask == 0:
             self.service.note_read(self.shard_of(request.token), p[:n])
         if row.id != self.await_id and (request.level != LEVEL_ONE or (
                 self.outbox and (request.is_wide or row.is_planned or request.token in self.outbox))):
-            return self.submit(request, p, n)
+            return self.submit(request, row, p, n)
         request.mode = PLAN_ONE_READ
         return self.read_next(request, row, p, n, request.parent == NULL)
 
@@ -138,9 +147,9 @@ cdef class LogPath:
             if taken != DOWN:
                 return taken
         self.fanout.staleness.reads_elsewhere += 1
-        return self.submit(request, p, n)
+        return self.submit(request, row, p, n)
 
-    cdef int submit(self, Request* request, const char* p, size_t n) except -1:
+    cdef int submit(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         cdef LogAsker asker
         if self.service is None:                    # a read that the first io worker has left unanswered
             self.answers.fail(request, E_STATE)
@@ -152,9 +161,17 @@ cdef class LogPath:
         if not self.path.ticking:
             self.path.start_ticking()
         self.is_due = True
-        self.submits[self.shard_of(request.token)](
-            asker, p[:n], -1 if request.is_wide else <int64_t>request.token, request.is_write != 0,
-            LOG_LEVELS[request.level], 2 + request.group)
+        asker.shard, asker.token = self.shard_of(request.token), -1 if request.is_wide else <int64_t>request.token
+        asker.is_write, asker.level, asker.protocol = request.is_write, LOG_LEVELS[request.level], 2 + request.group
+        if request.level == LEVEL_ONE and not request.is_write:     # the outbox may have the reply
+            self.has_event = True
+            self.coordinators[asker.shard].submit(asker, p[:n], asker.token, False, asker.level, asker.protocol)
+        else:
+            asker.command = p[:n]
+            asker.is_overwrite = request.level == LEVEL_ONE and row.conflict == CONFLICT_OVERWRITE
+            self.gathering.add(
+                asker, <size_t>request.client,
+                request.client != NULL and queue_len(&(<SourceConn>request.client).queue) == 1)
         if not self.path.in_turn:
             self.path.want_turn()
         return TAKEN
@@ -169,6 +186,7 @@ cdef class LogPath:
         assert request != NULL, "a request is answered once"
         asker.request = NULL
         self.path.in_flight -= 1
+        self.gathering.note_reply(asker, self.path.now_ns)
         if self.path.protocol.is_error(reply, len(reply)):
             self.path.slab.add(self.path.cells.error_responses, 1)
         self.answers.complete(request, reply, len(reply))
@@ -194,7 +212,7 @@ cdef class LogPath:
         cdef list words = self.path.protocol.arguments(p, scan)
         if self.service is None:
             return self.answers.refuse(peer, E_STATE)
-        self.is_due = True
+        self.is_due = self.has_event = True
         self.service.on_frame(words[2] if scan.argc == 3 else b"".join(words[2:]))
         if not self.path.ticking:
             return self.answers.answer(peer, self.path.protocol.ok, self.path.protocol.ok_len)
@@ -210,14 +228,29 @@ cdef class LogPath:
     # ---- turns
 
     cdef int act(self) except -1:
-        self.is_due = False
-        if self.service.flush() and not self.path.ticking:
-            self.path.start_ticking()
+        cdef bint has_work = self.has_event
+        self.is_due = self.has_event = False
+        if self.gathering.hand_over(self.path.now_ns, self.path.crowd) or has_work:
+            self.service.flush()
+            if not self.path.ticking and self.service.is_busy():
+                self.path.start_ticking()
+        if self.gathering.awaits_clients():
+            self.path.rest_ns = GATHERING_REST_NS
+        elif self.path.rest_ns == GATHERING_REST_NS:
+            self.path.rest_ns = 0
+        if not self.is_timed and self.gathering.is_waiting():
+            if self.timer is None:
+                self.timer = Timer(self.path, self.on_timer)
+            self.is_timed = True
+            self.timer.every(GATHERING_MS)
         return 0
 
+    def on_timer(self):
+        self.is_due |= self.gathering.is_waiting()
+
     def wake(self):
-        """The log has had an event outside a turn."""
-        self.is_due = True
+        """The log has had an event."""
+        self.is_due = self.has_event = True
         if not self.path.in_turn:
             self.path.want_turn()
 
@@ -227,11 +260,13 @@ cdef class LogPath:
         for peer in self.unflushed:
             self.path.mark_dirty(peer)
         self.unflushed.clear()
-        return self.service is not None and self.service.tick()
+        if self.is_timed and not self.gathering.is_waiting():
+            self.is_timed = False
+            self.timer.every(0)
+        return self.service is not None and (self.service.tick() or self.is_timed)
 
 
-@cython.freelist(1024)
-cdef class LogAsker:
+cdef class LogAsker(Gathered):
     """A request that the log has to answer."""
 
 
@@ -251,6 +286,7 @@ cdef class ExchangeConn(TargetConn):
     cdef int feed(self) except -1:
         cdef Slot slot
         cdef int framed
+        cdef bytes reply = b""
         self.heard()
         while buf_len(&self.inbuf) and self.fd >= 0:
             framed = self.path.protocol.next_reply(buf_ptr(&self.inbuf), buf_len(&self.inbuf), &self.scan)
@@ -258,7 +294,10 @@ cdef class ExchangeConn(TargetConn):
                 break
             if framed == FRAME_ERROR or self.wanted == 0:
                 return self.close_now(0)
-            self.replies.append(buf_ptr(&self.inbuf)[:self.scan.pos])
+            # Nearly all replies to a transaction are equal, so they share one object.
+            if self.scan.pos != <size_t>len(reply) or memcmp(buf_ptr(&self.inbuf), <char*>reply, self.scan.pos):
+                reply = buf_ptr(&self.inbuf)[:self.scan.pos]
+            self.replies.append(reply)
             buf_consume(&self.inbuf, self.scan.pos)
             reply_scan_reset(&self.scan)
             if <size_t>len(self.replies) == self.wanted:

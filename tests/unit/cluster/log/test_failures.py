@@ -250,3 +250,15 @@ def test_a_forced_leader_stays_and_a_new_replica_follows_it_when_it_is_forced_to
     assert leader_first(world)[0] is last and ask(replaced, "INCR", "n", **QUORUM) == 2
     assert not (replica_of(last).is_forced or replica_of(replaced).is_forced)
     returns()
+
+
+def test_delayed_overwrites_outlast_their_coordinator_and_stay_before_later_writes(world):
+    leader, other, _ = leader_first(world)
+    other.node.outboxes.is_delaying = True
+    assert ask(other, "SET", "n", "5") == b"OK" and ask(other, "INCR", "n") == 6
+    assert ask(other, "SET", "k", "kept") == b"OK" and ask(other, "GET", "k") == b"kept"
+    assert stored(leader, "k") is None
+    other.kill()
+    other.start()
+    settle(world)
+    assert stored(leader, "k") == b"kept"

@@ -1,0 +1,43 @@
+# Collects clients' requests, so that many share one entry of the log. See gathering.pyx.
+cimport cython
+from libc.stdint cimport int64_t, uint32_t, uint64_t
+
+
+@cython.no_gc
+cdef class Gathered:
+    cdef public bytes command       # None once a coordinator has it
+    cdef public int64_t token       # -1 if it has several keys
+    cdef public uint32_t shard
+    cdef public int level
+    cdef public int protocol
+    cdef public bint is_write
+    cdef public bint is_overwrite   # it may be a blind overwrite
+    cdef bint is_counted            # the first of several that its client has sent together
+
+
+@cython.final
+cdef class Gathering:
+    cdef list coordinators
+    cdef object outboxes
+    cdef list overwrites            # handed over at the end of the turn
+    cdef list waiting               # handed over when the batch is complete
+    cdef size_t waiting_bytes
+    cdef size_t waiting_clients
+    cdef size_t owed_clients        # those whose requests were handed over and are not answered
+    cdef size_t expected_clients    # the highest sum of the two since the last batch
+    cdef size_t last_client
+    cdef bint is_last_overwrite     # the last request of this turn is in `overwrites`
+    cdef bint is_delaying           # the outboxes have writes that were not sent
+    cdef uint64_t handed_ns
+    cdef uint64_t answered_ns
+    cdef uint64_t crowded_ns        # when the node last had many active clients
+    cdef uint64_t outbox_sent_ns
+
+    cpdef int add(self, Gathered request, size_t client, bint is_alone) except -1
+    cpdef void note_reply(self, Gathered request, uint64_t now_ns) noexcept
+    cpdef bint hand_over(self, uint64_t now_ns, size_t active_clients) except -1
+    cpdef bint is_waiting(self) noexcept
+    cpdef bint awaits_clients(self) noexcept
+    cdef bint is_complete(self, uint64_t now_ns) noexcept
+    cdef int offer_overwrites(self) except -1
+    cdef int submit_waiting(self) except -1
