@@ -54,6 +54,8 @@ Position = tuple[int, int]
 START: Final[Position] = (0, 0)
 
 NO_DEADLINE: Final = -1
+NEW_KEY: Final = -2
+"""In place of the deadline of a write, only while it is merged: the write found no key."""
 
 
 class Entry(NamedTuple):
@@ -96,3 +98,17 @@ unpack: Final[Callable[[bytes], Any]] = partial(msgpack.unpackb, use_list=False,
 
 def entry_of(packed: bytes) -> Entry:
     return Entry(*unpack(packed))
+
+
+def reminder_of(write: Write) -> Write:
+    """Keep a merged write in the log even if it changes nothing here. It may outdate another datacenter's earlier
+    write, or take effect after a third datacenter's deletion."""
+    return CANCELLED, write[1], write[2], b"", REMINDER + pack((write[0], write[3], write[5])), 0
+
+
+def remembered(write: Write) -> Write:
+    """Return the write that a reminder is of. Any other write is returned as it is."""
+    if write[0] != CANCELLED or not write[4].startswith(REMINDER):
+        return write
+    kind, command, deadline = unpack(write[4].removeprefix(REMINDER))
+    return kind, write[1], write[2], command, b"", deadline

@@ -5,6 +5,7 @@ tests/unit/cluster/log/test_log_active_active.py has the cases that the simulato
 
 import contextlib
 import hashlib
+import random
 import signal
 
 import pytest
@@ -13,7 +14,7 @@ from tests.kit.cluster import running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.nodes import PEER_PORT, wait_for
 
-from .stage import PATIENT, at_level, is_error
+from .stage import PATIENT, at_level, is_error, total
 
 LAYOUT = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
 CONNECTIONS = 12
@@ -148,3 +149,30 @@ def test_fractions_that_are_added_in_different_orders_are_rounded_alike(clients)
     add(clients[0], "0.1")
     add(clients[1], "0.2")
     wait_for(lambda: has_equal_sums(0.6), 10, "equal sums")
+
+
+def test_whole_numbers_that_are_added_to_a_fraction_are_rounded_alike(clients):
+    start, small, large = 0.1, 1, 5
+    assert start + small - large != start - large + small
+    clients[0].call("ZADD", "fraction", str(start), "m")
+    wait_for(lambda: all(in_both(clients, "ZSCORE", "fraction", "m")), 10, "the first score")
+    clients[0].call("ZINCRBY", "fraction", small, "m")
+    clients[1].call("ZINCRBY", "fraction", -large, "m")
+
+    def has_equal_sums():
+        one, other = in_both(clients, "ZSCORE", "fraction", "m")
+        return one == other and float(one) == pytest.approx(start + small - large)
+
+    wait_for(has_equal_sums, 10, "equal sums")
+
+
+def test_small_writes_to_a_key_of_two_megabytes_do_not_send_the_key(cluster, clients):
+    rng = random.Random(0)
+    clients[0].call("HSET", "large", *(word for field in range(2000) for word in (field, rng.randbytes(1000))))
+    wait_for(lambda: in_both(clients, "HLEN", "large") == [2000] * 2, 30, "the key")
+    before = wait_for(lambda: (sent := total(cluster, "peer_request_bytes")) > 2_000_000 and sent, 10, "the counter")
+    for number in range(120):
+        in_both(clients, "HSET", "large", f"new:{number % 60}", number)
+    cluster.wait_quiet()
+    cluster.wait_equal()
+    assert total(cluster, "peer_request_bytes") - before < 1_000_000

@@ -80,13 +80,18 @@ def datacenters(count=2, racks=1, limits=None, seed=0, **others):
 
 def call(machine, *words, level="DC_QUORUM"):
     """Like runs.ask, but the world stops within a millisecond of the reply, long before another datacenter knows."""
+    return replied(machine, tuple(str(word).encode() for word in words), level)
+
+
+def replied(machine, asked, level="DC_QUORUM"):
+    """Like `call`, for the words of a command or for a Transaction."""
     replies = []
-    send(machine, tuple(str(word).encode() for word in words), level, lambda _, reply: replies.append(reply))
+    send(machine, asked, level, lambda _, reply: replies.append(reply))
     for _ in range(10_000):
         machine.world.run(0.001)
         if replies:
             return replies[0]
-    raise AssertionError(f"no reply to {words}")
+    raise AssertionError(f"no reply to {asked}")
 
 
 def remote_differences(world):

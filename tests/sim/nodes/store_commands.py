@@ -1,13 +1,13 @@
 """The commands of a simulated datastore: what Redis does with one key, as far as nodes and the load ask for it.
 
-Values are bytes, lists, dicts (hashes), frozensets and Scores; a value's DUMP is its repr. It knows no
+Values are bytes, lists, dicts (hashes), frozensets, Scores and Streams; a value's DUMP is its repr. It knows no
 connection and no time but the one it is given. A command that is not here is an error that the run complains about.
 """
 
 import ast
 from collections import UserDict
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgpack
 
@@ -32,6 +32,11 @@ class Unsupported(Exception):
 
 class Scores(UserDict[bytes, int]):
     """A sorted set whose scores are whole numbers."""
+
+
+class Stream(NamedTuple):
+    last_id: tuple[int, int] = (0, 0)
+    entries: tuple[tuple[tuple[int, int], tuple[bytes, ...]], ...] = ()
 
 
 class Keys:
@@ -319,6 +324,40 @@ def _zrem(keys: Keys, key: bytes, *members: bytes) -> bytes:
     return number(len(value.keys() & set(members)))
 
 
+@command("PFADD")
+def _pfadd(keys: Keys, key: bytes, *elements: bytes) -> bytes:
+    """This HyperLogLog counts exactly: it is a string of its elements, sorted and separated by spaces."""
+    before = keys.get(key, bytes)
+    after = b" ".join(sorted({*(before or b"").split(), *elements}))
+    keys.set(key, after)
+    return number(after != before)
+
+
+def _stream_id(text: bytes) -> tuple[int, int]:
+    time_ms, _, sequence = text.partition(b"-")
+    return int(time_ms), int(sequence)
+
+
+@command("XADD")
+def _xadd(keys: Keys, key: bytes, wanted: bytes, *pairs: bytes) -> bytes:
+    last, entries = keys.get(key, Stream) or Stream()
+    time_ms = max(keys.now_ms, last[0]) if wanted == b"*" else int(wanted.partition(b"-")[0])
+    new = (time_ms, last[1] + 1 if time_ms == last[0] else 0) if wanted.endswith(b"*") else _stream_id(wanted)
+    if new <= last:
+        return b"-ERR The ID specified in XADD is equal or smaller than the target stream top item\r\n"
+    keys.set(key, Stream(new, (*entries, (new, pairs))))
+    return bulk(b"%d-%d" % new)
+
+
+@command("XDEL")
+def _xdel(keys: Keys, key: bytes, gone: bytes) -> bytes:
+    last, entries = keys.get(key, Stream) or Stream()
+    left = tuple(entry for entry in entries if entry[0] != _stream_id(gone))
+    if left != entries:
+        keys.set(key, Stream(last, left))
+    return number(len(entries) - len(left))
+
+
 # ---- time to live
 
 
@@ -355,7 +394,10 @@ def _persist(keys: Keys, key: bytes) -> bytes:
 # ---- whole values
 
 
-TYPES = {bytes: b"string", list: b"list", dict: b"hash", frozenset: b"set", Scores: b"zset", type(None): b"none"}
+TYPES = {
+    bytes: b"string", list: b"list", dict: b"hash", frozenset: b"set", Scores: b"zset", Stream: b"stream",
+    type(None): b"none",
+}  # fmt: skip
 
 
 @command("TYPE")
@@ -369,7 +411,7 @@ def _dump(keys: Keys, key: bytes) -> bytes:
     if value is None:
         return NIL[keys.protocol]
     elements = value.items() if isinstance(value, Mapping) else value
-    plain = value if isinstance(value, bytes | list) else sorted(elements)
+    plain = value if isinstance(value, bytes | list) else [*value] if isinstance(value, Stream) else sorted(elements)
     return bulk(repr((TYPES[type(value)], plain)).encode())
 
 
@@ -381,7 +423,7 @@ def _restore(keys: Keys, key: bytes, ttl: bytes, dump: bytes, *options: bytes) -
     kind, plain = ast.literal_eval(dump.decode())
     make = next(one for one, name in TYPES.items() if name == kind)
     keys.delete(key)
-    keys.set(key, make(plain))
+    keys.set(key, Stream(*plain) if make is Stream else make(plain))
     if int(ttl):
         keys.expiries[key] = int(ttl) if b"ABSTTL" in names else keys.now_ms + int(ttl)
     return OK

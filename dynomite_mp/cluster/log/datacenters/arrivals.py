@@ -15,13 +15,13 @@ A large value is offered first, so it does not travel again and again while both
 WANTED and PUBLISHED are writes in the log, so a change of leader loses neither.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp.cluster.log.datacenters.origins import Sync, place_of
 from dynomite_mp.cluster.log.datacenters.shipper import by_first_key, published
-from dynomite_mp.cluster.log.datacenters.window import KeyWindow, Seen, Window
+from dynomite_mp.cluster.log.datacenters.window import Item, KeyWindow, Seen, Window, marked
 from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.ports import Host
 from dynomite_mp.enums import POPPED_TWICE
@@ -40,10 +40,13 @@ from dynomite_mp.proto.log.entries import (
     WANTED,
     Write,
     pack,
+    remembered,
+    reminder_of,
     unpack,
 )
 
 OFFERED_BYTES: Final = 4096
+OVERWRITTEN, EXPIRY = "overwrite", "expiry"  # see Conflicts.kind
 WRITES_READ_PER_PAUSE: Final = 5000
 FEW_WRITES: Final = 8  # of one key; reading them takes no longer than merging a write
 # How a value is wanted
@@ -87,6 +90,8 @@ class Arrivals:
     """The keys whose whole values were written, and whether only if they were absent."""
     _merged: dict[bytes, list[tuple[int, Write]]] = field(default_factory=dict)
     """The writes to keys of the window, with their clocks. The window gets them only after the transaction."""
+    _dated: dict[bytes, tuple[int, Write]] = field(default_factory=dict)
+    """Of those, the last one that has created its key or changed its expiry."""
     _sender: Arrived | None = None
     _read: int = 0
 
@@ -116,7 +121,7 @@ class Arrivals:
             elif write[0] == WANTED:
                 self._take_wish(entry, key, *unpack(write[4]))
             else:
-                merged += self._merge_write(entry, write)
+                merged += self._merge_write(entry, marked(write, entry.absent))
                 if entry.is_early:  # whatever it has done here, the writes that it has overtaken conflict with it
                     merged.append((CANCELLED, write[1], write[2], b"", b"", 0))
         return [(merged, b"", FROM_REMOTE), *values] if merged else values
@@ -153,25 +158,33 @@ class Arrivals:
             conflicts, is_concurrent = concurrent.conflicts, bool(concurrent.latest)
             rivals = (one for other, one in concurrent.latest.items() if other != label or not label)
             rival = None if kind == EXPECT else max(rivals, default=None)
-            self._recall(key, entry.clock, write, conflicts)
+            self._recall(key, entry.clock, write, conflicts, is_new=concurrent.uses == 1)
         merged = None if kind == REPLAY else conflicts.merge(entry.clock, write, deadline, self.now_ms)
         if merged is None and len(write[2]) > 1 and write[3] and not any(map(self.window.keys.get, write[2])):
             merged = [write]
         if window is not None and kind != EXPECT and window.has_unseen(entry.origin, entry.seen):
             self.host.note_conflict(key, conflicts.kind(write), _outcome(merged))
+        is_expiry = kind == MODIFY and conflicts.kind(write) == EXPIRY
         for one in write[2]:
             is_known = not is_concurrent and merged is not None and (one in entry.present or one in entry.absent)
             self._expected.setdefault(one, one in entry.present if is_known else None)
-            if merged is None and (rival is None or len(write[2]) > 1):
+            if merged is None and (rival is None or len(write[2]) > 1 or deadline or is_expiry):
                 self._want(entry, one, place_of(entry.origin), is_needed=True)
         if value is not None and value.origin == self.own and value.number > entry.seen.get(self.own, 0):
             self._want(entry, key, place_of(entry.origin), is_needed=False)
         elif rival is not None and (latest := max(rival, (entry.clock, entry.origin))[1]) != self.own:
             self._want(entry, key, place_of(latest), is_needed=False)
+        if is_expiry and merged != [] and (merged is None or window is not None):
+            return [reminder_of(write), *(merged or [write])]  # it counts even if the key has expired here
         return merged or []
 
-    def _recall(self, key: bytes, clock: int, write: Write, conflicts: Conflicts) -> None:
-        """The rules for a CREATE must know the deletion before it, which may be in the same transaction."""
+    def _recall(self, key: bytes, clock: int, write: Write, conflicts: Conflicts, *, is_new: bool) -> None:
+        """The rules must know the key's last deadline, and for a CREATE the deletion before it. Both may be in the
+        same transaction."""
+        if is_new and key in self._dated:
+            conflicts.outdate(*self._dated[key])
+        if write[0] == OVERWRITE or (write[0] == MODIFY and (write[5] or conflicts.kind(write) == EXPIRY)):
+            self._dated[key] = clock, write
         if write[0] == OVERWRITE:
             self._merged[key] = [(clock, write)]
         elif write[0] == MODIFY:
@@ -187,7 +200,8 @@ class Arrivals:
         number, was_needed = window.wanted if window is not None else (0, False)
         is_asked = number > entry.seen.get(self.own, 0) and was_needed >= is_needed and place == place_of(entry.origin)
         if form != OFFER or not is_asked:
-            _, needed, before = self._to_want.get(key, (0, False, OFFER))
+            asked, needed, before = self._to_want.get(key, (0, False, OFFER))
+            place = asked if needed and not is_needed else place  # only that datacenter has what is missing here
             self._to_want[key] = place, needed or is_needed, max(before, form, WHOLE if is_needed else OFFER)
 
     def _take_wish(self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int) -> None:
@@ -222,10 +236,32 @@ class Arrivals:
             self._want(entry, key, place_of(entry.origin), is_needed=False, form=WHOLE)
             return []
         self._values[key], self._expected[key] = False, None
-        new = self.copy.datastore.conflicts
-        again = (one for write in unseen for one in new().merge(0, write, 0, self.now_ms) or ())
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
-        return [([*value, *((REPLAY, *write[1:]) for write in again)], pack(seen), FROM_REMOTE_VALUE)]
+        standing = self._standing(window, window.unseen(entry.origin, seen))
+        return [(self._repeated(value, standing), pack(seen), FROM_REMOTE_VALUE)]
+
+    def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:
+        """The writes of a whole value, and on top of it those that it lacks."""
+        new = self.copy.datastore.conflicts
+        if len(value) == 1 and any(write[5] > 0 for write in (*value, *(item.write for item in items))):
+            conflicts = new()  # a deadline may have passed, so the result depends on when each write was made
+            for item in items:
+                conflicts.note(item.clock, item.write, False)
+            if (merged := conflicts.merge(0, value[0], 0, self.now_ms)) is not None:
+                return merged
+        again = (one for item in items for one in new().merge(0, item.write, 0, self.now_ms) or ())
+        return [*value, *((REPLAY, *write[1:]) for write in again)]
+
+    def _standing(self, window: KeyWindow, items: Iterable[Item]) -> list[Item]:
+        """Those of the writes that no later overwrite or change of the expiry has replaced."""
+        kind = self.copy.datastore.conflicts().kind
+        latest = {OVERWRITTEN: 0, EXPIRY: 0}
+        for item in window.items:
+            if item.is_write and (write := remembered(item.write))[0] in (OVERWRITE, MODIFY):
+                own = kind(write)
+                latest[own] = max(item.clock, latest.get(own, 0))
+        later = (item for item in items if item.clock >= latest[OVERWRITTEN])
+        return [item for item in later if item.clock >= latest[EXPIRY] or kind(item.write) != EXPIRY]
 
     # ---- after the transaction
 
@@ -244,6 +280,9 @@ class Arrivals:
         for key in failed:
             if key not in existing and not self._is_refused_again(key):
                 self._want(entry, key, sender, is_needed=True, form=PORTABLE if key in self._values else WHOLE)
+        for key, (_, is_lacking, _) in self._to_want.items():
+            if is_lacking and not self.to_publish.get(key, (True,))[0]:
+                del self.to_publish[key]  # its value would claim the writes that were not merged
         writes: list[Write] = []
         for is_portable in (False, True):
             keys = [key for key, (_, form) in self.to_publish.items() if (form == PORTABLE) is is_portable]

@@ -5,7 +5,7 @@ concurrent with the entry. The window is read from the log, so any new leader ha
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, NamedTuple
@@ -19,6 +19,7 @@ from dynomite_mp.proto.log.entries import (
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     MODIFY,
+    NEW_KEY,
     OVERWRITE,
     PUBLISHED,
     REPLAY,
@@ -153,8 +154,9 @@ class Window:
 
     def note(self, own: int, entry: Entry) -> None:
         number = number_of(self._copy.log, entry.seq)
+        absent = set(entry.absent)
         for origin, remote_number, clock, reply, writes, source in entry.operations:
-            for write in writes:
+            for write in [marked(one, absent) for one in writes] if absent else writes:
                 for key in write[2]:
                     if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
                         self._note_own(entry, key, Item(own, number, entry.clock, write, self._label_of(write)))
@@ -203,3 +205,9 @@ class Window:
                     del window.labels[label]
             if not window.items:
                 del self.keys[key]
+
+
+def marked(write: Write, absent: Collection[bytes]) -> Write:
+    """Tells the merge rules that the write's entry found no key."""
+    is_new = write[0] == MODIFY and not write[5] and len(write[2]) == 1 and write[2][0] in absent
+    return (*write[:5], NEW_KEY) if is_new else write

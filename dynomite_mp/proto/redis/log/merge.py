@@ -15,17 +15,17 @@ from dynomite_mp.proto.log.entries import (
     CREATE,
     EXPECT,
     MODIFY,
+    NEW_KEY,
     OVERWRITE,
     RELOAD,
-    REMINDER,
     REPLAY,
     RESTATE,
     Write,
-    pack,
-    unpack,
+    remembered,
+    reminder_of,
 )
 from dynomite_mp.proto.redis.log.per_write import split_name
-from dynomite_mp.proto.redis.log.writes import Words
+from dynomite_mp.proto.redis.log.writes import FLOAT_STEP_AT, Words
 from dynomite_mp.proto.redis.replies import elements_of, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.transaction_commands import words_in
@@ -33,7 +33,7 @@ from dynomite_mp.proto.redis.transaction_commands import words_in
 NEVER: Final = -1
 UNASSIGNED: Final = NEVER, False
 REMOVALS: Final = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
-FLOAT_STEP_AT: Final = {b"incrbyfloat": 0, b"hincrbyfloat": 1, b"zincrby": 0}  # in the group of arguments
+PERSIST: Final = b"*2\r\n$7\r\npersist\r\n"
 CACHED_BYTES: Final = 4096
 EXPIRY_MARGIN_MS: Final = 1000
 STREAM_ID: Final = re.compile(rb"\d+(-\d+)?")
@@ -135,9 +135,12 @@ class KeyConflicts:
     that is a deletion, the earliest later SET NX or HSETNX gives the value. All later increments are added to it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_partial_ids: bool = True) -> None:
+        self._has_partial_ids = has_partial_ids  # XADD takes an id without its sequence number, as from Redis 7.0
         self._last = self._overwritten = self._expiry_set = NEVER
-        self._deadline = 0  # that the last overwrite or change of the expiry has set
+        self._deadline, self._deadline_set = 0, NEVER  # of the last overwrite or change of the expiry, on any side
+        self._born = self._revived = NEVER  # the last write that found no key: of any side, and of the other side
+        self._stream_ms = 0  # of the highest stream id
         self._is_set = False  # the last overwrite has left a value
         self._writes: list[Timed] = []  # since the last overwrite, by timestamp
         self._families: set[str] = set()
@@ -146,8 +149,7 @@ class KeyConflicts:
         self._popped: Counter[bytes] = Counter()  # elements from before the partition that this side has popped
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
-        if write[0] == CANCELLED and write[4].startswith(REMINDER):
-            write = _remembered(write)
+        write = remembered(write)
         kind = write[0]
         if kind == CANCELLED and is_merged:
             self._popped[write[4]] -= 1
@@ -157,8 +159,8 @@ class KeyConflicts:
             self.outdate(timestamp, write)
             return
         self._last = max(self._last, timestamp)
+        self._note_life(timestamp, write)
         if kind == OVERWRITE:
-            self._deadline = write[5] if timestamp >= self._overwritten else self._deadline
             self._overwritten = max(self._overwritten, timestamp)
             self._forget_until(timestamp, write)
             return
@@ -167,12 +169,20 @@ class KeyConflicts:
         if timestamp >= self._overwritten or kind != CREATE:
             self._keep(timestamp, write, found)
         if action == "expire":
-            self._deadline = write[5] if timestamp >= self._expiry_set else self._deadline
             self._expiry_set = max(self._expiry_set, timestamp)
         elif action == "pop":
             self._popped.update(popped(write, found))
         elif action == "push":
             self._popped.subtract(found.fields)
+        elif action == "append":
+            self._stream_ms = max(self._stream_ms, _stream_id(write)[1])
+
+    def _note_life(self, timestamp: int, write: Write) -> None:
+        """Follows when the key expires, and whether it was created again after that."""
+        if write[5] == NEW_KEY or write[0] == CREATE:
+            self._born = max(self._born, timestamp)
+        elif timestamp >= self._deadline_set and (write[0] == OVERWRITE or _is_expiry(write)):
+            self._deadline, self._deadline_set = write[5], timestamp
 
     def _keep(self, timestamp: int, write: Write, found: Parsed) -> None:
         insort(self._writes, (timestamp, write), key=itemgetter(0))
@@ -188,7 +198,13 @@ class KeyConflicts:
                 self._assigned[field] = timestamp, found.head[0].lower() not in REMOVALS
                 self._added[field] = _later(self._added.get(field, []), timestamp)
 
+    def _note_merged(self, timestamp: int, write: Write) -> None:
+        self._note_life(timestamp, write)
+        if write[5] == NEW_KEY:
+            self._revived = max(self._revived, timestamp)
+
     def outdate(self, timestamp: int, write: Write) -> None:
+        self._note_merged(timestamp, write)
         if write[0] == OVERWRITE and timestamp >= self._overwritten:
             self._forget_until(timestamp, write)
         elif write[0] == MODIFY and "hash" in self._families and (found := parsed(write)).meaning in HASH_ASSIGNS:
@@ -230,25 +246,35 @@ class KeyConflicts:
         if kind in (REPLAY, CANCELLED, RESTATE) or self._overwritten > timestamp:
             return []
         if kind == OVERWRITE:
-            return self._replaced(timestamp, write)
+            return self._replaced(timestamp, write, now_ms)
         is_renewed = self._overwritten != NEVER or self._expiry_set != NEVER
         if kind == RELOAD or len(write[2]) != 1 or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_renewed):
             return None  # the key may have expired here, so only its whole value can tell what is left of it
         if kind == EXPECT:
             return []
         found = parsed(write)
-        family, action = found.meaning[:2]
         if kind == CREATE and found.meaning is OTHER:
             return self._created(timestamp, write)
-        if action == "expire":
-            is_gone = 0 < self._deadline <= now_ms and not 0 < write[5] <= now_ms  # a renewal brings the key back
-            return [] if self._expiry_set > timestamp else None if is_gone else [write]
-        if timestamp < self._deadline * 1000 <= now_ms * 1000:
-            return []  # it would have expired with the key
+        if found.meaning.action == "expire":
+            return self._expiry_changed(timestamp, write, deadline, now_ms)
+        expired_us = self._deadline * 1000 if self._deadline <= now_ms else 0
+        is_revival = self._revived < expired_us <= timestamp and write[5] == NEW_KEY
+        self._note_merged(timestamp, write)
+        if expired_us and min(timestamp, self._born) < expired_us:
+            return []  # it belongs to the value that has expired
+        merged = self._modified(timestamp, write, found)
+        if merged and expired_us and is_revival:  # later writes that were deleted with the old value count again
+            later = [one for one in _later(self._writes, timestamp) if not _is_expiry(one[1])]
+            kept = len(_survivors(self._writes, self._deadline))
+            merged += _replayed(later[: max(0, len(later) - kept)]) or ()
+        return merged
+
+    def _modified(self, timestamp: int, write: Write, found: Parsed) -> list[Write] | None:
+        kind, (family, action) = write[0], found.meaning[:2]
         if self._families - {family} or (self._families and action in ("other", "none")):
             return None
         if action == "append" and (self._families or not timestamp):
-            return [_with_new_id(write)]
+            return [_with_new_id(write, self._stream_ms if timestamp and self._has_partial_ids else None)]
         if action == "pop":
             return self._removed(write, found)
         if kind == CREATE:
@@ -257,18 +283,38 @@ class KeyConflicts:
             return self._fields(timestamp, write, found)
         return [write]
 
-    def _replaced(self, timestamp: int, write: Write) -> list[Write] | None:
+    def _expiry_changed(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
+        if self._expiry_set > timestamp:
+            return []
+        is_concurrent = self._deadline_set in (self._overwritten, self._expiry_set)
+        is_gone = (is_concurrent and 0 < self._deadline <= now_ms) or 0 < deadline <= now_ms
+        self._note_life(timestamp, write)
+        if 0 < write[5] <= now_ms:
+            again = _replayed(_survivors(self._writes, write[5]))
+            return None if again is None else [write, *again]
+        return None if is_gone else [write]  # a renewal brings the key back
+
+    def _replaced(self, timestamp: int, write: Write, now_ms: int) -> list[Write] | None:
         """An overwrite, and on top of it the concurrent writes that are later."""
-        again = _replayed(_later(self._writes, timestamp))
+        later = _later(self._writes, timestamp)
+        changes = [one for one in later if _is_expiry(one[1])]
+        deadline = changes[-1][1][5] if changes else write[5]
+        first = [write]
+        if 0 < deadline <= now_ms:
+            first, later = [write, *(_replayed(changes[-1:]) or ())], _survivors(later, deadline)
+        elif changes:  # no earlier deadline may delete the key on the way
+            first, later = [_lasting(write)], [one for one in later if not _is_expiry(one[1])] + changes[-1:]
+        again = _replayed(later)
         if again is None:
             return None
+        self._note_life(timestamp, write)
         self._forget_until(timestamp, write)
-        return [write, *again]
+        return [*first, *again]
 
     def _created(self, timestamp: int, write: Write) -> list[Write] | None:
         """Of a SET NX. Its sender had no value, so every write that the key holds here is a concurrent one."""
-        kept = [_reminder(write), _conditional(write)] if self._last != NEVER else [_conditional(write)]
-        earlier = (one for when, one in self._writes if when <= timestamp)
+        kept = [reminder_of(write), _conditional(write)] if self._last != NEVER else [_conditional(write)]
+        earlier = (one for when, one in self._writes if when <= timestamp and not 0 < one[5] * 1000 <= timestamp)
         if self._is_set or not self._writes or any(one[0] == CREATE or self._families - {"counter"} for one in earlier):
             return kept
         again = _replayed(self._writes)
@@ -282,7 +328,7 @@ class KeyConflicts:
         (assigned, is_set), added = self._assigned.get(field, UNASSIGNED), self._added.get(field, [])
         if assigned > timestamp:
             return []
-        kept = [_reminder(write), _conditional(write)] if self._last != NEVER else [_conditional(write)]
+        kept = [reminder_of(write), _conditional(write)] if self._last != NEVER else [_conditional(write)]
         if is_set or not added or any(one[0] == CREATE and when <= timestamp for when, one in added):
             return kept
         removal = REPLAY, write[1], write[2], request(b"HDEL", found.head[1], field), b"", 0
@@ -314,7 +360,7 @@ class KeyConflicts:
             return []
         merged = MODIFY, write[1], write[2], request(*found.head, *kept), b"", 0
         may_find_nothing = self._last != NEVER and found.head[0].lower() in (b"hdel", b"zrem")
-        return [_reminder(merged), merged, *again] if may_find_nothing else [merged, *again]
+        return [reminder_of(merged), merged, *again] if may_find_nothing else [merged, *again]
 
 
 def by_key(write: Write) -> list[Write]:
@@ -330,12 +376,41 @@ def by_key(write: Write) -> list[Write]:
     return [(kind, database, (key,), one, b"", 0) for key, one in zip(keys, commands, strict=True)]
 
 
-def _with_new_id(write: Write) -> Write:
-    """XADD refuses an id that is not above the stream's last one."""
+def _stream_id(write: Write) -> tuple[int, int]:
+    """The place of the id among the words of an XADD, and its milliseconds."""
     words = words_in(write[3])
     ids = (at for at in range(2, len(words)) if STREAM_ID.fullmatch(words[at]))
     at = next(at for at in ids if at == 2 or words[at - 1].lower() not in BOUNDS)
-    return MODIFY, write[1], write[2], request(*words[:at], b"*", *words[at + 1 :]), b"", 0
+    return at, int(words[at].partition(b"-")[0])
+
+
+def _with_new_id(write: Write, highest_ms: int | None) -> Write:
+    """XADD refuses an id that is not above the stream's last one. The new id is as low as possible, because with the
+    current time the sender's next entries would be refused too."""
+    words, (at, own_ms) = words_in(write[3]), _stream_id(write)
+    new = b"*" if highest_ms is None else b"%d-*" % max(own_ms, highest_ms)
+    return MODIFY, write[1], write[2], request(*words[:at], new, *words[at + 1 :]), b"", 0
+
+
+def _is_expiry(write: Write) -> bool:
+    """Whether it changes only the deadline. This is asked of every write, so it parses none."""
+    return write[0] == MODIFY and (write[5] > 0 or write[3][:17].lower() == PERSIST)
+
+
+def _survivors(writes: list[Timed], deadline: int) -> list[Timed]:
+    """The writes from the first one that has created the key again after that deadline."""
+    late = _later(writes, deadline * 1000 - 1)
+    births = (at for at, (_, write) in enumerate(late) if write[5] == NEW_KEY or write[0] == CREATE)
+    return [one for one in late[next(births, len(late)) :] if not _is_expiry(one[1])]
+
+
+def _lasting(overwrite: Write) -> Write:
+    """The same SET or RESTORE without its deadline."""
+    if not overwrite[5]:
+        return overwrite
+    name, key, *rest = words_in(overwrite[3])
+    command = request(name, key, rest[0]) if name.lower() == b"set" else request(name, key, 0, *rest[1:])
+    return OVERWRITE, overwrite[1], overwrite[2], command, b"", 0
 
 
 def _conditional(write: Write) -> Write:
@@ -347,19 +422,8 @@ def _conditional(write: Write) -> Write:
 
 def _adds_fraction(found: Parsed) -> bool:
     """Sums of fractions are rounded, so their order matters."""
-    at = FLOAT_STEP_AT.get(found.head[0].lower())
-    return at is not None and not found.groups[0][at].lstrip(b"-").isdigit()
-
-
-def _reminder(write: Write) -> Write:
-    """Keep a write in the log even if it changes nothing here. It may outdate a third datacenter's earlier write, or
-    take effect after a third datacenter's deletion."""
-    return CANCELLED, write[1], write[2], b"", REMINDER + pack((write[0], write[3], write[5])), 0
-
-
-def _remembered(reminder: Write) -> Write:
-    kind, command, deadline = unpack(reminder[4].removeprefix(REMINDER))
-    return kind, reminder[1], reminder[2], command, b"", deadline
+    at = FLOAT_STEP_AT.get(found.head[0].lower().decode())
+    return at is not None and not found.groups[0][at - len(found.head)].lstrip(b"-").isdigit()
 
 
 def _later(writes: list[Timed], timestamp: int) -> list[Timed]:
@@ -378,7 +442,9 @@ def _replayed(writes: list[Timed]) -> list[Write] | None:
             place, commands = assigned.get(found.fields[0], -1), [_conditional(write)[3]]
         elif found.meaning.action == "assign":
             assigned |= dict.fromkeys(found.fields, at)
+        elif found.meaning.action == "append":
+            commands = [_with_new_id(write, None)[3]]
         elif found.meaning.action == "pop":
             commands = [request(b"LREM", found.head[1], 1, element) for element in popped(write, found)]
-        placed += [(place, (REPLAY, write[1], write[2], command, b"", write[5])) for command in commands]
+        placed += [(place, (REPLAY, write[1], write[2], command, b"", max(write[5], 0))) for command in commands]
     return [write for _, write in sorted(placed, key=itemgetter(0))]

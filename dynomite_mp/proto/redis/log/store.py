@@ -58,7 +58,7 @@ class RedisStore:
         return RedisExecutor(self._transactions, owns, self._rights)
 
     def conflicts(self) -> KeyConflicts:
-        return KeyConflicts()
+        return KeyConflicts(has_partial_ids=self._has_expiretime)  # both came with Redis 7.0
 
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)

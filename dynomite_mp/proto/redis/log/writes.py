@@ -36,6 +36,8 @@ AS_THEY_ARE: Final = frozenset({"setex", "psetex", "mset", "pfadd", "flushdb", "
 """proto.redis.effects has no rule for these, and they give the same result at an equal datastore."""
 COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 """Equal datastores may reply differently to these, or the difference does not matter."""
+FLOAT_STEP_AT: Final = {"incrbyfloat": 2, "hincrbyfloat": 3, "zincrby": 2}
+WHOLE_SUM: Final = re.compile(rb"[\n,]-?\d{1,15}\r\n")
 ROWS: Final = {spelling: row for row in COMMANDS for spelling in (row.name.encode(), row.name.upper().encode())}
 STREAM_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n[xX]")
 
@@ -70,6 +72,8 @@ def deadline_in(words: Words) -> int:
 def writes_of(database: int, row: Command, words: Words, command: bytes, reply: bytes) -> list[Write]:
     """Of a write that has succeeded; its expiry is absolute."""
     name = row.name
+    if name in FLOAT_STEP_AT and not WHOLE_SUM.search(reply):
+        command = _as_fraction(words, FLOAT_STEP_AT[name])
     if row.key_spec == ONE_KEY and row.replicate == "as_is" and row.conflict == "commute" and name != "pfadd":
         keys = (named(database, words[1]),) if database else (words[1],)
         return [(MODIFY, database, keys, command, reply if reply[0] == 58 else b"", 0)]  # the most frequent ones
@@ -99,6 +103,12 @@ def writes_of(database: int, row: Command, words: Words, command: bytes, reply: 
     if writes and (name in CREATES or (name == "set" and b"nx" in map(bytes.lower, words[3:]))):
         return [(CREATE, *write[1:]) for write in writes]
     return writes
+
+
+def _as_fraction(words: Words, at: int) -> bytes:
+    """Spell a whole step as a fraction. That tells the merge rules that the sum was rounded, so its order matters."""
+    step = words[at] + b".0" if words[at].lstrip(b"-").isdigit() else words[at]
+    return request(*words[:at], step, *words[at + 1 :])
 
 
 def _as_it_is(database: int, row: Command, words: Words, command: bytes) -> list[Write]:

@@ -10,7 +10,7 @@ import pytest
 from dynomite_mp.cluster.log.datacenters import arrivals
 from dynomite_mp.proto.redis.log.merge import KeyConflicts
 from tests.sim.log.datacenters import call, datacenter_of, datacenters, remote_differences, settle_all
-from tests.sim.log.merge_rules import KINDS, RulesRun
+from tests.sim.log.merge_rules import KINDS, READS, RulesRun
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import stored
 from tests.sim.log.world import Link
@@ -153,8 +153,8 @@ def test_a_conflict_is_settled_while_writes_to_another_field_continue(conflict):
 )
 def test_small_writes_to_a_large_key_from_both_sides_do_not_send_the_key_again(fill, writes):
     world, *sides = datacenters(delay_ms=40)
-    size_bytes = 200_000
-    call(sides[0], *fill.split(), world.rng.randbytes(size_bytes).hex())
+    size_bytes = 2_000_000
+    call(sides[0], *fill.split(), world.rng.randbytes(size_bytes // 2).hex())
     settled(world)
     before = world.remote_bytes
     for number in range(240):
@@ -179,6 +179,38 @@ def test_a_slow_link_with_jitter_and_loss_delays_writes_and_loses_none():
 @pytest.mark.parametrize("kind", KINDS)
 def test_three_datacenters_end_as_the_model_of_the_rules_says(kind):
     assert RulesRun(1, (kind,), writes=60).go().problems == []
+
+
+@pytest.mark.parametrize("kind", READS)
+def test_keys_that_expire_in_two_datacenters_stay_within_the_bounds_of_the_model(kind):
+    assert [problem for seed in range(4) for problem in RulesRun(seed, (kind,), 40, count=2).go().problems] == []
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        (["1 SET k 5 PX 600", "2 INCR k"], None),
+        (["1 SET k 5 PX 600", "2 INCR k", "2 PEXPIRE k 60000"], b"6"),
+        (["1 SET k 5 PX 100", "1 PEXPIRE k 60000", "2 INCR k"], b"6"),
+        (["1 PEXPIRE k 100", "pause", "2 INCR k"], None),
+        (["1 PEXPIRE k 100", "2 PEXPIRE k 60000", "pause", "1 INCR k"], b"101"),
+        (["2 PEXPIRE k 100", "1 PEXPIRE k 200", "pause", "2 INCR k"], b"1"),
+    ],
+)
+def test_a_deadline_that_passes_during_a_partition_deletes_exactly_the_writes_before_it(steps, expected):
+    """Each write begins with the number of its datacenter."""
+    world, *sides = datacenters(delay_ms=40)
+    call(sides[0], "SET", "k", 100)
+    world.run(0.3)
+    heal = partition(world, datacenter_of(world, sides[0]))
+    for place, *words in map(str.split, steps):
+        if words:
+            call(sides[int(place) - 1], *words)
+        world.run(0.01 if words else 0.5)
+    world.run(1)
+    heal()
+    settled(world)
+    assert stored(sides[0], "k") == expected
 
 
 @pytest.mark.parametrize(
