@@ -75,6 +75,13 @@ dyn_o_mite:
   # How the managed datastore saves its data: aof_everysec (an append-only file) or none.
   #datastore_persistence: aof_everysec
 
+  # Memory limit of the managed Valkey or Redis (its maxmemory). 0: none. Use the same value on all replicas. Bytes.
+  #datastore_maxmemory_bytes: 0
+
+  # What the managed Valkey or Redis does at datastore_maxmemory_bytes: noeviction refuses writes. A cache can use
+  # allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl.
+  #datastore_eviction_policy: noeviction
+
   # Where the managed datastore keeps its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb, berkeleydb
   # or mysql. For mysql, `servers:` names the MySQL server.
   #datastore_engine: valkey

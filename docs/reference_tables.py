@@ -19,8 +19,10 @@ from dynomite_mp.ipc.layout import HISTOGRAM_BUCKETS
 from dynomite_mp.ipc.slab import HistogramValues
 from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics
 from dynomite_mp.metrics.prometheus import MetricsInput, SlabCollector
+from dynomite_mp.metrics.report import NodeReport
 from dynomite_mp.proto.redis.commands import COMMANDS, MOST_COMMANDS, WITH_SLOTS, Command, key_spec
 from dynomite_mp.proto.redis.log.merge import MEANINGS, RULES
+from dynomite_mp.store.inspection import Usage
 from dynomite_mp.workers.admin.routes import ROUTES
 from dynomite_mp.workers.io.commands.administration import PASSED_ON
 
@@ -40,7 +42,8 @@ def metrics() -> str:
     """List the metrics that the real collector yields for a node that has counted every command once."""
     node = NodeMetrics(NodeIdentity(), commands=(1,) * (MOST_COMMANDS + 1))
     histograms = dict.fromkeys(histogram_names(), HistogramValues((0,) * HISTOGRAM_BUCKETS, 0, 0))
-    families = SlabCollector(lambda: MetricsInput(node, histograms, {}, {}, 0)).collect()
+    report = NodeReport(datastore=Usage())
+    families = SlabCollector(lambda: MetricsInput(node, histograms, {}, {}, 0, report=report)).collect()
     entries = {}
     for family in families:
         name = family.name + "_total" * (family.type == "counter")

@@ -135,3 +135,5 @@ class ExitCode(IntEnum):
     NOT_RUNNING = 5
     ALREADY_RUNNING = 6
     STALE = 7
+    DEGRADED = 8
+    CRITICAL = 9

@@ -33,6 +33,7 @@ LONG_FILES: dict[str, str] = {
     "dynomite_mp/ipc/messages.py": "one table",
     "dynomite_mp/workers/io/worker.py": "one process: its life, and a short method for each message that it gets",
     "dynomite_mp/metrics/prometheus.py": "one table of metric names, and the collector that reads it",
+    "dynomite_mp/workers/admin/routes.py": "one table, and a short handler for each of its rows",
     "dynomite_mp/workers/io/commands/sessions.py": "a session, and the table of the commands that it answers",
     "dynomite_mp/workers/links/peer_link.py": "the life of one link; its renewal shares the same state",
     "dynomite_mp/workers/links/conn.pyx": "the epoll set and its connections share their fields, for speed",

@@ -64,7 +64,7 @@ class Cluster:
         reports, errors = [], []
         for admin in access.admins:
             try:
-                reports.append(self._json(admin, "GET", "/backup/node"))
+                reports.append(admin_document(self._access, admin, "GET", "/backup/node"))
                 self._admins[reports[-1]["id"]] = admin
             except BackupError as error:
                 errors.append(error)
@@ -90,7 +90,7 @@ class Cluster:
         return sorted(near, key=lambda member: member != self.contact)
 
     def report(self, member: Member) -> Report:
-        report: Report = self._json(self._admin(member), "GET", "/backup/node")
+        report: Report = admin_document(self._access, self._admin(member), "GET", "/backup/node")
         if report["id"] != member.id:
             raise BackupError(f"the admin port of {member.address} is not known", "name it with one more --node")
         return report
@@ -106,12 +106,12 @@ class Cluster:
             return dict(zip(self.members, pool.map(ask, self.members), strict=True))
 
     def record_backup(self, member: Member, unix_ms: int) -> None:
-        self._json(self._admin(member), "POST", f"/backup/completed/{unix_ms // 1000}")
+        admin_document(self._access, self._admin(member), "POST", f"/backup/completed/{unix_ms // 1000}")
 
     def open_datastore(self, member: Member) -> Connection:
         """Return a read-only connection to the node's datastore."""
         admin = self._admin(member)
-        headers = {"Host": "localhost", "Connection": "upgrade", "Upgrade": "datastore", **self._login()}
+        headers = {"Host": "localhost", "Connection": "upgrade", "Upgrade": "datastore", **_login(self._access)}
         head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         connection = Connection(f"the datastore of {member.address}", open_socket(_name(admin), admin))
         with connection.closed_on_error():
@@ -153,28 +153,30 @@ class Cluster:
             Address(member.host, member.stats_port), self._access.context if uses_tls else None, member.host
         )
 
-    def _login(self) -> dict[str, str]:
-        access = self._access
-        if access.token:
-            return {"Authorization": f"Bearer {access.token}"}
-        login = base64.b64encode(f"{access.user or ''}:{access.password}".encode()).decode()
-        return {"Authorization": f"Basic {login}"} if access.password else {}
 
-    def _json(self, admin: Destination, method: str, path: str) -> Any:
-        connection = http.client.HTTPConnection("localhost")
-        connection.sock = open_socket(_name(admin), admin)
-        connection.sock.settimeout(ANSWER_S)
-        try:
-            connection.request(method, path, headers=self._login())
-            response = connection.getresponse()
-            body = response.read()
-        except (OSError, http.client.HTTPException) as error:
-            raise Unavailable(f"{_name(admin)} gives no HTTP answer ({type(error).__name__})") from None
-        finally:
-            connection.close()
-        if response.status != 200 or not body.startswith(b"{"):
-            raise _refusal(admin, 404 if response.status == 200 else response.status, body)
-        return json.loads(body)
+def _login(access: Access) -> dict[str, str]:
+    if access.token:
+        return {"Authorization": f"Bearer {access.token}"}
+    login = base64.b64encode(f"{access.user or ''}:{access.password}".encode()).decode()
+    return {"Authorization": f"Basic {login}"} if access.password else {}
+
+
+def admin_document(access: Access, admin: Destination, method: str, path: str) -> Any:
+    """Return the JSON answer of an admin port. Raise Unavailable if it gives none, and BackupError if it refuses."""
+    connection = http.client.HTTPConnection("localhost")
+    connection.sock = open_socket(_name(admin), admin)
+    connection.sock.settimeout(ANSWER_S)
+    try:
+        connection.request(method, path, headers=_login(access))
+        response = connection.getresponse()
+        body = response.read()
+    except (OSError, http.client.HTTPException) as error:
+        raise Unavailable(f"{_name(admin)} gives no HTTP answer ({type(error).__name__})") from None
+    finally:
+        connection.close()
+    if response.status != 200 or not body.startswith(b"{"):
+        raise _refusal(admin, 404 if response.status == 200 else response.status, body)
+    return json.loads(body)
 
 
 def members_of(report: Report) -> list[Member]:

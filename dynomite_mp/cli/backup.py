@@ -12,10 +12,10 @@ from dynomite_mp.backup.create import CreateOptions, Creation, record_time
 from dynomite_mp.backup.location import PART_BYTES, Location, open_location
 from dynomite_mp.backup.manifest import Manifest
 from dynomite_mp.backup.progress import time_text
+from dynomite_mp.cli.console import cluster_options
 from dynomite_mp.cli.transfer_options import (
     Run,
     access_of,
-    cluster_options,
     graceful_stop,
     json_option,
     output_options,

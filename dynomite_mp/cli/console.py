@@ -1,7 +1,8 @@
-"""What all commands share: the option that names a node, reading its configuration, and ending with an error."""
+"""What all commands share: the options that name a node, reading its configuration, and ending with an error."""
 
 import sys
-from typing import TYPE_CHECKING, NoReturn
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import click
 
@@ -12,6 +13,31 @@ if TYPE_CHECKING:
 
 CONF = click.Path(dir_okay=False, path_type=str)
 conf_option = click.option("--conf", "-c", type=CONF, metavar="FILE", help="Configuration file of the node.")
+FILE = click.Path(exists=True, dir_okay=False)
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def together(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
+    def decorate(function: F) -> F:
+        for decorator in reversed(decorators):
+            function = decorator(function)
+        return function
+
+    return decorate
+
+
+cluster_options = together(
+    conf_option,
+    click.option("--node", "nodes", metavar="URL", multiple=True,
+                 help="Admin port of a node: HOST[:PORT], after https:// for TLS. Can be repeated."),
+    click.option("--user", help="ACL user. Default: the user `default`."),
+    click.option("--password-file", type=FILE, help="File with the user's password. Default: requirepass."),
+    click.option("--token-file", type=FILE, help="File with the admin token. Default: admin_token."),
+    click.option("--cacert", type=FILE, help="CAs that sign the nodes' certificates."),
+    click.option("--cert", type=FILE, help="Client certificate, if the nodes require one."),
+    click.option("--key", type=FILE, help="Private key of --cert."),
+)  # fmt: skip
 
 
 def load(conf: str | None) -> "Config":

@@ -10,13 +10,14 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
 from dynomite_mp import __version__
-from dynomite_mp.cli.console import CONF, complain, conf_option, fail, load
+from dynomite_mp.cli.console import CONF, cluster_options, complain, conf_option, fail, load
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.node.lock import LOCK_NAME, holder
@@ -33,7 +34,9 @@ POLL_S = 0.05
 class Commands(click.Group):
     """The commands below, and those of other modules, which are imported when one of their commands is named."""
 
-    elsewhere = ("backup", "cluster", "export", "home", "import", "init", "kubernetes", "repair", "restore", "tokens")
+    elsewhere = (
+        "backup", "cluster", "export", "health", "home", "import", "init", "kubernetes", "repair", "restore", "tokens",
+    )  # fmt: skip
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *self.elsewhere])
@@ -45,6 +48,10 @@ class Commands(click.Group):
             from dynomite_mp.cli import repair as repair_command
 
             return repair_command.repair
+        if cmd_name == "health":
+            from dynomite_mp.cli import health as health_command
+
+            return health_command.health
         if cmd_name == "home":
             from dynomite_mp.cli import home as home_command
 
@@ -138,34 +145,54 @@ def start_node(options: "StartOptions", *, daemonize: bool) -> int:
 
 
 @commands.command()
-@conf_option
-@click.option("--json", "as_json", is_flag=True, help="One JSON object for --conf FILE, else {nodes: [...]}.")
+@cluster_options
+@click.option("--json", "as_json", is_flag=True, help="One object for --conf or one --node, else {nodes: [...]}.")
 @click.option("--watch", is_flag=True, help="Show it again and again, until Ctrl-C.")
 @click.option("--interval", type=click.FloatRange(0.05, 60), default=None, help="Seconds over which rates are taken.")
 @click.option("--rings", is_flag=True, help="All rings, also those that are idle.")
-def status(conf: str | None, as_json: bool, watch: bool, interval: float | None, rings: bool) -> None:
+def status(as_json: bool, watch: bool, interval: float | None, rings: bool, **options: Any) -> None:
     """Processes, rates and rings of a node, or of all nodes.
 
-    Without --conf: all nodes of this user.
-    Reads shared memory and /proc only, so it answers when the node does not. Exit code: 0 running, 5 not running,
-    7 its supervisor is gone.
+    Without --conf or --node: all nodes of this user. For a node on this machine it reads only shared memory and /proc,
+    so it answers when the node does not. With --node it asks that admin port.
+
+    Exit code: 0 running, 5 not running, 7 its supervisor is gone.
     """
-    seconds = interval or (1.0 if watch else 0.25)
+    seconds, conf, remote = interval or (1.0 if watch else 0.25), options["conf"], options["nodes"]
+    read = partial(look_remotely, options, seconds if watch else 0) if remote else partial(look, conf, seconds)
     if watch:
         from dynomite_mp.cli import status_watch
 
-        status_watch.watch(lambda: look(conf, seconds), all_rings=rings)
+        status_watch.watch(read, all_rings=rings)
         return
-    nodes = look(conf, seconds)
+    nodes = read()
     if as_json:
-        show_json(nodes, single=conf is not None)
+        show_json(nodes, single=len(remote) == 1 if remote else conf is not None)
     elif nodes:
         from dynomite_mp.cli.status_text import node_text
 
         click.echo("\n\n".join(node_text(node, all_rings=rings) for node in nodes))
-    else:
+    elif not remote:
         complain("no node is running" if conf is None else f"the node of {conf} is not running")
-    sys.exit(exit_code_of(nodes))
+    sys.exit(ExitCode.NOT_RUNNING if len(nodes) < len(remote) else exit_code_of(nodes))
+
+
+def look_remotely(options: dict[str, Any], pause_s: float) -> "list[NodeStatus]":
+    """Return the status of the nodes that answer. A node that refuses the request ends the command."""
+    from dynomite_mp.cli.admin_port import AdminPortError, AdminPorts
+    from dynomite_mp.metrics.documents import restored
+    from dynomite_mp.metrics.status import NodeStatus
+
+    time.sleep(pause_s)
+    ports, found = AdminPorts(options), []
+    for index in range(len(ports)):
+        try:
+            found.append(restored(NodeStatus, ports.get(index, "/status")))
+        except AdminPortError as error:
+            if error.code is not ExitCode.NOT_RUNNING:
+                fail(str(error), error.code)
+            complain(str(error))
+    return found
 
 
 def look(conf: str | None, interval_s: float) -> "list[NodeStatus]":

@@ -21,19 +21,17 @@ from dynomite_mp.backup.progress import Problems, time_text
 from dynomite_mp.backup.restore import Backup, restore
 from dynomite_mp.backup.source import endpoint_of
 from dynomite_mp.backup.target import open_target
+from dynomite_mp.cli.console import FILE, cluster_options, together
 from dynomite_mp.cli.transfer_options import (
-    FILE,
     Moment,
     Options,
     Run,
     access_of,
-    cluster_options,
     graceful_stop,
     output_options,
     secret_in,
     server_option,
     tls_context,
-    together,
     work_dir_option,
 )
 from dynomite_mp.errors import BackupError

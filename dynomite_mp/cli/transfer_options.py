@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import click
@@ -21,7 +21,7 @@ import click
 from dynomite_mp.backup.checkpoint import default_work_dir
 from dynomite_mp.backup.cluster import Access
 from dynomite_mp.backup.progress import Progress
-from dynomite_mp.cli.console import complain, conf_option, fail, load
+from dynomite_mp.cli.console import FILE, complain, fail, load, together
 from dynomite_mp.config.credentials import node_files
 from dynomite_mp.config.values import Address, ClientAuth
 from dynomite_mp.enums import ExitCode
@@ -33,33 +33,11 @@ ADMIN_PORT: Final = 22222
 TICK_S: Final = 1.0
 TICKS_PER_LOG_LINE: Final = 5
 INTERRUPTED: Final = 130
-FILE: Final = click.Path(exists=True, dir_okay=False)
 DETAILS: Final = {"lag_s": "lag {} s", "lag_bytes": "{:,} bytes behind", "idle_s": "last write {} s ago"}
 
-F = TypeVar("F", bound=Callable[..., Any])
 Options = Mapping[str, Any]
 
 
-def together(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
-    def decorate(function: F) -> F:
-        for decorator in reversed(decorators):
-            function = decorator(function)
-        return function
-
-    return decorate
-
-
-cluster_options = together(
-    conf_option,
-    click.option("--node", "nodes", metavar="URL", multiple=True,
-                 help="Admin port of a node: HOST[:PORT], after https:// for TLS. Can be repeated."),
-    click.option("--user", help="ACL user. Default: the user `default`."),
-    click.option("--password-file", type=FILE, help="File with the user's password. Default: requirepass."),
-    click.option("--token-file", type=FILE, help="File with the admin token. Default: admin_token."),
-    click.option("--cacert", type=FILE, help="CAs that sign the nodes' certificates."),
-    click.option("--cert", type=FILE, help="Client certificate, if the nodes require one."),
-    click.option("--key", type=FILE, help="Private key of --cert."),
-)  # fmt: skip
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the result, and progress, as JSON.")
 output_options = together(
     click.option("--rate", type=click.IntRange(min=0), default=0, metavar="N", help="At most N keys per second."),

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dynomite_mp.config import overrides
-from dynomite_mp.config.engine_misfits import misfits
+from dynomite_mp.config.engine_misfits import memory_misfits, misfits
 from dynomite_mp.config.other_nodes import other_nodes
 from dynomite_mp.config.security_rules import conflicts, open_port_warnings
 from dynomite_mp.config.setting_row import Setting
@@ -475,6 +475,8 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
         check_memcache(config, given, reading)
     for key, why in misfits(config).items() if "datastore_engine" in given else ():
         reading.directive(given.get(key, given["datastore_engine"]), key, "does not go with datastore_engine", why)
+    for key, hint in memory_misfits(config).items() if "datastore_maxmemory_bytes" not in reading.broken else ():
+        reading.directive(given.get(key, NOWHERE), key, "would have no effect", hint)
     is_by_slot = (config.hash, config.hash_tag) == ("redis_slot", b"{}") or reading.broken & {"hash", "hash_tag"}
     if config.cluster_mode is ClusterMode.SLOTS and not is_by_slot:
         hint = 'clients hash by slot, so it needs hash: redis_slot and hash_tag: "{}", in a new cluster'

@@ -168,6 +168,14 @@ class Config:
     datastore_persistence: DatastorePersistence = setting(
         "datastore", read.choice(DatastorePersistence), "aof_everysec",
         "How the managed datastore saves its data: aof_everysec (an append-only file) or none.")
+    datastore_maxmemory_bytes: int = setting(
+        "datastore", read.size_bytes(), "0",
+        "Memory limit of the managed Valkey or Redis (its maxmemory). 0: none. Use the same value on all replicas.",
+        unit="bytes")
+    datastore_eviction_policy: read.EvictionPolicy = setting(
+        "datastore", read.choice(read.EvictionPolicy), "noeviction",
+        "What the managed Valkey or Redis does at datastore_maxmemory_bytes: noeviction refuses writes. A cache can"
+        " use allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl.")
     datastore_engine: read.DatastoreEngine = setting(
         "datastore", read.choice(read.DatastoreEngine), "valkey",
         "Where the managed datastore keeps its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb,"

@@ -152,6 +152,19 @@ class DatastorePersistence(Enum):
     NONE = "none"
 
 
+class EvictionPolicy(Enum):
+    """What the managed datastore does at its memory limit (`datastore_eviction_policy:`), named as in Redis."""
+
+    NOEVICTION = "noeviction"
+    ALLKEYS_LRU = "allkeys-lru"
+    ALLKEYS_LFU = "allkeys-lfu"
+    ALLKEYS_RANDOM = "allkeys-random"
+    VOLATILE_LRU = "volatile-lru"
+    VOLATILE_LFU = "volatile-lfu"
+    VOLATILE_RANDOM = "volatile-random"
+    VOLATILE_TTL = "volatile-ttl"
+
+
 class DatastoreEngine(Enum):
     """Where the managed datastore has its keys (`datastore_engine:`): Valkey in memory, all others on disk."""
 

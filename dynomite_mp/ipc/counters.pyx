@@ -48,7 +48,7 @@ cpdef int histogram_index(str name) except -1:
 def process_record_bytes() -> int:
     """Size of one process's record."""
     words = HEADER_WORDS + layout.align(CELLS, 16) + COMMAND_CELLS + HISTOGRAM_ROWS * HISTOGRAM_WORDS
-    return layout.align((words + layout.BULLETIN_WORDS) * 8, layout.LINE_BYTES)
+    return layout.align((words + layout.BULLETIN_WORDS + layout.SAMPLE_AREA_WORDS) * 8, layout.LINE_BYTES)
 
 
 def bucket_of(uint64_t value) -> int:

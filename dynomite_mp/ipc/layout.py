@@ -73,7 +73,8 @@ SLAB_HEADER_WORDS = (
 )
 SLAB_HEADER_BYTES = 256
 
-# One record a process: 16 words of the supervisor, 16 of the worker, cells, command cells, histograms, the bulletin.
+# One record a process: 16 words of the supervisor, 16 of the worker, cells, command cells, histograms, the bulletin,
+# the sample area.
 PROCESS_SUPERVISOR_WORDS = ("role", "index", "pid", "state", "boot_count", "started_at_ns", "last_exit")
 PROCESS_HEARTBEAT_WORD = 16
 PROCESS_NEWEST_WORD = 17  # timestamp of the newest write that the datastore may have
@@ -89,6 +90,17 @@ HISTOGRAM_MAX = 290
 BULLETIN_BYTES = 16 * 1024
 BULLETIN_SIDE_WORDS = 1 + BULLETIN_BYTES // 8
 BULLETIN_WORDS = 1 + 2 * BULLETIN_SIDE_WORDS
+
+# The sample area, which only io workers use: a latency histogram for each command cell, three words of the writer, and
+# the slots of the sampled keys. A histogram has a bucket below each bound, one above the last, and the sum.
+LATENCY_OCTAVES = range(13, 35)  # the bounds are 2**octave nanoseconds: from 8 microseconds to 17 seconds
+LATENCY_WORDS = len(LATENCY_OCTAVES) + 2
+SAMPLE_GAP = 32  # on average, one client request in so many is sampled
+SAMPLE_SLOTS = 1024
+SAMPLE_SLOT_BYTES = 128  # u64 time, u64 hash of the key's tail, u32 length, u16 command, u16 database, the key's head
+SAMPLE_KEY_BYTES = 104
+SAMPLE_SLOTS_WORD = COMMAND_CELLS * LATENCY_WORDS + 3
+SAMPLE_AREA_WORDS = SAMPLE_SLOTS_WORD + SAMPLE_SLOTS * SAMPLE_SLOT_BYTES // 8
 
 # One row a ring, copied from the ring's header by the supervisor once a second.
 RING_ROW_FIELDS = (

@@ -43,6 +43,8 @@ CONTROL: Final = 0x10
 COMMAND_RESULT: Final = 0x11
 EVENT: Final = 0x20
 COMMAND: Final = 0x30
+REPORT_REQUEST: Final = 0x38
+REPORT_REPLY: Final = 0x39
 TOPOLOGY: Final = 0x40
 LINK_STATE: Final = 0x48
 GOSSIP_TEXT: Final = 0x49
@@ -123,6 +125,22 @@ _ROWS = (
         1,
         "an operator's order; the supervisor is the only author of changes; answered when request_id is not 0",
         with_sender=True,
+    ),
+    Message(
+        REPORT_REQUEST,
+        "report_request",
+        "admin > replication, replication > admin",
+        ("request_id", "address", "with_keys", "deadline_s"),
+        1,
+        "asks for the health report of the node at that address; an admin process is asked for its own",
+    ),
+    Message(
+        REPORT_REPLY,
+        "report_reply",
+        "admin > replication, replication > admin",
+        ("request_id", "error", "report"),
+        1,
+        "the answer to a REPORT_REQUEST",
     ),
     Message(
         TOPOLOGY,

@@ -231,9 +231,21 @@ class Slab:
 
     def bulletin(self, process: int) -> bytes:
         """What the process at that place last posted (see bulletin.py); empty when nothing."""
+        return read_bulletin(self._bytes, 8 * self._bulletin_word(process))
+
+    def _bulletin_word(self, process: int) -> int:
         histograms = self._header["histogram_count"] * self._header["histogram_words"]
-        word = self._command_word(process) + self._header["command_count"] + histograms
-        return read_bulletin(self._bytes, 8 * word)
+        return self._command_word(process) + self._header["command_count"] + histograms
+
+    def command_latencies(self, process: int) -> list[int]:
+        """Return the words of a process's latency histograms. The slab must be of this release."""
+        start = self._bulletin_word(process) + layout.BULLETIN_WORDS
+        return self._words[start : start + layout.COMMAND_CELLS * layout.LATENCY_WORDS].tolist()
+
+    def key_samples(self, process: int) -> bytes:
+        """Return a copy of a process's slots of sampled keys. The slab must be of this release."""
+        start = self._bulletin_word(process) + layout.BULLETIN_WORDS
+        return self._words[start + layout.SAMPLE_SLOTS_WORD : start + layout.SAMPLE_AREA_WORDS].tobytes()
 
     def histogram_names(self) -> tuple[str, ...]:
         return self._histogram_names

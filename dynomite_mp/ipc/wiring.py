@@ -77,6 +77,7 @@ class RingSpec:
 
 _CONTROL = (messages.CONTROL, messages.PING_PROBE)
 _REPORT = (messages.EVENT, messages.PING_PROBE)
+_HEALTH = (messages.REPORT_REQUEST, messages.REPORT_REPLY, messages.PING_PROBE)
 _TOPOLOGY = (messages.TOPOLOGY, messages.PING_PROBE)
 _LINKS = (messages.LINK_STATE, messages.PING_PROBE)
 _LEAD = (messages.LEAD_READY, messages.LEADING_SEEN, messages.LEAD_DOUBT, messages.LOG_STATE)
@@ -123,6 +124,8 @@ WIRING: Final[tuple[RingRow, ...]] = (
     RingRow(Role.GOSSIP, Role.IO, _TOPOLOGY, 256 * KIB, FullPolicy.KEEP_NEWEST, "topology snapshots"),
     RingRow(Role.REPLICATION, Role.GOSSIP, _LINKS, 64 * KIB, FullPolicy.DROP, "links to other datacenters"),
     RingRow(Role.ADMIN, Role.GOSSIP, (messages.PING_PROBE,), 64 * KIB, FullPolicy.DROP, "answers to probes"),
+    RingRow(Role.ADMIN, Role.REPLICATION, _HEALTH, 128 * KIB, FullPolicy.QUEUE, "health reports", bound=MIB),
+    RingRow(Role.REPLICATION, Role.ADMIN, _HEALTH, 128 * KIB, FullPolicy.QUEUE, "health reports", bound=8 * MIB),
     RingRow(
         Role.IO,
         Role.GOSSIP,

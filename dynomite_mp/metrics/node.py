@@ -55,6 +55,8 @@ class ProcessMetrics:
     boot_count: int = 1
     heartbeat_ns: int = 0
     cells: Mapping[str, int] = field(default_factory=dict)
+    started_at_ns: int = 0
+    last_exit: int = 0
 
     @property
     def name(self) -> str:
@@ -157,6 +159,8 @@ def _process(values: ProcessValues) -> ProcessMetrics:
         values.boot_count,
         values.heartbeat_ns,
         cells,
+        values.started_at_ns,
+        values.last_exit,
     )
 
 

@@ -5,7 +5,7 @@ twice and nothing is kept between scrapes. `METRICS` names each row of the count
 version; `NOT_FED` has the rest, so that no series stands at zero for ever. A new row of the counter table belongs into
 one of them.
 
-Names are `dynomite_mp_<noun>[_<unit>][_total]`; labels are only role, dc, rack, peer, command_class, command (and le).
+Names are `dynomite_mp_<noun>[_<unit>][_total]`; no label has an unbounded number of values, such as a key.
 A row that several kinds of processes update has a sample for each of them, `role` being the name of the process
 (`io[0]`); all others are sums over the io workers. Cluster metrics have a sample for each other node (`peer` is its
 address) and for each other datacenter.
@@ -14,7 +14,7 @@ Imports prometheus_client, so only the admin process may import it.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import accumulate
 from operator import attrgetter
 from typing import Final
@@ -25,15 +25,18 @@ from prometheus_client.registry import Collector
 
 from dynomite_mp.enums import NodeState, ProcessState, Role
 from dynomite_mp.ipc.counter_table import COMMAND_CLASSES, COUNTERS, REFUSAL_REASONS, Counter, Kind
+from dynomite_mp.ipc.layout import LATENCY_OCTAVES
 from dynomite_mp.ipc.slab import HistogramValues, RingValues
 from dynomite_mp.metrics.cluster import datacenters_of, peers_of
 from dynomite_mp.metrics.command_kinds import memcache_requests
 from dynomite_mp.metrics.health import node_state
 from dynomite_mp.metrics.node import NodeMetrics, ProcessMetrics, RingMetrics
 from dynomite_mp.metrics.processes import SystemMetrics
+from dynomite_mp.metrics.prometheus_report import PREFIX, report_metrics
+from dynomite_mp.metrics.report import NodeReport
+from dynomite_mp.metrics.samples import Latency
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
-PREFIX: Final = "dynomite_mp_"
 ROW_OF: Final[Mapping[str, Counter]] = {row.name: row for row in COUNTERS}
 
 # Row of the counter table -> name of the metric, without prefix and `_total`.
@@ -223,7 +226,7 @@ MOVED_BY: Final[Mapping[str, tuple[Role, ...]]] = {"loop_turns": (Role.IO,), "lo
 
 # Bounds of the histograms of times: powers of two of nanoseconds, from 8 microseconds to 17 seconds. They are bounds
 # of buckets in shared memory too, so no count is guessed.
-OCTAVES: Final = range(13, 35)
+OCTAVES: Final = LATENCY_OCTAVES
 FIRST_OCTAVE: Final = 2  # bucket b >= 8 begins with octave b // 8 + 2
 
 
@@ -238,6 +241,9 @@ class MetricsInput:
     now_ns: int
     last_backup_s: int = 0
     now_s: float = 0.0
+    report: NodeReport | None = None
+    coverage: Mapping[str, float] = field(default_factory=dict)
+    latencies: Mapping[str, Latency] = field(default_factory=dict)
 
 
 class SlabCollector(Collector):
@@ -263,6 +269,8 @@ class SlabCollector(Collector):
         yield from _backups(given)
         yield from _processes(given)
         yield from _rings(given.node.rings)
+        if given.report is not None:
+            yield from report_metrics(given.report, given.node.identity.dc, given.coverage, given.latencies)
 
 
 def metrics_text(given: MetricsInput) -> bytes:

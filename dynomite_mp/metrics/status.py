@@ -146,16 +146,24 @@ def find_all() -> list[str]:
 def collect(slab_name: str, interval_s: float = 0.25) -> NodeStatus:
     """Look twice, `interval_s` apart, for rates and CPU; with 0 look once. Raises SlabError."""
     slab = Slab.open(slab_name)
-    usage = Usage(slab)
-    before, before_s = slab.totals(), time.monotonic()
+    first = first_look(slab)
     if interval_s > 0 and not slab.is_stale:
         time.sleep(interval_s)
+    return second_look(slab, first, has_waited=interval_s > 0)
+
+
+def first_look(slab: Slab) -> "tuple[Usage, Mapping[str, int], float]":
+    return Usage(slab), slab.totals(), time.monotonic()
+
+
+def second_look(slab: Slab, first: "tuple[Usage, Mapping[str, int], float]", *, has_waited: bool) -> NodeStatus:
+    usage, before, before_s = first
     totals, passed_s = slab.totals(), time.monotonic() - before_s
     stale = slab.is_stale
     rows = tuple(_process_row(values, usage, stale) for values in slab.processes() if values.pid or values.boot_count)
     identity = dict(slab.identity)
     node = read_node(slab, NodeIdentity())
-    leftover = tuple(row.pid for row in rows if stale and usage.is_ours(row.pid)) if _is_held(identity) else ()
+    leftover = tuple(row.pid for row in rows if usage.is_ours(row.pid)) if stale and _is_held(identity) else ()
     return NodeStatus(
         name=f"{identity.get('dc', '?')}/{identity.get('rack', '?')} {identity.get('dyn_listen', '?')}",
         identity=identity,
@@ -165,7 +173,7 @@ def collect(slab_name: str, interval_s: float = 0.25) -> NodeStatus:
         started_at=slab.created_at_ns / 1e9,
         processes=tuple(sorted(rows, key=lambda row: (Role[row.role.upper()], row.index))),
         rings=tuple(map(_ring_row, slab.rings())),
-        rates=rates_of(before, totals, passed_s) if interval_s > 0 and not stale else {},
+        rates=rates_of(before, totals, passed_s) if has_waited and not stale else {},
         client_connections=totals.get("client_connections", 0),
         requests_total=_sum(totals, RATES["requests"]),
         problems=(*find_problems(rows, stale), *(() if stale else find_more(rows, node, peers_of(node.cluster)))),

@@ -83,10 +83,18 @@ def may_administer(users: Users, name: bytes, password: bytes, *, changes: bool)
 
 def may_back_up(users: Users, name: bytes, password: bytes, *, is_local: bool) -> bool:
     """A backup reads what PSYNC would. A user without a password may take one only on this machine."""
+    return may_read_all(users, name, password, "psync", is_client=is_local)
+
+
+def may_read_all(users: Users, name: bytes, password: bytes, command: str, *, is_client: bool) -> bool:
+    """Return whether a login may run the command and read all keys.
+
+    A user without a password counts only if `is_client`, that is, if the caller could use the client port too.
+    """
     user = users.get(name or DEFAULT)
-    if user is None or not user.has_password(password) or not (user.needs_password or is_local):
+    if user is None or not user.has_password(password) or not (user.needs_password or is_client):
         return False
-    return "psync" in user.commands and b"*" in user.readable
+    return command in user.commands and b"*" in user.readable
 
 
 def _inherits(config: Config) -> bool:

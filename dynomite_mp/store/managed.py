@@ -96,6 +96,8 @@ def prepare(
     title: str,
     environ: Mapping[str, str] = os.environ,
     syncs_each: bool = False,
+    maxmemory_bytes: int = 0,
+    eviction_policy: str = "noeviction",
 ) -> ManagedStore:
     """Choose the server for this data_dir, make its directory, record the choice. Raises StoreError."""
     directory = directory_of(data_dir)
@@ -111,6 +113,7 @@ def prepare(
         binary, directory=directory, socket_path=socket_path, log_path=log_path, persistence=persistence, title=title
     )
     argv += ["--appendfsync", "always"] if syncs_each else []
+    argv += ["--maxmemory", str(maxmemory_bytes), "--maxmemory-policy", eviction_policy]
     return ManagedStore(binary, tuple(argv), str(directory), str(socket_path), str(log_path))
 
 

@@ -108,17 +108,17 @@ class Memcache:
     # ---- the whole data set
 
     def identity(self) -> Question[bytes]:
-        told = yield from _statistics()
+        told = yield from statistics()
         return b"%b:%d" % (told[b"pid"], int(told[b"time"]) - int(told[b"uptime"]))
 
     def shortcoming(self) -> Question[str]:
-        version = (yield from _statistics())[b"version"].decode(errors="replace")
+        version = (yield from statistics())[b"version"].decode(errors="replace")
         if tuple(map(int, re.findall(r"\d+", version)[:3])) >= OLDEST:
             return ""
         return f"it is memcached {version}; several racks need {'.'.join(map(str, OLDEST))}"
 
     def count(self) -> Question[int]:
-        return int((yield from _statistics())[b"curr_items"])
+        return int((yield from statistics())[b"curr_items"])
 
     def evicts(self) -> Question[bool]:
         yield Requests((), 0)
@@ -196,7 +196,7 @@ class Memcache:
         return [items.put(key, items.Item(value.content, int(value.kind), max(value.expires_ms, 0) // 1000))]
 
 
-def _statistics() -> Question[dict[bytes, bytes]]:
+def statistics() -> Question[dict[bytes, bytes]]:
     (reply,) = yield Requests((request(b"mc:local", b"stats\r\n"),), 1)
     if not reply.startswith(b"STAT "):
         raise DatastoreUnreachable(f"'stats': {reply[:200].decode(errors='replace').strip()}")

@@ -208,4 +208,6 @@ def _choose_store(boot: Boot) -> ManagedStore:
         persistence=boot.config.datastore_persistence.value,
         title=process_title("datastore", boot.config),
         syncs_each=boot.config.datastore_sync_ms == 0,
+        maxmemory_bytes=boot.config.datastore_maxmemory_bytes,
+        eviction_policy=boot.config.datastore_eviction_policy.value,
     )

@@ -63,7 +63,7 @@ def test_the_errors_that_troubleshooting_explains_exist():
 def test_the_metrics_that_monitoring_names_exist():
     named = set(re.findall(r"dynomite_mp_\w+", (ROOT / "docs/monitoring.md").read_text()))
     reference = reference_tables.metrics()
-    assert named and [name for name in named if f"`{name.removesuffix('_bucket')}`" not in reference] == []
+    assert named and [one for one in named if f"`{re.sub('_(bucket|count)$', '', one)}`" not in reference] == []
 
 
 def test_no_retired_error_is_sent():
@@ -92,3 +92,19 @@ def test_no_metric_in_seconds_is_explained_in_another_unit():
     lines = [line for line in counter_table.describe().splitlines() if set(line.split()[:1]) & SCALES.keys()]
     assert len(lines) == len(SCALES)
     assert not [line for line in lines if re.search(r"\b(ms|ns|nanoseconds|milliseconds)\b", line)]
+
+
+def test_the_alerts_and_the_dashboard_use_only_metrics_that_exist():
+    reference = reference_tables.metrics()
+    for name in ("alerts.yml", "dashboard.json"):
+        used = set(re.findall(r"dynomite_mp_\w+", (ROOT / "conf/monitoring" / name).read_text()))
+        assert used and [one for one in used if f"`{re.sub('_(bucket|count)$', '', one)}`" not in reference] == []
+
+
+def test_every_alert_has_a_test_and_a_section_of_the_manual():
+    rules = yaml.safe_load((ROOT / "conf/monitoring/alerts.yml").read_text())["groups"][0]["rules"]
+    names = [rule["alert"] for rule in rules]
+    assert re.findall(r"^## (\w+)$", (ROOT / "docs/alerts.md").read_text(), re.MULTILINE) == names
+    assert [rule["annotations"]["manual"] for rule in rules] == [f"docs/alerts.md#{name.lower()}" for name in names]
+    cases = (ROOT / "tests/accept/monitoring/alert_cases.yml").read_text()
+    assert set(re.findall(r"alertname: (\w+)", cases)) == set(names)

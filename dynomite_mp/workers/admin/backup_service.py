@@ -13,13 +13,13 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from dynomite_mp.cluster.topology import Node
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import Address, ClientAuth
 from dynomite_mp.enums import ClusterMode, DataStore
 from dynomite_mp.metrics.health import node_state
 from dynomite_mp.metrics.node import NodeMetrics
+from dynomite_mp.metrics.report import node_id
 from dynomite_mp.node import last_backup
 from dynomite_mp.store.backup_filters import Forbidden
 from dynomite_mp.workers.base import WorkerContext
@@ -36,6 +36,7 @@ class _Relay(asyncio.Protocol):
         self._requests = asyncio.StreamReader(READ_BYTES)
         self._is_writable = asyncio.Event()
         self._is_writable.set()
+        self.read_bytes = 0
 
     def start(self, transport: asyncio.Transport) -> asyncio.Task[None]:
         if transport.is_closing():
@@ -68,6 +69,7 @@ class _Relay(asyncio.Protocol):
     async def _forward_replies(self, transport: asyncio.Transport) -> None:
         while (data := await self._reader.read(READ_BYTES)) and not transport.is_closing():
             transport.write(data)
+            self.read_bytes += len(data)
             await self._is_writable.wait()
 
     def data_received(self, data: bytes) -> None:
@@ -85,15 +87,20 @@ class _Relay(asyncio.Protocol):
 
 def has_open_client_port(config: Config) -> bool:
     """Return whether a local process can connect as a client without a certificate or file permissions."""
+    return bool(_open_listeners(config))
+
+
+def has_public_client_port(config: Config) -> bool:
+    """Return whether a client port listens wherever the admin port does, and needs no certificate."""
+    hosts = {"", "0.0.0.0", "::", config.stats_listen.host}
+    return any(address.host in hosts for address in _open_listeners(config))
+
+
+def _open_listeners(config: Config) -> list[Address]:
     listeners = [config.listen] if config.has_plain_listener else []
     if config.tls_listen and config.tls_client_auth is not ClientAuth.REQUIRED:
         listeners.append(config.tls_listen)
-    return any(address.path is None for address in listeners)
-
-
-def _id_of(node: Node) -> str:
-    """Return an id that all nodes agree on, although they may know each other by different addresses."""
-    return f"{node.dc}/{node.rack}/{min(node.tokens)}"
+    return [address for address in listeners if address.path is None]
 
 
 def _listed(address: Address | None) -> tuple[str, int, str | None] | None:
@@ -103,14 +110,14 @@ def _listed(address: Address | None) -> tuple[str, int, str | None] | None:
 class BackupService:
     def __init__(self, context: WorkerContext) -> None:
         self._context = context
-        self._relays: set[asyncio.Task[None]] = set()
+        self._relays: dict[asyncio.Task[None], _Relay] = {}
 
     def report(self, view: ClusterView, figures: NodeMetrics) -> dict[str, Any]:
         config, nodes = self._context.config, list(view.topology.nodes())
         stats_ports = {(row.host, row.port): row.stats_port or config.stats_listen.port for row in view.rows}
-        ids = {node.address: _id_of(node) for node in nodes}
+        ids = {node.address: node_id(node) for node in nodes}
         return {
-            "id": next(_id_of(node) for node in nodes if node.is_local),
+            "id": next(node_id(node) for node in nodes if node.is_local),
             "state": node_state(figures).name,
             "cluster_name": config.cluster_names[0],
             "data_store": "redis" if config.data_store is DataStore.REDIS else "memcache",
@@ -126,7 +133,7 @@ class BackupService:
             "stats_host": config.stats_listen.host,
             "members": [
                 {
-                    "id": _id_of(node), "address": node.address, "datacenter": node.dc, "rack": node.rack,
+                    "id": node_id(node), "address": node.address, "datacenter": node.dc, "rack": node.rack,
                     "host": node.host, "stats_port": stats_ports[node.host, node.port], "tokens": node.tokens,
                 }
                 for node in nodes
@@ -141,6 +148,10 @@ class BackupService:
             ],
         }  # fmt: skip
 
+    def read_bytes(self) -> tuple[int, ...]:
+        """Return how much each running backup or export has read from the datastore."""
+        return tuple(relay.read_bytes for relay in self._relays.values())
+
     def record_backup(self, unix_s: int) -> None:
         """Record the time of a backup, capped at now: a caller's fast clock must not hide that backups have stopped."""
         data_dir = self._context.data_dir
@@ -154,7 +165,7 @@ class BackupService:
 
         def take_over(transport: asyncio.Transport) -> None:
             task = relay.start(transport)
-            self._relays.add(task)
-            task.add_done_callback(self._relays.discard)
+            self._relays[task] = relay
+            task.add_done_callback(self._relays.pop)
 
         return take_over

@@ -33,7 +33,7 @@ from urllib.parse import unquote, urlsplit
 import h11
 
 from dynomite_mp.log import NOTICE
-from dynomite_mp.node.user_file import Users, may_administer, may_back_up, unguarded
+from dynomite_mp.node.user_file import Users, may_administer, may_back_up, may_read_all, unguarded
 from dynomite_mp.workers.admin.routes import ROUTES, Answer, RestService, Route
 
 log = logging.getLogger(__name__)
@@ -47,6 +47,11 @@ MAX_BODY_BYTES: Final = 64 * 1024  # no verb reads one
 SWITCHING: Final = b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: datastore\r\n\r\n"
 
 OPEN_PATHS: Final = ("/ping", "/health/live", "/health/ready", "/health/settled")  # probes know no password
+ASK_FOR_LOGIN: Final = {"WWW-Authenticate": 'Basic realm="dynomite-mp"'}
+KEY_NAMES_REFUSED: Final = (
+    "key names need the admin_token, or name and password of a user who may run SLOWLOG GET and read all keys. If"
+    " clients need no password, use the node's IP address, from a machine that reaches its client port\n"
+)
 PROXY_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
 
 
@@ -88,8 +93,11 @@ def is_foreign_page(headers: Mapping[str, str]) -> bool:
     origin = headers.get("origin")
     if origin is not None and urlsplit(origin).netloc != host:
         return True
-    if site is None and origin is None:
-        return False
+    return (site is not None or origin is not None) and is_domain_name(host)
+
+
+def is_domain_name(host: str) -> bool:
+    """Return whether a Host header has a name that another site could have pointed at this machine."""
     name = urlsplit(f"//{host}").hostname or ""
     if name == "localhost":
         return False
@@ -143,6 +151,7 @@ def refusal_of(
     admin_token: str | None,
     users: Callable[[], Users],
     has_open_client_port: bool = False,
+    has_public_client_port: bool = False,
 ) -> Answer | None:
     """Return the answer that refuses a request, or None if the caller has access.
 
@@ -156,6 +165,13 @@ def refusal_of(
             return None
         sentence = "send the admin_token, or name and password of a user who may run PSYNC and read all keys\n"
         return Answer.text(sentence, HTTPStatus.FORBIDDEN)
+    if route.names_keys:
+        is_client = has_public_client_port or (not why and has_open_client_port)
+        is_client = is_client and not is_domain_name(headers.get("host", ""))
+        is_allowed = may_read_all(users(), *login_of(headers), "slowlog|get", is_client=is_client)
+        if is_allowed or refusal_of_mutation(False, headers, admin_token) is None:
+            return None
+        return Answer.text(KEY_NAMES_REFUSED, HTTPStatus.UNAUTHORIZED, ASK_FOR_LOGIN)
     if why is None or route.path in OPEN_PATHS:
         return None
     is_lured = route.mutating and is_foreign_page(headers)  # a browser sends a saved password automatically
@@ -164,7 +180,7 @@ def refusal_of(
     if route.mutating:
         return Answer.text(why + "\n", HTTPStatus.FORBIDDEN)
     sentence = "send name and password of a user who may run INFO, or 'Authorization: Bearer <admin_token>'\n"
-    return Answer.text(sentence, HTTPStatus.UNAUTHORIZED, {"WWW-Authenticate": 'Basic realm="dynomite-mp"'})
+    return Answer.text(sentence, HTTPStatus.UNAUTHORIZED, ASK_FOR_LOGIN)
 
 
 # ---------------------------------------------------------------- which row
@@ -227,8 +243,10 @@ class HttpServer:
         users: Callable[[], Users] = unguarded,
         has_open_client_port: bool = False,
         trusts_loopback: bool = True,
+        has_public_client_port: bool = False,
     ) -> None:
         self._trusts_loopback = trusts_loopback
+        self._has_public_client_port = has_public_client_port
         self._users = users
         self._has_open_client_port = has_open_client_port
         self._service = service
@@ -273,7 +291,7 @@ class HttpServer:
             return found
         route, words = found
         try:
-            access = self._admin_token, self._users, self._has_open_client_port
+            access = self._admin_token, self._users, self._has_open_client_port, self._has_public_client_port
             local = is_local(transport, self._trusts_loopback)
             if refusal := refusal_of(route, local, headers_of(request), *access):
                 return refusal

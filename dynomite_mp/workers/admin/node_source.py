@@ -4,20 +4,27 @@ The modules that format metrics read nothing themselves; they get plain data fro
 request, except for one sample of the histograms every 30 seconds.
 """
 
+import asyncio
 import socket
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.metrics import info as info_document
+from dynomite_mp.metrics import samples, status
 from dynomite_mp.metrics.command_kinds import CLASS_OF_COMMAND, COMMAND_NAMES
+from dynomite_mp.metrics.coverage import coverage, shard_health
 from dynomite_mp.metrics.histograms import HistogramWindow
 from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics, read_histograms, read_node
 from dynomite_mp.metrics.processes import ProcessTable, SystemMetrics
+from dynomite_mp.metrics.report import NodeReport, node_id, report_of
+from dynomite_mp.metrics.samples import HotKey, Latency
 from dynomite_mp.node import last_backup
+
+RATES_S: Final = 0.25
 
 
 class SlabSource:
@@ -60,7 +67,23 @@ class SlabSource:
             )
         )
 
-    def metrics(self) -> tuple[bytes, str]:
+    def report(self) -> NodeReport:
+        return report_of(self.figures(), self.view.topology, self.now_ns(), time.time())
+
+    def latencies(self) -> dict[str, Latency]:
+        return samples.latencies(self._slab)
+
+    def hot_keys(self, most: int) -> list[HotKey]:
+        return samples.hot_keys(self._slab, self.now_ns(), most)
+
+    async def status(self) -> dict[str, Any]:
+        """Return the document of `status --json`. Reading it needs no right to any key, so it names none."""
+        first = status.first_look(self._slab)
+        await asyncio.sleep(RATES_S)
+        found = status.second_look(self._slab, first, has_waited=True)
+        return status.as_document(replace(found, conflicts=tuple(replace(one, key="-") for one in found.conflicts)))
+
+    def metrics(self, report: NodeReport | None = None, *, has_log: bool = False) -> tuple[bytes, str]:
         from dynomite_mp.metrics import prometheus as metrics  # several MB that a node without a scraper need not have
 
         node = self.figures()
@@ -69,6 +92,10 @@ class SlabSource:
         )
         if data_dir := self._slab.identity.get("data_dir"):
             given = replace(given, last_backup_s=last_backup.read(Path(data_dir)), now_s=time.time())
+        if report is not None:
+            topology = self.view.topology
+            shards = shard_health(topology.local_dc, {node_id(topology.local): report}, has_log=has_log)
+            given = replace(given, report=report, coverage=coverage(shards), latencies=self.latencies())
         return metrics.metrics_text(given), metrics.CONTENT_TYPE
 
     def _system(self, node: NodeMetrics) -> dict[int, SystemMetrics]:

@@ -25,7 +25,11 @@ from dynomite_mp.log import LEVEL_MAX, LEVEL_MIN
 from dynomite_mp.metrics import health
 from dynomite_mp.metrics.describe import ClusterDocument
 from dynomite_mp.metrics.node import NodeMetrics
+from dynomite_mp.metrics.overview import health_document, hotspots_document
+from dynomite_mp.metrics.report import NodeReport
+from dynomite_mp.workers.admin import console
 from dynomite_mp.workers.admin.backup_service import BackupService
+from dynomite_mp.workers.admin.cluster_watch import ClusterWatch
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 
 TEXT: Final = "text/plain; charset=utf-8"
@@ -78,7 +82,9 @@ class NodeSource(Protocol):
 
     def info(self) -> dict[str, Any]: ...
 
-    def metrics(self) -> tuple[bytes, str]: ...
+    def metrics(self, report: NodeReport | None = None, *, has_log: bool = False) -> tuple[bytes, str]: ...
+
+    async def status(self) -> dict[str, Any]: ...
 
     def forget_histograms(self) -> None: ...
 
@@ -98,8 +104,14 @@ class RestService:
     """What the routes do. One instance serves all requests."""
 
     def __init__(
-        self, source: NodeSource, settings: LiveSettings, link: CommandLink, backups: BackupService | None = None
+        self,
+        source: NodeSource,
+        settings: LiveSettings,
+        link: CommandLink,
+        backups: BackupService | None = None,
+        watch: ClusterWatch | None = None,
     ) -> None:
+        self._watch = watch
         self._backups = backups
         self._source = source
         self._settings = settings
@@ -111,7 +123,8 @@ class RestService:
         return Answer.json(self._source.info())
 
     async def metrics(self, words: Words) -> Answer:
-        body, content_type = self._source.metrics()
+        report, has_log = (await self._watch.own_report(), self._watch.has_log) if self._watch else (None, False)
+        body, content_type = self._source.metrics(report, has_log=has_log)
         return Answer(200, body, content_type)
 
     async def ping(self, words: Words) -> Answer:
@@ -131,6 +144,23 @@ class RestService:
     async def health_settled(self, words: Words) -> Answer:
         verdict = health.settled(self._source.figures(), self._source.now_ns())
         return Answer.json({"settled": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
+
+    async def health_cluster(self, words: Words) -> Answer:
+        assert self._watch is not None
+        return Answer.json(health_document(await self._watch.survey.get()))
+
+    async def hotspots(self, words: Words) -> Answer:
+        assert self._watch is not None
+        return Answer.json(hotspots_document(await self._watch.survey_with_keys.get()))
+
+    async def status(self, words: Words) -> Answer:
+        return Answer.json(await self._source.status())
+
+    async def console(self, words: Words) -> Answer:
+        name = words.get("file", console.PAGE)
+        if name not in console.CONTENT_TYPES:
+            return Answer.text("the console has no such file; open /console\n", 404)
+        return Answer(200, console.read(name), console.CONTENT_TYPES[name], console.HEADERS)
 
     def _cluster(self) -> ClusterDocument:
         node = self._source.figures()
@@ -324,6 +354,8 @@ class Route:
     methods: tuple[str, ...] = ("GET", "POST")
     is_for_backups: bool = False
     """The caller needs the right to read all keys, even on loopback."""
+    names_keys: bool = False
+    """The caller needs the right to read all keys and the slow log, even on loopback."""
 
     @property
     def is_audited(self) -> bool:
@@ -356,6 +388,18 @@ ROUTES: Final[tuple[Route, ...]] = (
         READ_ONLY,
         "200 while a rolling restart may stop the next rack, or 503",
         methods=GET,
+    ),
+    Route("/health/cluster", RestService.health_cluster, READ_ONLY, "the verdict of `health`, as JSON", methods=GET),
+    Route("/status", RestService.status, READ_ONLY, "what `status` shows of this node, as JSON", methods=GET),
+    Route("/console", RestService.console, READ_ONLY, "the web console", methods=GET),
+    Route("/console/{file}", RestService.console, READ_ONLY, "its script and styles", {"file": "file"}, methods=GET),
+    Route(
+        "/hotspots",
+        RestService.hotspots,
+        READ_ONLY,
+        "hot keys, big keys and slow commands of the cluster, as JSON",
+        methods=GET,
+        names_keys=True,
     ),
     Route("/cluster_describe", RestService.cluster_describe, READ_ONLY, "datacenters, racks and nodes, as JSON"),
     Route(
@@ -468,6 +512,7 @@ def describe() -> str:
     guarded = (
         " (loopback, admin_token or a user)" * route.mutating
         + " (admin_token or a user who may run PSYNC)" * route.is_for_backups
+        + " (admin_token or a user who may run SLOWLOG GET)" * route.names_keys
         for route in ROUTES
     )
     return "\n".join(row + guard for row, guard in zip(rows, guarded, strict=True))

@@ -4,6 +4,7 @@ Not here: paths and what they do (`routes`), HTTP (`http_server`), metrics (`nod
 the datastore and nothing in the data path waits for it; it may die at any time.
 
     HTTP ---> http_server ---> routes -------> node_source ---> counter slab, /proc
+                                   +---> cluster_watch ---> the datastore; other nodes, through replication
                                    |
                                    +---> SupervisorLink --COMMAND--> supervisor --CONTROL set--> all workers
                                               ^                                                     |
@@ -22,7 +23,8 @@ from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.metrics.node import identity_of
 from dynomite_mp.node.users_in_force import UsersInForce
 from dynomite_mp.workers.admin import http_server as admin_http
-from dynomite_mp.workers.admin.backup_service import BackupService, has_open_client_port
+from dynomite_mp.workers.admin.backup_service import BackupService, has_open_client_port, has_public_client_port
+from dynomite_mp.workers.admin.cluster_watch import ClusterWatch
 from dynomite_mp.workers.admin.http_server import HttpServer
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource
@@ -85,12 +87,15 @@ class AdminWorker(Worker):
         self._listeners: list[asyncio.Server] = []
         self._http: HttpServer | None = None
         self._source: SlabSource | None = None
+        self._watch: ClusterWatch | None = None
 
     async def start(self) -> None:
         slab = Slab.open(self.context.slab_name)
         identity = identity_of(self.config, slab.created_at_ns / 1e9, os.environ)
         self._source = SlabSource(slab, identity, ClusterView.configured(self.config))
-        service = RestService(self._source, self.settings, self.link, BackupService(self.context))
+        backups = BackupService(self.context)
+        self._watch = ClusterWatch(self.context, self._source, backups, self.proxies.replication)
+        service = RestService(self._source, self.settings, self.link, backups, self._watch)
         self._http = HttpServer(
             service,
             self.config.admin_token,
@@ -100,6 +105,7 @@ class AdminWorker(Worker):
             UsersInForce(self.config).users,
             has_open_client_port(self.config),
             self.config.admin_trusts_loopback,
+            has_public_client_port(self.config),
         )
         loop = asyncio.get_running_loop()
         for sock in self.context.sockets:
@@ -111,6 +117,8 @@ class AdminWorker(Worker):
             listener.close()
         if self._http is not None:
             await self._http.shutdown(deadline_s)
+        if self._watch is not None:
+            self._watch.datastore.close()
 
     def tick(self) -> None:
         if self._source is not None and self._http is not None:
@@ -131,6 +139,14 @@ class AdminWorker(Worker):
 
     def on_command_result(self, request_id: int, ok: bool, detail: Any) -> None:
         self.link.result(request_id, ok, detail)
+
+    def on_report_request(self, *fields: Any) -> None:
+        if self._watch is not None:
+            self._watch.channel.on_request(*fields)
+
+    def on_report_reply(self, *fields: Any) -> None:
+        if self._watch is not None:
+            self._watch.channel.on_reply(*fields)
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:
         """Replace the view of the cluster with a snapshot from gossip."""

@@ -1,7 +1,7 @@
 """An asyncio stream to the local datastore, for traffic other than client requests."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 from typing import Any, Final
 
 from dynomite_mp.node.connections import Destination
@@ -30,7 +30,7 @@ async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[async
     return reader, writer
 
 
-async def replies_to(asked: bytes, store: DatastoreAddress, dialect: Dialect) -> AsyncIterator[list[Any]]:
+async def replies_to(asked: bytes, store: DatastoreAddress, dialect: Dialect) -> AsyncGenerator[list[Any], None]:
     """Send `asked` on a new connection, and yield the replies as they arrive. It always ends with an exception."""
     reader, writer = await open_store(store, dialect)
     try:

@@ -63,6 +63,7 @@ from dynomite_mp.workers.replication.peer_poll import PeerPoll
 from dynomite_mp.workers.replication.relay import Relay
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 from dynomite_mp.workers.replication.repair.unfinished_keys import UnfinishedKeys
+from dynomite_mp.workers.replication.report_relay import ReportRelay
 from dynomite_mp.workers.replication.store_client import StoreClient
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -149,6 +150,8 @@ class ReplicationWorker(Worker):
 
     def _open_cluster_scan(self) -> None:
         self._peer_poll = PeerPoll(self.calls)
+        reports = ReportRelay(self.calls, self.proxies.admin).channel
+        self.on_report_request, self.on_report_reply = reports.on_request, reports.on_reply
         self._relay = Relay(self.calls, self.config.io_workers, lambda index, *news: self.proxies.io(index).news(*news))
         self._cluster_scan = ClusterScan(
             self.calls,

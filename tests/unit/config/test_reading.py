@@ -465,7 +465,10 @@ def test_examples_load(tmp_path):
     assert len(config.dyn_seeds) == len(config.servers) == 1
 
 
-@pytest.mark.parametrize("path", sorted((ROOT / "conf").rglob("*.yml")), ids=lambda p: str(p.relative_to(ROOT)))
+NODE_FILES = sorted(path for path in (ROOT / "conf").rglob("*.yml") if path.parent.name != "monitoring")
+
+
+@pytest.mark.parametrize("path", NODE_FILES, ids=lambda p: str(p.relative_to(ROOT)))
 def test_the_configurations_we_ship_load(path):
     assert load(path).tokens
 

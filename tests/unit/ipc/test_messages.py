@@ -11,6 +11,8 @@ EXAMPLES = {
     messages.COMMAND_RESULT: (3, True, {"state": "NORMAL"}),
     messages.EVENT: ("failed", "no datastore"),
     messages.COMMAND: ("set_consistency", ["read", "DC_ONE"], 9),
+    messages.REPORT_REQUEST: (2**61, "127.0.0.2:8101", True, 12.5),
+    messages.REPORT_REPLY: (2**61, "", b"\x80"),
     messages.TOPOLOGY: (12, b"\x80"),
     messages.LINK_STATE: ("127.0.0.2:8101", False),
     messages.GOSSIP_TEXT: (b"dc1$rack1$1,1700000000,4,127.0.0.1",),

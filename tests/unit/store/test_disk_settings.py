@@ -24,6 +24,10 @@ def config_of(tmp_path, **conf):
         ({"datastore_engine": "lmdb", "data_store": "memcache"}, "clients of Redis"),
         ({"datastore_engine": "lmdb", "datastore_persistence": "none"}, "datastore_sync_ms"),
         ({"datastore_engine": "innodb"}, "'leveldb'"),
+        ({"datastore_engine": "lmdb", "datastore_maxmemory_bytes": 1 << 30}, "datastore_cache_bytes"),
+        ({"servers": ["127.0.0.1:6379:1"], "datastore_maxmemory_bytes": 1 << 30}, "datastore under `servers:`"),
+        ({"data_store": "memcache", "datastore_maxmemory_bytes": 1 << 30}, "memcached_memory_bytes"),
+        ({"datastore_eviction_policy": "allkeys-lru"}, "set datastore_maxmemory_bytes too"),
     ],
 )
 def test_settings_that_contradict_it_are_named(tmp_path, conf, said):

@@ -18,6 +18,7 @@ from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, bu
 from dynomite_mp.proto.command_lookup cimport CLASS_NONE
 from dynomite_mp.proto.split_request cimport SplitRequest
 from dynomite_mp.workers.io.path.codes cimport E_DATASTORE_TIMEOUT, E_PEER_LOST, E_PEER_TIMEOUT, E_UNKNOWN
+from dynomite_mp.workers.io.path.samples cimport time_command
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder
@@ -54,6 +55,8 @@ cdef class Answers:
             self.path.slab.add(self.path.cells.shard_replies_sent, 1)
             return (<ShardLink>self.shards[request.shard - 1]).send_reply(request, p, n)
         self.path.slab.observe(self.path.cells.request_latency + request.klass, self.path.now_ns - request.started_ns)
+        if not (<SourceConn>request.client).frames_replies:     # a client, not a peer or this node itself
+            time_command(self.path.slab, request.command, self.path.now_ns - request.started_ns)
         if n and p[0] == c"-" and ((<SourceConn>request.client).is_inner or not (
                 <SourceConn>request.client).frames_replies):
             quote = self.protocol.quote_of(p, n)

@@ -23,6 +23,7 @@ from dynomite_mp.proto.command_lookup cimport (
 from dynomite_mp.proto.frames cimport FRAME_OK, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
 from dynomite_mp.workers.io.path.placing cimport LEVEL_SHIFT
+from dynomite_mp.workers.io.path.samples cimport time_command
 from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, PAUSE_AWAITED, TAKEN
 from dynomite_mp.workers.links.request cimport (
     REQUEST_WAITING, SLOT_PART, Slot, queue_len, queue_push, request_new, request_of, request_release, slots_at,
@@ -129,6 +130,7 @@ cdef class Conversations:
         owed.request.client = <void*>client
         owed.request.refs = 2
         owed.request.size = size
+        owed.request.command, owed.request.started_ns = client.last_command, self.path.now_ns
         client.in_flight_bytes += size
         if verdict.may_overlap:
             client.overlap_tail = client.queue.tail
@@ -348,6 +350,8 @@ cdef class OwedReply:
         if self.request.state != REQUEST_WAITING:   # the client has gone
             return
         self.conversations.path.read_clock()
+        time_command(self.conversations.path.slab, self.request.command,
+                     self.conversations.path.now_ns - self.request.started_ns)
         self.client.deliver(self.request, reply, len(reply))
         self.conversations.follow(self.client)
         if self.client.is_finishing and not self.client.is_half_closed:

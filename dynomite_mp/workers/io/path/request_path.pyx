@@ -78,6 +78,7 @@ from dynomite_mp.workers.io.path.placing cimport (
 )
 from dynomite_mp.workers.io.path.publishing cimport Publishing
 from dynomite_mp.workers.io.path.replication_ring cimport RemoteLane
+from dynomite_mp.workers.io.path.samples cimport count_for_sample, prepare_sample
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.shards cimport Shards
 from dynomite_mp.workers.io.path.shipping cimport Shipping
@@ -345,6 +346,7 @@ cdef class RequestPath(DataPath):
         """Answer or forward the complete request at p. After HOLD, nothing has happened and it stays in the input."""
         cdef ClientConn client = <ClientConn>conn
         cdef CommandRow* row
+        cdef int taken
         if scan.is_inline:
             return self.handle_inline(client, p, scan)
         buf_clear(&self.answers.scratch)
@@ -352,11 +354,16 @@ cdef class RequestPath(DataPath):
         if row == NULL:
             return self.conversations.handle_unknown(client, p, scan)
         client.last_command = row.id
+        prepare_sample(self, p, scan, row, client.database)
         if client.is_attended or client.database or not row.is_plain:
-            return self.conversations.handle(client, p, scan, row)
-        return self.forward(client, p, scan, row,
-                            client.group | (client.write_level if row.access == ACCESS_WRITE
-                                            else client.read_level) << LEVEL_SHIFT)
+            taken = self.conversations.handle(client, p, scan, row)
+        else:
+            taken = self.forward(client, p, scan, row,
+                                 client.group | (client.write_level if row.access == ACCESS_WRITE
+                                                 else client.read_level) << LEVEL_SHIFT)
+        if taken != HOLD and not client.is_anonymous:
+            count_for_sample(self)
+        return taken
 
     cdef int handle_peer(self, Conn conn, const char* p, RequestScan* scan, bint is_forward,
                          const Extension* extension) except -1:

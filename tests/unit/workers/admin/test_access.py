@@ -267,3 +267,29 @@ def test_answers_are_counted(admin: Admin) -> None:
     one(admin, "/nothing")
     one(admin, "/setloglevel/8", Via="1.1 proxy")
     assert admin.answered == [200, 404, 403]
+
+
+def test_key_names_need_the_right_to_read_all_keys_and_the_slow_log() -> None:
+    route = next(route for route in ROUTES if route.path == "/hotspots")
+    login, token = {"authorization": "Basic OnB3"}, {"authorization": f"Bearer {TOKEN}"}  # :pw
+
+    def is_allowed(local: bool, headers: dict[str, str], user: User, is_public: bool = False) -> bool:
+        headers, users = {"host": "10.0.0.1:22222", **headers}, {b"default": user}.copy
+        return admin_http.refusal_of(route, local, headers, TOKEN, users, True, is_public) is None
+
+    guarded, unguarded = default_user("pw"), default_user(None)
+    assert is_allowed(False, login, guarded) and is_allowed(False, token, guarded)
+    assert not is_allowed(True, {}, guarded, is_public=True)
+    assert not is_allowed(True, login, replace(guarded, commands={"info"}))
+    assert not is_allowed(True, login, replace(guarded, readable={}))
+    assert is_allowed(True, {}, unguarded) and is_allowed(False, {}, unguarded, is_public=True)
+    assert not is_allowed(False, {}, unguarded)
+    assert not is_allowed(True, {"host": "other.example"}, unguarded, is_public=True)
+
+
+@pytest.mark.parametrize("path", ["/console", "/console/{file}", "/health/cluster", "/status"])
+def test_the_console_and_its_data_need_a_login_if_clients_do(path: str) -> None:
+    route, users = next(route for route in ROUTES if route.path == path), {b"default": default_user("pw")}.copy
+    refusal = admin_http.refusal_of(route, False, {}, None, users)
+    assert refusal is not None and refusal.status == 401
+    assert admin_http.refusal_of(route, False, {"authorization": "Basic OnB3"}, None, users) is None

@@ -282,7 +282,8 @@ def test_metrics_keep_counting_after_histograms_are_forgotten(admin: Admin) -> N
 def test_every_row_of_the_table_is_answered(admin: Admin) -> None:
     for route in ROUTES:
         for method in route.methods:
-            assert one(admin, route.path.replace("{", "").replace("}", ""), method).status != 404
+            path = route.path.replace("{file}", "console.js").replace("{", "").replace("}", "")
+            assert one(admin, path, method).status != 404
 
 
 def test_paths_of_the_table_are_unique_and_explained() -> None:

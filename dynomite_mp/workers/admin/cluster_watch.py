@@ -1,0 +1,101 @@
+"""Makes this node's health report, and surveys the cluster by asking every other node for its report.
+
+A survey runs only when someone asks, and callers who ask meanwhile share it. A node that this one does not reach is not
+asked, so a node that is down delays no survey. metrics.findings judges the result.
+"""
+
+import asyncio
+import shutil
+import time
+from dataclasses import asdict, replace
+from functools import partial
+from typing import Final
+
+import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.cluster.log.shards import has_replicas
+from dynomite_mp.cluster.topology import Node
+from dynomite_mp.ipc.proxies import WorkerProxy
+from dynomite_mp.metrics.documents import restored
+from dynomite_mp.metrics.report import KeyLists, NodeReport, node_id, with_own_shards_only, with_traffic
+from dynomite_mp.metrics.survey import Response, Survey
+from dynomite_mp.node import last_backup
+from dynomite_mp.workers.admin.backup_service import BackupService
+from dynomite_mp.workers.admin.datastore_watch import LISTED, DatastoreWatch, Shared
+from dynomite_mp.workers.admin.node_source import SlabSource
+from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.links.report_channel import NoReport, ReportChannel
+
+RELAY_S: Final = 4.0  # longer than the relay's own call
+SKEW_MS_MOST: Final = 1000  # as for the replication log
+
+
+class ClusterWatch:
+    def __init__(
+        self, context: WorkerContext, source: SlabSource, backups: BackupService, replication: WorkerProxy
+    ) -> None:
+        self._context = context
+        self._source = source
+        self._backups = backups
+        self.datastore = DatastoreWatch(context)
+        self.channel = ReportChannel(replication, self._give, "the asked node's replication process does not answer")
+        self.survey = Shared(partial(self._survey, with_keys=False))
+        self.survey_with_keys = Shared(partial(self._survey, with_keys=True))
+
+    @property
+    def has_log(self) -> bool:
+        return self._context.config.has_log and has_replicas(self._source.view.topology)
+
+    async def own_report(self, *, with_keys: bool = False) -> NodeReport:
+        usage, error = await self.datastore.usage.get()
+        keys = await self._key_lists(has_datastore=usage is not None) if with_keys else None
+        report, data_dir = self._source.report(), self._context.data_dir
+        if usage is not None:  # each replica keeps its position under a key of its own
+            own_id = node_id(self._source.view.topology.local)
+            usage = replace(usage, keys=max(usage.keys - sum(row.address == own_id for row in report.replicas), 0))
+        folders = [folder for folder in (data_dir, data_dir / "log", data_dir / "datastore") if folder.is_dir()]
+        disk = min(map(shutil.disk_usage, folders), key=lambda one: one.free, default=None)
+        return replace(
+            with_traffic(report, self._source.latencies()),
+            wall_ms=self._wall_ms(),
+            datastore=usage,
+            datastore_error=error,
+            disk_free_bytes=disk.free if disk else 0,
+            disk_bytes=disk.total if disk else 0,
+            backup_bytes=self._backups.read_bytes(),
+            last_backup_s=last_backup.read(data_dir),
+            keys=keys,
+        )
+
+    async def _key_lists(self, *, has_datastore: bool) -> KeyLists:
+        slow = await self.datastore.slow_commands() if has_datastore else ((), "a datastore does not answer")
+        return KeyLists(tuple(self._source.hot_keys(LISTED)), *self.datastore.big_keys(), *slow)
+
+    async def _give(self, _address: str, with_keys: bool) -> bytes:
+        report = await self.own_report(with_keys=with_keys)
+        return bytes(msgpack.packb(asdict(with_own_shards_only(report, node_id(self._source.view.topology.local)))))
+
+    async def _survey(self, *, with_keys: bool) -> Survey:
+        topology = self._source.view.topology
+        unreached = {one.node for one in self._source.report().unreached}
+        others = [node for node in topology.nodes() if not node.is_local and node_id(node) not in unreached]
+        answers = await asyncio.gather(*(self._ask(node, with_keys) for node in others))
+        own = await self.own_report(with_keys=with_keys)  # last, so that it knows of a node that has just failed
+        responses = dict.fromkeys(map(node_id, topology.nodes()), Response(error="it has only just come back"))
+        responses |= zip(map(node_id, others), answers, strict=True)
+        responses[node_id(topology.local)] = Response(own, "", own.wall_ms, own.wall_ms)
+        skew_limit_ms = min(self._context.config.max_clock_skew_ms, SKEW_MS_MOST)
+        return Survey(topology, responses, self.has_log, skew_limit_ms, time.time())
+
+    async def _ask(self, node: Node, with_keys: bool) -> Response:
+        asked_ms = self._wall_ms()
+        try:
+            packed = await self.channel.ask(node.address, with_keys, RELAY_S)
+            return Response(restored(NodeReport, msgpack.unpackb(packed)), "", asked_ms, self._wall_ms())
+        except NoReport as failure:
+            return Response(error=failure.detail)
+        except (TypeError, ValueError) as problem:
+            return Response(error=f"its report cannot be read: {problem}")
+
+    def _wall_ms(self) -> float:
+        return time.time() * 1000 + self._context.config.debug_clock_offset_ms

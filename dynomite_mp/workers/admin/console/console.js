@@ -1,0 +1,293 @@
+// Polls the admin port and redraws the page. All data is inserted as text nodes, never as HTML.
+"use strict";
+
+const HEALTH_EVERY_MS = 1000;
+const HOTSPOTS_EVERY_MS = 3000;
+const ANSWER_MS = 12000;
+const PLOTTED_S = 120;
+const TOKENS = 2 ** 32;
+const LEVELS = { all: "all replicas", majority: "a majority", one: "DC_ONE only", none: "not served" };
+
+const points = []; // one for each pair of surveys, oldest first
+const nodeRates = new Map(); // requests per second, by address
+const openTables = new Set(); // the datacenters whose list of nodes is unfolded
+let previous = null;
+
+// ---- elements and formats
+
+function element(tag, attributes = {}, ...children) {
+  const isSvg = ["svg", "path", "line", "text"].includes(tag);
+  const made = isSvg ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) made.setAttribute(name, value);
+  made.append(...children);
+  return made;
+}
+
+// Leaves a part alone if it has not changed or has selected text, so that the reader can copy a key.
+function show(id, ...children) {
+  const part = document.getElementById(id);
+  const next = part.cloneNode(false);
+  next.append(...children);
+  const selection = document.getSelection();
+  const isSelected = !selection.isCollapsed && part.contains(selection.anchorNode);
+  if (!isSelected && !next.isEqualNode(part)) part.replaceChildren(...next.childNodes);
+}
+
+const hint = (text) => element("p", { class: "hint" }, text);
+
+function table(columns, rows) {
+  const cell = (value, at) => element("td", columns[at] === "key" ? { class: "key" } : {}, value);
+  const head = element("tr", {}, ...columns.map((name) => element("th", {}, name)));
+  const body = rows.map((row) => element("tr", {}, ...row.map(cell)));
+  return element("div", { class: "scroll" }, element("table", {}, head, ...body));
+}
+
+const rounded = (value) => String(Number(value.toPrecision(3)));
+
+function scaled(value, step, units) {
+  let at = 0;
+  for (; value >= step && at < units.length - 1; at++) value /= step;
+  return rounded(value) + units[at];
+}
+
+const count = (value) => scaled(value, 1000, ["", " k", " M", " G"]);
+const size = (bytes) => scaled(bytes, 1024, [" B", " KiB", " MiB", " GiB", " TiB"]);
+const seconds = (value) => (value ? scaled(value * 1e6, 1000, [" µs", " ms", " s"]) : "0");
+const age = (value) => scaled(Math.max(Math.round(value), 0), 60, [" s", " min", " h"]);
+const sum = (values) => values.reduce((total, value) => total + value, 0);
+const shardsOf = (health) => health.datacenters.flatMap((datacenter) => datacenter.shards);
+
+// ---- plots
+
+function quantile(buckets, bounds, share) {
+  let rank = sum(buckets) * share;
+  for (const [at, amount] of buckets.entries()) {
+    if (amount && rank <= amount) {
+      const low = bounds[at - 1] ?? 0;
+      return low + ((bounds[at] ?? low) - low) * (rank / amount);
+    }
+    rank -= amount;
+  }
+  return null;
+}
+
+// Counters are compared node by node, so a node that restarts or is missing causes no spike.
+function addPoint(health) {
+  const point = { time: health.time_s, requests: 0, errors: 0 };
+  const buckets = new Array(health.latency_bounds_s.length + 1).fill(0);
+  nodeRates.clear();
+  for (const { address, report } of health.nodes) {
+    const before = previous.nodes.find((node) => node.address === address)?.report;
+    if (!report || report.started_at_s !== before?.started_at_s || report.wall_ms <= before.wall_ms) continue;
+    const passed = (report.wall_ms - before.wall_ms) / 1000;
+    nodeRates.set(address, (report.requests - before.requests) / passed);
+    point.requests += nodeRates.get(address);
+    point.errors += (report.errors - before.errors) / passed;
+    report.latency.forEach((amount, at) => (buckets[at] += amount - (before.latency[at] ?? 0)));
+  }
+  point.p50 = quantile(buckets, health.latency_bounds_s, 0.5);
+  point.p99 = quantile(buckets, health.latency_bounds_s, 0.99);
+  const replicas = shardsOf(health).flatMap((shard) => shard.replicas);
+  const remotes = health.nodes.flatMap((node) => node.report?.lags ?? []);
+  point.replica = Math.max(0, ...replicas.map((one) => one.lag_ms)) / 1000;
+  point.remote = Math.max(0, ...remotes.map((one) => one.oldest_ms)) / 1000;
+  points.push(point);
+  while (points[0].time < point.time - PLOTTED_S) points.shift();
+}
+
+function plot(id, format, smallestTop, series) {
+  const [left, right, top, bottom] = [56, 396, 8, 98];
+  const highest = Math.max(smallestTop, ...points.flatMap((point) => Object.keys(series).map((name) => point[name] ?? 0)));
+  const power = 10 ** Math.floor(Math.log10(highest));
+  const limit = power * [1, 2, 4, 6, 10].find((factor) => factor * power >= highest);
+  const last = points.at(-1);
+  const span = Math.max(30, last ? last.time - points[0].time : 0);
+  const x = (time) => (right - ((last.time - time) / span) * (right - left)).toFixed(1);
+  const y = (value) => (bottom - (value / limit) * (bottom - top)).toFixed(1);
+  const svg = element("svg", { viewBox: "0 0 400 116", role: "img", "aria-label": id });
+  for (const value of [0, limit / 2, limit]) {
+    svg.append(element("line", { x1: left, x2: right, y1: y(value), y2: y(value) }));
+    svg.append(element("text", { x: left - 6, y: y(value), dy: 4, "text-anchor": "end" }, format(value)));
+  }
+  svg.append(element("text", { x: left, y: 113 }, `${Math.round(span)} s ago`));
+  svg.append(element("text", { x: right, y: 113, "text-anchor": "end" }, "now"));
+  const legend = element("p", { class: "legend" });
+  Object.entries(series).forEach(([name, label], at) => {
+    const steps = points.map((point, index) =>
+      point[name] === null ? "" : `${points[index - 1]?.[name] == null ? "M" : "L"}${x(point.time)} ${y(point[name])}h0`);
+    svg.append(element("path", { class: `series-${at}`, d: steps.join("") }));
+    legend.append(element("span", { class: `series-${at}` }, `${label} ${last?.[name] == null ? "–" : format(last[name])}`));
+  });
+  show(id, svg, legend);
+}
+
+// ---- datacenters, racks and token ranges
+
+function bar(label, pieces) {
+  const blocks = pieces.map(({ first, last, tone, address, lines }) => {
+    const title = `${lines.map((line) => line.textContent).join("\n")}\ntokens ${first} to ${last}`;
+    const block = element("div", { class: tone, title, ...(address ? { "data-node": address } : {}) }, ...lines);
+    block.style.flexGrow = ((last - first + 1) / TOKENS) * 1000;
+    return block;
+  });
+  return element("div", { class: "rack" }, element("span", {}, label), element("div", { class: "bar" }, ...blocks));
+}
+
+function rackBar(rack, ranges, nodes) {
+  const pieces = [];
+  for (const { first, last, shard } of ranges) {
+    const replica = shard.replicas.find((one) => nodes.get(one.node).rack === rack);
+    const node = nodes.get(replica.node);
+    const state = ["down", "unreachable"].includes(node.health) ? node.health : replica.role;
+    const lines = [element("span", {}, element("b", {}, state), ` ${node.address}`), element("small", {}, usageText(node))];
+    const neighbour = pieces.at(-1);
+    if (neighbour?.address === node.address && neighbour.state === state) neighbour.last = last;
+    else pieces.push({ first, last, tone: node.health, address: node.address, state, lines });
+  }
+  return bar(rack, pieces);
+}
+
+function memoryText(usage) {
+  return usage ? size(usage.used_bytes) + (usage.max_bytes ? ` of ${size(usage.max_bytes)}` : "") : "–";
+}
+
+function usageText({ address, report }) {
+  if (!report?.datastore) return report ? "the datastore does not answer" : "no report";
+  const rate = count(Math.round(nodeRates.get(address) ?? 0));
+  return `${count(report.datastore.keys)} keys · ${memoryText(report.datastore)} · ${rate} requests/s`;
+}
+
+function nodeTable(name, nodes) {
+  const columns = ["node", "rack", "health", "state", "keys", "memory", "evicted", "disk free", "version"];
+  const rows = nodes.map(({ address, rack, health, report }) => {
+    const usage = report?.datastore;
+    return [address, rack, health, report?.state ?? "–", usage ? count(usage.keys) : "–", memoryText(usage),
+      usage ? count(usage.evicted_keys) : "–", report ? size(report.disk_free_bytes) : "–", report?.version ?? "–"];
+  });
+  const summary = element("summary", { "data-datacenter": name }, `${nodes.length} node${nodes.length > 1 ? "s" : ""}`);
+  return element("details", openTables.has(name) ? { open: "" } : {}, summary, table(columns, rows));
+}
+
+function datacenterSection(datacenter, allNodes) {
+  const own = allNodes.filter((node) => node.datacenter === datacenter.name);
+  const nodes = new Map(own.map((node) => [node.address, node]));
+  const ranges = datacenter.shards.flatMap((shard) => shard.ranges.map(([first, last]) => ({ first, last, shard })));
+  ranges.sort((one, other) => one.first - other.first);
+  const levels = ranges.map(({ first, last, shard }) => {
+    const counts = ` (${shard.current} of ${shard.replicas.length} current)`;
+    return { first, last, tone: shard.level, lines: [element("span", {}, element("b", {}, LEVELS[shard.level]), counts)] };
+  });
+  const racks = [...new Set(own.map((node) => node.rack))].sort();
+  const axis = element("small", { class: "axis" }, element("span", {}, "token 0"), element("span", {}, TOKENS - 1));
+  return element("section", {},
+    element("h2", {}, `Datacenter ${datacenter.name}`),
+    bar("ranges", levels),
+    ...racks.map((rack) => rackBar(rack, ranges, nodes)),
+    element("div", { class: "rack" }, element("span"), axis),
+    nodeTable(datacenter.name, own));
+}
+
+// ---- syncs, moves and backups
+
+function meter(done, total, text) {
+  return element("span", {}, element("progress", total ? { max: total, value: Math.min(done, total) } : {}), text);
+}
+
+// A full sync has no exact total, so the leader's number of keys stands for it.
+function syncRows(health) {
+  const keysAt = (address) => health.nodes.find((node) => node.address === address)?.report?.datastore?.keys ?? 0;
+  return shardsOf(health).flatMap((shard) => shard.replicas.flatMap(({ node, role, lag_entries, lag_ms }) => {
+    const [done, total] = [keysAt(node), keysAt(shard.replicas.find((one) => one.role === "leader")?.node)];
+    if (role === "full sync") return [["full sync", node, meter(done, total, `${count(done)} of about ${count(total)} keys`)]];
+    return role === "catching up" && lag_ms >= 1000 ? [["catch-up", node, `${count(lag_entries)} entries behind`]] : [];
+  }));
+}
+
+function showProgress(health) {
+  const rows = syncRows(health);
+  for (const { address, report } of health.nodes.filter((node) => node.report)) {
+    if (report.repair?.state === "running") {
+      const { keys_read, keys_differing } = report.repair;
+      const text = `${count(keys_read)} keys read, ${count(keys_differing)} differ`;
+      rows.push(["repair", address, meter(keys_read, report.datastore?.keys, text)]);
+    }
+    if (report.backup_bytes.length) rows.push(["backup or export", address, `${size(sum(report.backup_bytes))} read`]);
+  }
+  const newest = Math.max(0, ...health.nodes.map((node) => node.report?.last_backup_s ?? 0));
+  const backup = newest ? `The newest backup is ${age(health.time_s - newest)} old.` : "No backup has been taken.";
+  if (rows.length) show("progress", table(["task", "node", "progress"], rows), hint(backup));
+  else show("progress", hint(`Nothing is running. ${backup}`));
+}
+
+// ---- the page
+
+function showVerdict(tone, word, summary) {
+  document.getElementById("verdict").className = `badge ${tone}`;
+  document.title = `${word} · dynomite-mp`;
+  show("verdict", word);
+  show("summary", summary);
+}
+
+function showHealth(health) {
+  if (previous) addPoint(health);
+  previous = health;
+  document.body.classList.remove("outdated");
+  const answered = health.nodes.filter((node) => node.report).length;
+  showVerdict(health.verdict, health.verdict, `${answered} of ${health.nodes.length} nodes answered ${health.asked}`);
+  show("findings", ...health.findings.map(({ severity, text, advice }) =>
+    element("li", { class: severity }, element("b", {}, `${text}. `), advice)));
+  plot("requests", count, 10, { requests: "requests", errors: "errors" });
+  plot("latency", seconds, 0.001, { p50: "median", p99: "99th percentile" });
+  plot("lag", seconds, 1, { replica: "slowest replica", ...(health.datacenters.length > 1 && { remote: "other datacenters" }) });
+  show("datacenters", ...health.datacenters.map((datacenter) => datacenterSection(datacenter, health.nodes)));
+  showProgress(health);
+}
+
+function showHealthError(error) {
+  document.body.classList.add("outdated");
+  showVerdict("critical", "no answer", `This node does not answer: ${error.message}. Open the console of another node.`);
+}
+
+function showHotspots(found) {
+  const list = (id, columns, rows, notes, empty) =>
+    show(id, rows.length ? table(columns, rows) : hint(notes.length ? "" : empty),
+      ...notes.map((note) => hint(`Note: ${note}.`)));
+  list("hot-keys", ["key", "db", "command", "per second"],
+    found.hot_keys.map((one) => [one.key, one.database, one.command, count(one.per_s)]), [], "No key stands out.");
+  list("big-keys", ["key", "db", "type", "memory"],
+    found.big_keys.map((one) => [one.key, one.database, one.kind, size(one.size_bytes)]), found.big_keys_notes, "No key takes more than 4 KiB.");
+  list("slow-commands", ["command", "key", "took", "ago"],
+    found.slow_commands.map((one) => [element("span", { title: one.node }, one.command), one.key,
+      seconds(one.duration_us / 1e6), age((previous?.time_s ?? one.at_s) - one.at_s)]),
+    found.slow_commands_notes, "The slow logs are empty.");
+}
+
+function showHotspotsError(error) {
+  show("hot-keys", hint(error.message));
+  show("big-keys");
+  show("slow-commands");
+}
+
+// A hidden tab asks nothing. After a refusal it stops, or the browser would ask for a password again and again.
+async function poll(path, everyMs, showAnswer, showError) {
+  let response = null;
+  try {
+    if (!document.hidden) {
+      // A URL that is relative to a page with a password in its own URL would be refused.
+      const url = new URL(path, location.origin + location.pathname);
+      response = await fetch(url, { signal: AbortSignal.timeout(ANSWER_MS) });
+      if (!response.ok) throw new Error((await response.text()).trim());
+      showAnswer(await response.json());
+    }
+  } catch (error) {
+    showError(error);
+  }
+  if (response?.status !== 401) setTimeout(poll, everyMs, path, everyMs, showAnswer, showError);
+}
+
+document.addEventListener("click", ({ target }) => {
+  const name = target.dataset?.datacenter;
+  if (name !== undefined && !openTables.delete(name)) openTables.add(name);
+});
+poll("health/cluster", HEALTH_EVERY_MS, showHealth, showHealthError);
+poll("hotspots", HOTSPOTS_EVERY_MS, showHotspots, showHotspotsError);

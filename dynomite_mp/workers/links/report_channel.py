@@ -1,0 +1,69 @@
+"""Requests for a node's report, between its admin process and its replication process.
+
+    admin --REPORT_REQUEST--> replication --peer port--> replication --REPORT_REQUEST--> admin of the other node
+
+The admin process makes reports, and only the replication process can call other nodes. Each of the two has one
+ReportChannel, with which it asks the other and answers it. A report is opaque here.
+"""
+
+import asyncio
+import itertools
+import logging
+import time
+from collections.abc import Awaitable, Callable
+
+from dynomite_mp.errors import DynomiteError
+from dynomite_mp.ipc.proxies import WorkerProxy
+
+log = logging.getLogger(__name__)
+
+
+class NoReport(DynomiteError):
+    """The detail says why, in words for an operator."""
+
+
+class ReportChannel:
+    """`serve(address, with_keys)` returns a report or raises NoReport. `silence` is the error if `other` is silent."""
+
+    def __init__(self, other: WorkerProxy, serve: Callable[[str, bool], Awaitable[bytes]], silence: str) -> None:
+        self._other = other
+        self._serve = serve
+        self._silence = silence
+        self._ids = itertools.count(time.time_ns())  # a reply to this process's predecessor must match no request
+        self._waiting: dict[int, asyncio.Future[tuple[str, bytes]]] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def ask(self, address: str, with_keys: bool, timeout_s: float) -> bytes:
+        request_id = next(self._ids)
+        self._waiting[request_id] = asyncio.get_running_loop().create_future()
+        try:
+            if not self._other.report_request(request_id, address, with_keys, time.monotonic() + timeout_s):
+                raise NoReport(self._silence)
+            async with asyncio.timeout(timeout_s):
+                error, report = await self._waiting[request_id]
+        except TimeoutError:
+            raise NoReport(self._silence) from None
+        finally:
+            del self._waiting[request_id]
+        if error:
+            raise NoReport(error)
+        return report
+
+    def on_reply(self, request_id: int, error: str, report: bytes) -> None:
+        if (waiting := self._waiting.get(request_id)) and not waiting.done():
+            waiting.set_result((error, report))
+
+    def on_request(self, request_id: int, address: str, with_keys: bool, deadline_s: float) -> None:
+        if time.monotonic() < deadline_s:  # requests pile up while this process is paused
+            task = asyncio.get_running_loop().create_task(self._answer(request_id, address, with_keys))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+    async def _answer(self, request_id: int, address: str, with_keys: bool) -> None:
+        try:
+            self._other.report_reply(request_id, "", await self._serve(address, with_keys))
+        except NoReport as failure:
+            self._other.report_reply(request_id, failure.detail, b"")
+        except Exception:
+            log.exception("a report failed")
+            self._other.report_reply(request_id, "the report failed; the log has the reason", b"")
