@@ -22,8 +22,9 @@ from tests.kit.c_node import CNode, c_binary
 from tests.kit.cluster import Cluster
 from tests.kit.load import process_tree
 from tests.kit.load.bare_store import BareStore
-from tests.kit.nodes import CLIENT_PORT, STORE_PORT, AddressBlock, Node, Nodes, seed_line
+from tests.kit.nodes import CLIENT_PORT, STORE_PORT, AddressBlock, Node, Nodes, Resp, seed_line, wait_for
 
+NODE, REDIS_REPLICAS = "dynomite-mp", "redis+2"
 TOKENS = 2**32
 QUIET_S = 0.05
 QUIET_CPU_SHARE = 0.1  # of one core, all nodes together: what they use when idle
@@ -78,7 +79,12 @@ class ClusterPeer:
             ]  # fmt: skip
             for node in self._nodes:
                 node.conf["dyn_seeds"] = [seed_line(other) for other in self._nodes if other is not node]
-            Cluster(self._nodes).start()
+            cluster = Cluster(self._nodes)
+            cluster.start()
+            if name == NODE and len(layout.racks) > 1 and self._nodes[0].has_log:
+                cluster.wait_leading()
+                leader = cluster.leader_of(b"any")
+                self._nodes.sort(key=lambda node: node is not leader)
         except BaseException:
             self.stop()
             raise
@@ -102,18 +108,57 @@ class ClusterPeer:
         return [store.pid for store in stores if store is not None]
 
     def settle(self) -> None:
-        """Until the nodes are idle: copies may be on their way when the last answer has come."""
-        deadline = time.monotonic() + SETTLE_S
-        before = process_tree.cpu_ns(self.pids())
-        while time.monotonic() < deadline:
-            time.sleep(QUIET_S)
-            now = process_tree.cpu_ns(self.pids())
-            if now - before < QUIET_S * QUIET_CPU_SHARE * 1e9:
-                return
-            before = now
+        settle(self.pids())
 
     def stop(self) -> None:
         self._open.close()
+
+
+class RedisWithReplicas:
+    """A Redis primary with one replica for each further rack, and no persistence. All clients use the primary."""
+
+    name = REDIS_REPLICAS
+
+    def __init__(self, _directory: Path, layout: Layout) -> None:
+        with contextlib.ExitStack() as stack:
+            primary = stack.enter_context(BareStore(options=["--repl-diskless-sync-delay", "0"]))
+            following = ["--replicaof", primary.host, str(primary.port)]
+            self._stores = [primary, *(stack.enter_context(BareStore(options=following)) for _ in layout.racks[1:])]
+            self.host, self.port, self.version = primary.host, primary.port, first_line([primary.command[0], "-v"])
+            with Resp(self.host, self.port) as client:
+                online = len(layout.racks) - 1
+                wait_for(lambda: client.call("INFO", "replication").count(b"=online") == online, 30, "the replicas")
+            self._open = stack.pop_all()
+
+    def addresses(self) -> list[tuple[str, int]]:
+        return [(self.host, self.port)]
+
+    def pids(self) -> list[int]:
+        return [store.pid for store in self._stores]
+
+    def coordinator_pids(self) -> list[int]:
+        return self.pids()[:1]
+
+    def store_pids(self) -> list[int]:
+        return []
+
+    def settle(self) -> None:
+        settle(self.pids())
+
+    def stop(self) -> None:
+        self._open.close()
+
+
+def settle(pids: list[int]) -> None:
+    """Wait until the processes are idle, because copies may be on their way when the last reply has come."""
+    deadline = time.monotonic() + SETTLE_S
+    before = process_tree.cpu_ns(pids)
+    while time.monotonic() < deadline:
+        time.sleep(QUIET_S)
+        now = process_tree.cpu_ns(pids)
+        if now - before < QUIET_S * QUIET_CPU_SHARE * 1e9:
+            return
+        before = now
 
 
 def node_of_tree(tree: Path) -> Callable[..., Node]:
@@ -129,7 +174,7 @@ def node_of_tree(tree: Path) -> Callable[..., Node]:
 def start_ours(directory: Path, layout: Layout) -> ClusterPeer:
     """Nodes of this tree."""
     version = first_line([*node_command(), "version"])
-    return ClusterPeer("dynomite-mp", version, layout, NodeWithStore, directory, **dict(layout.settings))
+    return ClusterPeer(NODE, version, layout, NodeWithStore, directory, **dict(layout.settings))
 
 
 def start_dynomite_c(directory: Path, layout: Layout) -> ClusterPeer:
@@ -153,8 +198,9 @@ def start_redis(directory: Path, layout: Layout) -> Peer:
     return peers.start_redis(directory, 21000)
 
 
-STARTERS: dict[str, Callable[[Path, Layout], ClusterPeer | Peer]] = {
-    "dynomite-mp": start_ours,
+STARTERS: dict[str, Callable[[Path, Layout], ClusterPeer | Peer | RedisWithReplicas]] = {
+    NODE: start_ours,
+    REDIS_REPLICAS: RedisWithReplicas,
     OTHER_TREE: start_other_tree,
     "dynomite-c": start_dynomite_c,
     "redis": start_redis,

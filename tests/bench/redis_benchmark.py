@@ -17,6 +17,8 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from tests.bench import bullmq
+
 VALUE_BYTES = 32
 KEYSPACE = 10_000
 TLS_PORT_STEP = 250
@@ -36,6 +38,7 @@ class Load:
     places: int = 1  # how many nodes have clients at once
     keyspace: int = KEYSPACE  # how many values __rand_int__ has
     is_memcached: bool = False  # then memcached.py puts it on
+    first_place: int = 0  # the node that gets the load; a cluster's first node is its leader
     is_tls: bool = False  # then it goes to the port TLS_PORT_STEP above the plain one
 
 
@@ -74,7 +77,7 @@ def run_at(addresses: Sequence[tuple[str, int]], load: Load, requests: int) -> F
     """
     lines = load.lines or ("",)
     share = requests // (load.places * len(lines))
-    places = itertools.islice(itertools.cycle(addresses), load.places)
+    places = itertools.islice(itertools.cycle(addresses), load.first_place, load.first_place + load.places)
     commands = [command_of(host, port, load, share, line) for host, port in places for line in lines]
     before = _children_cpu_ns()
     running = [subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
@@ -94,6 +97,8 @@ def run_at(addresses: Sequence[tuple[str, int]], load: Load, requests: int) -> F
 
 def command_of(host: str, port: int, load: Load, requests: int, line: str) -> list[str]:
     """How one generator is called."""
+    if line == bullmq.LINE:
+        return bullmq.command_of(host, port, load.clients, requests)
     if " ; " in line:
         numbers = map(str, (port, load.clients, requests, load.keyspace))
         return [sys.executable, "-m", "tests.bench.transactions", host, *numbers, line]

@@ -15,7 +15,7 @@ from typing import Any
 from tests.bench.measure import Median, Round, at_one_speed, beside
 from tests.bench.scenarios import NODE, Goal, Scenario
 
-RIVALS = ("other-tree", "dynomite-c", "nutcracker", "redis")
+RIVALS = ("other-tree", "dynomite-c", "nutcracker", "redis", "redis+2")
 FIGURE_WORDS = {
     "cpu_us": "CPU per request",
     "coordinator_cpu_us": "CPU per request of the coordinator",

@@ -9,10 +9,9 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 
-from tests.bench.clusters import Layout
+from tests.bench import bullmq
+from tests.bench.clusters import NODE, REDIS_REPLICAS, Layout
 from tests.bench.redis_benchmark import KEYSPACE, Load
-
-NODE = "dynomite-mp"
 
 
 @dataclass(frozen=True)
@@ -97,6 +96,15 @@ TOGETHER_LOADS = (
     together("INCR", "INCR counter:__rand_int__"),
 )
 
+REPLICATED_LOADS = (
+    *(Load(name, name, 50, 1, 60_000, 20_000) for name in ("GET", "SET", "INCR")),
+    *(Load(f"{name} -P 16", name, 50, 16, 400_000, 160_000) for name in ("SET", "INCR")),
+    *(Load(f"{name} at a follower", name, 50, 1, 60_000, 20_000, first_place=1) for name in ("SET", "INCR")),
+    *(replace(load, clients=50, places=1, requests=20_000, quick_requests=8_000) for load in TOGETHER_LOADS[1:4]),
+    Load(bullmq.LINE, "", 50, 1, 3_000, 1_000, (bullmq.LINE,)),
+)
+FRAMEWORK_LOADS = tuple(load.name for load in REPLICATED_LOADS if load.lines)
+
 SCENARIOS = {
     "single": Scenario(
         name="single",
@@ -153,6 +161,17 @@ SCENARIOS = {
             Goal("cpu_us", (ONE_PIPELINED,), "dynomite-c", 0.25, 0.20),
             Goal("cpu_us", (QUORUM_PLAIN,), "dynomite-c", 0.65, 0.60),
             Goal("cpu_us", (FORWARDED,), "dynomite-c", 0.35, 0.30),
+        ),
+    ),
+    "replicas": Scenario(
+        name="replicas",
+        what="three racks beside a Redis primary with two replicas; CPU of nodes and datastores together",
+        peers=(NODE, REDIS_REPLICAS),
+        parts=(Part(REPLICATED_LOADS, Layout("3 racks DC_ONE", (1, 1, 1), "DC_ONE", counts_stores=True)),),
+        goals=(
+            Goal("cpu_us", ("GET", "SET", "INCR"), REDIS_REPLICAS, 1.2),
+            Goal("cpu_us", ("SET -P 16", "INCR -P 16"), REDIS_REPLICAS, 1.5),
+            Goal("cpu_us", FRAMEWORK_LOADS, REDIS_REPLICAS, 2.0),
         ),
     ),
     "tls": Scenario(
