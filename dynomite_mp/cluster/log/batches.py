@@ -8,7 +8,6 @@ Invariant: a write is executed only if its number is above the highest of its or
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from itertools import repeat
 from typing import Any, Final
 
 from dynomite_mp.cluster.log.datacenters.arrivals import Arrivals
@@ -36,7 +35,6 @@ WORKS_MOST: Final = 1024
 KEYS_MOST: Final = 4096
 BYTES_MOST: Final = 4 << 20
 MERGE_IDLE_ROUNDS: Final = 30
-NONES: Final = repeat(None)
 
 Answer = tuple[str, int, int, int, bytes | None]
 """The node that has asked, the origin, the level, the request's number, and the reply."""
@@ -72,8 +70,10 @@ class Batch:
         self.heads.append((origin, number, timestamp, reply, source))
         self.size_bytes += work.size_bytes
         if work.is_write:
-            self.origins[origin] = max(number, self.origins.get(origin, 0))
-            self.journal.update(zip(work.keys, NONES, strict=False))
+            if number >= self.origins.get(origin, 0):
+                self.origins[origin] = number
+            for key in work.keys:
+                self.journal[key] = None
             if work.has_other_keys:
                 self.journal[ALL_KEYS] = None
 

@@ -100,10 +100,12 @@ class Overwrites:
 
     def note(self, operation: Operation, seq: int, table: dict[bytes, Overwrite] | None = None) -> None:
         table = self.newer if table is None else table
-        for key in [key for write in operation[4] if write[0] == OVERWRITE for key in write[2]]:
-            if table.get(key, (0, 0, 0))[2] <= seq:
-                table[key] = operation[2], operation[0], seq
+        for write in operation[4]:
+            if write[0] == OVERWRITE:
                 self._latest[operation[0]] = max(operation[2], self._latest.get(operation[0], 0))
+                for key in write[2]:
+                    if table.get(key, (0, 0, 0))[2] <= seq:
+                        table[key] = operation[2], operation[0], seq
 
     def note_keys(self, keys: Sequence[bytes], timestamp: int, origin: int) -> None:
         """Takes overwrites that are about to become part of the next entry."""

@@ -117,6 +117,11 @@ def probing(words: Sequence[bytes], *, is_wary: bool) -> list[bytes]:
 
 
 def _with_probes(noted: bytes) -> bytes:
+    return _probed(noted) if len(noted) <= CACHED_BYTES else _probed.__wrapped__(noted)
+
+
+@lru_cache(256)
+def _probed(noted: bytes) -> bytes:
     before, _, after = noted.rpartition(CALL)
     return before + PROBED_CALL + after
 

@@ -11,9 +11,10 @@ The leader sees every write of its shard, so it keeps WATCH itself. A watch ends
 transaction whose watch is unknown answers null.
 """
 
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import chain, repeat
 from typing import Final
 
 from dynomite_mp.errors import Fate
@@ -34,11 +35,12 @@ from dynomite_mp.proto.redis.commands import Command
 from dynomite_mp.proto.redis.databases import named, unaddressed
 from dynomite_mp.proto.redis.expiry import absolute
 from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.log.per_write import EntryKeys, Run, about_each, are_plain, steps_of, survey
+from dynomite_mp.proto.redis.log.per_write import EntryKeys, Run, about_each, are_plain, simple_writes, steps_of, survey
 from dynomite_mp.proto.redis.log.transactions import EXEC, MULTI, Full, Rejected, Step, Transactions, force, trouble
 from dynomite_mp.proto.redis.log.writes import Words, keys_of, row_of, writes_of
 from dynomite_mp.proto.redis.refusals import BECAUSE, fate
 from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, error_line, is_error, no_array
+from dynomite_mp.proto.redis.request_writer import request_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.transaction_commands import words_in
 
@@ -46,6 +48,7 @@ PAUSE_EVERY: Final = 4096  # commands
 KEY_BYTES_MOST: Final = 65536
 WATCHES_MOST: Final = 65536
 WATCH_MS: Final = 600_000  # the client's node may have gone without a word
+SCRIPT_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n(?:eval|fcall)", re.IGNORECASE)
 EXPIRY_MARGIN_MS: Final = 50  # a watched key that expires this soon may expire before the transaction runs
 
 
@@ -63,6 +66,9 @@ class Plan:
     asked: Sequence[bytes] = ()
     """Of a script or transaction: its commands as the client gave them."""
     rules: Sequence[bytes] = ()
+    """The rights of each of them; empty if none is restricted."""
+    scripts: dict[int, bytes] | None = None
+    """By their places among them: the texts of the scripts that are run with notes."""
     how: bytes = b""
     watch: bytes = b""
     writes: Sequence[Write] = ()
@@ -106,9 +112,9 @@ class RedisExecutor:
             return self._prepare_transaction(database, words, len(bare), protocol, now_ms)
         keys = keys_of(row, words, bare, database)
         if row.resp3_shape == "script":
-            return self._prepare_commands(
-                Plan(database, [], keys, how=transactions.SINGLE), [bare], len(bare), protocol
-            )
+            plan = Plan(database, [bare], keys, asked=[bare], how=transactions.SINGLE)
+            _add_notes(plan, 0, words)
+            return Work(True, keys, plan, len(bare), protocol, has_other_keys=True)
         is_overwrite = row.conflict == "overwrite" and (
             row.leader_if is None or len(words) == 3 or (len(words) == 5 and words[3] == b"PXAT")
         )
@@ -123,7 +129,7 @@ class RedisExecutor:
     def _prepare_transaction(self, database: int, words: Words, size_bytes: int, protocol: int, now_ms: int) -> Work:
         count = int(words[1])
         how, watch, *requests = words[2 + count :]
-        keys = [named(database, key) for key in words[2 : 2 + count]]
+        keys = [named(database, key) for key in words[2 : 2 + count]] if database else words[2 : 2 + count]
         plan = Plan(database, [], keys, how=how, watch=watch)
         if how == transactions.READ:
             return Work(False, (), Plan(database, requests), size_bytes, protocol)
@@ -140,16 +146,16 @@ class RedisExecutor:
         return work
 
     def _prepare_commands(self, plan: Plan, requests: Sequence[bytes], size_bytes: int, protocol: int) -> Work:
-        plan.rules, plan.asked = [b""] * len(requests), requests
-        if any(asked.startswith(script_rights.HEAD) for asked in requests):
+        plan.asked, has_scripts = requests, False
+        if any(map(bytes.startswith, requests, repeat(script_rights.HEAD))):
             plan.rules, plan.asked = zip(*map(script_rights.opened, requests), strict=True)
-        sent, has_scripts = list(plan.asked), False
-        for at, asked in enumerate(sent):
-            if b"\neval" in asked[:24].lower() or b"\nfcall" in asked[:24].lower():
-                has_scripts, words = True, words_in(asked)
-                if _is_noted(words):
-                    sent[at] = request(*script_notes.probing(words, is_wary=bool(plan.rules[at])))
-        plan.commands = list(self._rights.around(plan.rules, sent)) if any(plan.rules) else sent
+        plan.commands = list(plan.asked)
+        for at, asked in enumerate(plan.asked):
+            if SCRIPT_COMMAND.match(asked):
+                has_scripts = True
+                _add_notes(plan, at, words_in(asked))
+        if any(plan.rules):
+            plan.commands = list(self._rights.around(plan.rules, plan.commands))
         return Work(True, plan.probed, plan, size_bytes, protocol, has_other_keys=has_scripts)
 
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
@@ -190,7 +196,10 @@ class RedisExecutor:
                 if reply[0] != 45:  # an error changes nothing
                     work.writes = entry.checked(writes_of(plan.database, plan.row, plan.words, plan.commands[0], reply))
             elif plan.asked:
-                yield from self._finish_commands(work, own, entry)
+                calls = Calls(plan, own, work.protocol, entry)
+                while not calls.note_some():
+                    yield from self._transactions.pause()
+                self._finish_commands(work, calls, entry)
             elif plan.writes:
                 self._finish_writes(work, own, entry)
             elif plan.how == transactions.WATCH:
@@ -219,7 +228,7 @@ class RedisExecutor:
             return steps
         if not plan.commands:
             work.reply = plan.refusal or array_of([])
-        return [(plan.database, command) for command in plan.commands]
+        return list(zip(repeat(plan.database), plan.commands))
 
     @staticmethod
     def _reject(works: Sequence[Work], groups: dict[int, list[Step]], at: int, refusals: dict[int, bytes]) -> None:
@@ -277,32 +286,16 @@ class RedisExecutor:
 
     # ---- after the transaction
 
-    def _finish_commands(self, work: Work, replies: list[bytes], entry: EntryKeys) -> Job[None]:
+    def _finish_commands(self, work: Work, calls: "Calls", entry: EntryKeys) -> None:
         plan: Plan = work.plan
-        if any(plan.rules):
-            replies = elements_of(script_rights.without_extras(plan.rules, array_of(replies)))
-        calls = Calls(plan.database, entry)
-        writes: list[Write] = []
-        for at, asked in enumerate(plan.asked):
-            words = words_in(asked)
-            if _is_noted(words):
-                replies[at] = calls.note_script(words[1], replies[at], work.protocol)
-            else:
-                calls.note(words, replies[at], plan.probed, plan.rules[at])
-            if at % PAUSE_EVERY == PAUSE_EVERY - 1:
-                yield from self._transactions.pause()
-        work.reply = array_of(replies) if _is_transaction(plan) else replies[0]
-        work.messages = calls.messages
+        work.reply = array_of(calls.replies) if _is_transaction(plan) else calls.replies[0]
+        work.messages, writes = calls.messages, calls.writes
         declared = set(plan.probed)
-        work.strays = [key for write in calls.writes for key in write[2] if not (key in declared or self._owns(key))]
-        if work.strays and not is_error(work.reply):
-            work.reply = error_line("stray_key", work.strays[0])
-        strays = set(work.strays)
-        for write in calls.writes:
-            if strays.isdisjoint(write[2]):
-                writes.append(write)
-            elif own := tuple(key for key in write[2] if key not in strays):
-                writes.append((RELOAD, write[1], own, b"", b"", 0))
+        work.strays = [key for write in writes for key in write[2] if not (key in declared or self._owns(key))]
+        if work.strays:
+            writes = _without_keys(writes, set(work.strays))
+            if not is_error(work.reply):
+                work.reply = error_line("stray_key", work.strays[0])
         work.writes = entry.checked(writes)
 
     @staticmethod
@@ -363,27 +356,46 @@ class RedisExecutor:
 
 
 class Calls:
-    """The writes and messages of the commands of one transaction or script."""
+    """The replies, writes and messages of the commands of one transaction or script."""
 
-    def __init__(self, database: int, entry: EntryKeys) -> None:
-        self.database = database
+    __slots__ = ("_entry", "_noted", "_plan", "_protocol", "database", "messages", "replies", "writes")
+
+    def __init__(self, plan: Plan, replies: list[bytes], protocol: int, entry: EntryKeys) -> None:
+        if any(plan.rules):
+            replies = elements_of(script_rights.without_extras(plan.rules, array_of(replies)))
+        self.database, self.replies = plan.database, replies
         self.writes: list[Write] = []
         self.messages: list[Sequence[bytes]] = []
-        self._entry = entry
+        self._plan, self._protocol, self._entry, self._noted = plan, protocol, entry, 0
 
-    def note_script(self, text: bytes, reply: bytes, protocol: int) -> bytes:
+    def note_some(self) -> bool:
+        """Returns whether all commands are noted. A large transaction takes several calls."""
+        plan, replies, first = self._plan, self.replies, self._noted
+        self._noted = min(first + PAUSE_EVERY, len(plan.asked))
+        for at in range(first, self._noted):
+            if plan.scripts and at in plan.scripts:
+                replies[at] = self._note_script(plan.scripts[at], replies[at])
+            elif (found := simple_writes(self.database, plan.asked[at], replies[at], self._entry.started_ms)) is None:
+                self._note(words_in(plan.asked[at]), replies[at], plan.probed, plan.rules[at] if plan.rules else b"")
+            else:
+                self.writes += found
+        return self._noted == len(plan.asked)
+
+    def _note_script(self, text: bytes, reply: bytes) -> bytes:
         """Returns the reply that the script would have had without its notes."""
         selected = self.database
-        calls, reply = script_notes.calls_and_reply(text, reply, protocol)
+        calls, reply = script_notes.calls_and_reply(text, reply, self._protocol)
         for words, said in calls:
             if words[0] == script_notes.PROBE:
                 self._entry.before.setdefault(named(self.database, words[1]), int(said[1:]))
+            elif (found := simple_writes(self.database, request_of(words), said, self._entry.started_ms)) is None:
+                self._note(words, said, ())
             else:
-                self.note(words, said, ())
+                self.writes += found
         self.database = selected
         return reply
 
-    def note(self, words: Words, reply: bytes, declared: Sequence[bytes], rules: bytes = b"") -> None:
+    def _note(self, words: Words, reply: bytes, declared: Sequence[bytes], rules: bytes = b"") -> None:
         row = row_of(words)
         if row is None or (row.resp3_shape == "script" and row.access == "write"):
             # Its effect is unknown: followers run it too, and then reload the keys that were declared.
@@ -410,8 +422,23 @@ class Calls:
             self.writes += writes_of(self.database, row_of(words) or row, words, command, reply)
 
 
-def _is_noted(words: Words) -> bool:
-    return words[0].lower() == b"eval" and bool(script_notes.noting(words[1]))
+def _add_notes(plan: Plan, at: int, words: Words) -> None:
+    """Replace a script by one that records its calls, if that is possible."""
+    if words[0].lower() == b"eval" and script_notes.noting(words[1]):
+        plan.scripts = plan.scripts or {}
+        plan.scripts[at] = words[1]
+        plan.commands[at] = request_of(script_notes.probing(words, is_wary=bool(plan.rules and plan.rules[at])))
+
+
+def _without_keys(writes: Sequence[Write], keys: set[bytes]) -> list[Write]:
+    """A write of one of these keys is left out, and followers reload its other keys."""
+    kept: list[Write] = []
+    for write in writes:
+        if keys.isdisjoint(write[2]):
+            kept.append(write)
+        elif own := tuple(key for key in write[2] if key not in keys):
+            kept.append((RELOAD, write[1], own, b"", b"", 0))
+    return kept
 
 
 def _is_transaction(plan: Plan) -> bool:

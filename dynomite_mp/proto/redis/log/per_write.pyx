@@ -11,15 +11,16 @@ from libc.string cimport memcpy
 from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_clear, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_OVERWRITE, CommandRow, command_lookup, command_row
 from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, arg_is, request_scan_reset
+from dynomite_mp.proto.redis.effects cimport effect_of
 from dynomite_mp.proto.redis.expiry cimport absolute_expiry
 from dynomite_mp.proto.redis.request_writer cimport put_array, put_bulk
-from dynomite_mp.proto.redis.resp cimport next_request
-from dynomite_mp.proto.verdicts cimport EXPIRY_ABSOLUTE
+from dynomite_mp.proto.redis.resp cimport arg_integer, next_request
+from dynomite_mp.proto.verdicts cimport EFFECT_SAME, EXPIRY_ABSOLUTE
 
 from dynomite_mp.proto.log.datastore import Executed
 from dynomite_mp.proto.log.entries import CANCELLED, EXPECT, MODIFY, NO_DEADLINE, OVERWRITE, RELOAD
 from dynomite_mp.proto.redis.commands import COMMAND_IDS, COMMANDS
-from dynomite_mp.proto.redis.databases import NAME_MARK
+from dynomite_mp.proto.redis.databases import NAME_MARK, named
 from dynomite_mp.proto.redis.transaction_commands import words_in
 
 cdef enum:
@@ -27,17 +28,38 @@ cdef enum:
     MARK = 0xff                     # the first byte of the keys of other databases, and of the log's own
     MISSING = -2                    # the reply of PTTL
 
+    # How simple_writes gets from a command to its write
+    FORM_OTHER = 0                  # it does not
+    FORM_READ = 1
+    FORM_ALWAYS = 2                 # followers run it as it is
+    FORM_IF_CHANGED = 3             # the same, if the reply shows a change
+    FORM_DEADLINE = 4               # the same, and it gives the key a deadline
+    FORM_SET = 5
+    FORM_POP = 6
+
+
+cdef int form_of(row) except -1:
+    if row is None or row.key_spec != "1:1:1":
+        return FORM_OTHER
+    if row.access != "write":
+        return FORM_READ if row.access == "read" else FORM_OTHER
+    if row.name in ("expire", "pexpire", "pexpireat"):
+        return FORM_DEADLINE
+    if row.name in ("set", "lpop", "rpop"):
+        return FORM_SET if row.name == "set" else FORM_POP
+    if row.replicate != "as_is" or row.name in ("pfadd", "zincrby") or "expire" in row.name or "float" in row.name:
+        return FORM_OTHER
+    return FORM_ALWAYS if row.conflict == "commute" else FORM_IF_CHANGED
+
+
 cdef Py_ssize_t HEAD_BYTES = len(NAME_MARK) + 2
 cdef long KIND_OVERWRITE = OVERWRITE, KIND_RELOAD = RELOAD, KIND_CANCELLED = CANCELLED
-cdef uint32_t SET_ID = COMMAND_IDS["set"]
+cdef uint32_t SET_ID = COMMAND_IDS["set"], DEADLINE_ID = COMMAND_IDS["pexpireat"]
 cdef list BY_ID = [None, *COMMANDS]
 cdef bytes JOINS = bytes([
     row is not None and row.key_spec == "1:1:1" and row.routing == "normal" and row.session == "none"
     and ":" not in row.name and (row.access == "read" or row.replicate != "none") for row in BY_ID])
-# Followers run these as they are, and must get the same number. writes.writes_of says the same, more slowly.
-cdef bytes AS_THEY_ARE = bytes([row is not None and row.name in (
-    "incr", "incrby", "decr", "decrby", "hincrby", "sadd", "srem", "hset", "hdel", "lpush", "rpush", "append", "zrem",
-) for row in BY_ID])
+cdef bytes FORMS = bytes([form_of(row) for row in BY_ID])
 cdef list SELECTS = [b"*2\r\n$6\r\nSELECT\r\n$%d\r\n%d\r\n" % (len(str(number)), number) for number in range(16)]
 
 
@@ -153,19 +175,60 @@ def plain_set(bytes command):
 
 # ---- at the leader
 
+def simple_writes(int database, bytes command, bytes reply, int64_t now_ms):
+    """The writes of one of the most frequent commands, or None for any other. writes.writes_of knows the others."""
+    cdef list found = []
+    return found if add_simple(found, database, None, command, reply, now_ms, ByteBuffer()) else None
+
+
+cdef bint add_simple(list found, int database, name, bytes command, bytes reply, int64_t now_ms,
+                     ByteBuffer room) except -1:
+    """`name` is that of the key, if the caller has it."""
+    cdef RequestScan scan
+    cdef CommandRow* row
+    cdef int form
+    cdef int64_t deadline = 0
+    request_scan_reset(&scan)
+    if next_request(command, len(command), &scan) != FRAME_OK or scan.is_inline or scan.argc < 2:
+        return False
+    row = command_row(command_lookup(<char*>command + scan.args[0].off, scan.args[0].len))
+    form = FORM_OTHER if row == NULL else FORMS[row.id]
+    if form == FORM_OTHER or (form == FORM_SET and scan.argc != 3) or (form == FORM_POP and scan.argc != 2):
+        return False
+    if form == FORM_READ or reply[0] == c'-':       # an error changes nothing
+        return True
+    buf_clear(&room.buf)
+    if form == FORM_DEADLINE:
+        if absolute_expiry(row, command, &scan, now_ms, &room.buf) == EXPIRY_ABSOLUTE:
+            command = buf_ptr(&room.buf)[:buf_len(&room.buf)]
+            row = command_row(framed(command, &scan))
+        if row.id != DEADLINE_ID or scan.argc < 3 or not arg_integer(command, &scan.args[2], &deadline):
+            return False
+        deadline = max(deadline, 1)
+    if form == FORM_POP and (reply[0] != c'$' or reply[1] == c'-'):
+        return True
+    if form in (FORM_IF_CHANGED, FORM_DEADLINE) and (
+            effect_of(row, command, &scan, reply, len(reply), &room.buf) != EFFECT_SAME):
+        return True
+    if name is None:
+        name = named(database, first_key(command, &scan)) if database else first_key(command, &scan)
+    expected = reply if reply[0] == c':' or form == FORM_POP else b""
+    found.append((OVERWRITE if form == FORM_SET else MODIFY, database, (name,), command, expected, deadline))
+    return True
+
+
 cdef class Run:
     """Commands with one key each, in database 0, that travel as one request. All are reads, or all are writes."""
 
     cdef readonly list steps, keys, probed, overwritten
     cdef readonly bint is_write
-    cdef list ids                   # of the commands; negative for a SET without options
 
     def __init__(self, commands, int64_t now_ms):
         cdef RequestScan scan
         cdef ByteBuffer room = ByteBuffer()
         cdef CommandRow* row
         cdef bytes command
-        self.steps, self.keys, self.probed, self.overwritten, self.ids = [], [], [], [], []
+        self.steps, self.keys, self.probed, self.overwritten = [], [], [], []
         for command in commands:
             row = command_row(framed(command, &scan))
             if row == NULL or scan.argc < 2:
@@ -179,7 +242,6 @@ cdef class Run:
             if row.access != ACCESS_WRITE:
                 continue
             key, self.is_write = first_key(command, &scan), True
-            self.ids.append(-1 if row.id == SET_ID and scan.argc == 3 else row.id)
             self.keys.append(key)
             if row.conflict == CONFLICT_OVERWRITE and (
                     row.lead_words == NULL or scan.argc == 3
@@ -190,19 +252,14 @@ cdef class Run:
 
     def writes(self, list replies, writes_of):
         cdef list found = []
-        cdef bytes reply
+        cdef ByteBuffer room = ByteBuffer()
+        cdef RequestScan scan
+        cdef bytes command, reply
         cdef Py_ssize_t at
-        cdef int id
-        for at in range(min(len(replies), len(self.ids))):
-            reply, id, command = replies[at], self.ids[at], (<tuple>self.steps[at])[1]
-            if reply[0] == c'-':                    # an error changes nothing
-                continue
-            if id < 0:
-                found.append((OVERWRITE, 0, (self.keys[at],), command, b"", 0))
-            elif reply[0] == c':' and AS_THEY_ARE[id]:
-                found.append((MODIFY, 0, (self.keys[at],), command, reply, 0))
-            else:
-                found += writes_of(0, BY_ID[id], words_in(command), command, reply)
+        for at in range(min(len(replies), len(self.keys))):
+            command, reply = (<tuple>self.steps[at])[1], replies[at]
+            if reply[0] != c'-' and not add_simple(found, 0, self.keys[at], command, reply, 0, room):
+                found += writes_of(0, BY_ID[framed(command, &scan)], words_in(command), command, reply)
         return found
 
 

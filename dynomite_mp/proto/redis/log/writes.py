@@ -19,7 +19,7 @@ from dynomite_mp.proto.redis.databases import named, unaddressed
 from dynomite_mp.proto.redis.effects import effect
 from dynomite_mp.proto.redis.expiry import absolute
 from dynomite_mp.proto.redis.framer import frame_keys, frame_requests
-from dynomite_mp.proto.redis.log.per_write import joins, plain_set, split_name
+from dynomite_mp.proto.redis.log.per_write import joins, plain_set, simple_writes, split_name
 from dynomite_mp.proto.redis.moves import moved
 from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line
 from dynomite_mp.proto.redis.requests import integer_of, request
@@ -51,7 +51,8 @@ def keys_of(row: Command, words: Words, command: bytes, database: int) -> tuple[
     """The keys of a command, as nodes name them."""
     if row.key_spec == ONE_KEY and len(words) > 1:
         return (named(database, words[1]),) if database else (words[1],)
-    return tuple(named(database, key) for key in frame_keys(command).keys)
+    keys = frame_keys(command).keys
+    return tuple([named(database, key) for key in keys] if database else keys)
 
 
 def deadline_in(words: Words) -> int:
@@ -71,12 +72,11 @@ def deadline_in(words: Words) -> int:
 
 def writes_of(database: int, row: Command, words: Words, command: bytes, reply: bytes) -> list[Write]:
     """Of a write that has succeeded; its expiry is absolute."""
+    if (simple := simple_writes(database, command, reply, 0)) is not None:
+        return simple
     name = row.name
     if name in FLOAT_STEP_AT and not WHOLE_SUM.search(reply):
         command = _as_fraction(words, FLOAT_STEP_AT[name])
-    if row.key_spec == ONE_KEY and row.replicate == "as_is" and row.conflict == "commute" and name != "pfadd":
-        keys = (named(database, words[1]),) if database else (words[1],)
-        return [(MODIFY, database, keys, command, reply if reply[0] == 58 else b"", 0)]  # the most frequent ones
     if name in blocking.POPS:
         if reply in blocking.NOTHING:
             return []
