@@ -110,8 +110,8 @@ class LogNode:
         self.peers.note_frame(sender, self._around.now_ms, is_direct=is_direct)
         for shard, message in messages:
             if type(message) is Heartbeat:
-                self.peers.note_heartbeat(sender, message, self._host.monotonic_us(), self._host.wall_us())
-                self._reconsider()  # the messages behind it may be for the role that follows from it
+                if self.peers.note_heartbeat(sender, message, self._host.monotonic_us(), self._host.wall_us()):
+                    self._reconsider()  # the messages behind it may be for the role that follows from it
             elif type(message) is not Relay:
                 self._deliver(sender, shard, message)
             elif message.target == self._me:

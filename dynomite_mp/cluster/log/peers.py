@@ -15,6 +15,7 @@ from typing import Final
 
 from dynomite_mp.cluster.log.ports import Limits
 from dynomite_mp.cluster.log.shards import datacenter_of
+from dynomite_mp.proto.log.entries import START
 from dynomite_mp.proto.log.messages import Heartbeat, Status, known
 
 CLOCK_SAMPLES: Final = 8
@@ -36,6 +37,8 @@ class Peer:
     statuses: dict[str, Status] = field(default_factory=dict)
     newest: tuple[int, int] = (0, 0)
     """Boot and time of its last heartbeat."""
+    standing: object = None
+    """The parts of that heartbeat on which roles and routes depend."""
     echo_us: int | None = None
     lowest_us: int = 0
     highest_us: deque[int] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES))
@@ -67,10 +70,11 @@ class Peers:
         if is_direct:
             peer.heard_directly_ms = now_ms
 
-    def note_heartbeat(self, member: str, heartbeat: Heartbeat, monotonic_us: int, wall_us: int) -> None:
+    def note_heartbeat(self, member: str, heartbeat: Heartbeat, monotonic_us: int, wall_us: int) -> bool:
+        """Returns whether it has any news but the progress of replicas that have a leader."""
         peer = self.all[member]
         if heartbeat.boot == peer.newest[0] and heartbeat.sent_us < peer.newest[1]:
-            return  # it was overtaken on another route
+            return False  # it was overtaken on another route
         peer.newest = heartbeat.boot, heartbeat.sent_us
         peer.hears, peer.hears_directly = heartbeat.hears, heartbeat.hears_directly
         peer.statuses = {shard: known(Status, fields) for shard, fields in heartbeat.statuses.items()}
@@ -80,6 +84,9 @@ class Peers:
             peer.highest_us.clear()
         if heartbeat.offset_us is not None and heartbeat.offset_us >= peer.lowest_us:
             peer.highest_us.append(heartbeat.offset_us)
+        before = peer.standing
+        peer.standing = heartbeat.boot, peer.hears, peer.hears_directly, _standing(peer.statuses)
+        return peer.standing != before or self.routes.get(member) != member
 
     def refresh(self, now_ms: float) -> bool:
         """Finds the routes anew. Returns whether there is news for the other nodes."""
@@ -131,3 +138,12 @@ class Peers:
                 ahead, behind = own_offset_us - peer.highest_us[-1], own_offset_us - peer.lowest_us
                 skews[member] = ahead if ahead > limit_us else behind if behind < -limit_us else 0
         return skews
+
+
+def _standing(statuses: dict[str, Status]) -> dict[str, Status]:
+    """The statuses without the fields that change with every entry. Elections need those, so a replica that has no
+    leader keeps them."""
+    return {
+        shard: status._replace(position=START, acknowledged=None, commit=START, lags=()) if status.leader else status
+        for shard, status in statuses.items()
+    }

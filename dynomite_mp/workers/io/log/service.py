@@ -39,6 +39,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 SKEW_MS_MOST: Final = 1000  # the default of max_clock_skew_ms is too wide for locks that expire
 COLLECT_EVERY: Final = 50_000  # objects: an entry has thousands for a moment, and no cycles
+TICKS_LEAST: Final = 11  # in `peer_silence_ms`: about two for each heartbeat, unless the log is busy
 POLL_S: Final = 0.002
 LEAVE_S: Final = 1.0
 STRANGER_S: Final = 3
@@ -80,6 +81,7 @@ class LogService:
         self._racks: dict[str, int] = {}
         self._addresses: dict[str, str] = {}
         self._is_resting = self._is_leaving = self._is_closed = False
+        self._tick_s = 0.0
         self.commands = self._kind.commands
         self.reply = path.log.reply
         self.conflicts = ConflictTally(self.commands.split_key)
@@ -193,6 +195,10 @@ class LogService:
     def tick(self) -> bool:
         if self._is_closed:
             return False
+        now_s = time.monotonic()
+        if now_s < self._tick_s and not self.node.is_busy:
+            return False
+        self._tick_s = now_s + self._context.config.peer_silence_ms / 1000 / TICKS_LEAST
         self.node.tick()
         self._log_path.wake()
         return self.node.is_busy
