@@ -114,14 +114,15 @@ class Arrivals:
         self._sender = entry
         merged: list[Write] = []
         values: list[Merged] = []
-        for write in (part for whole in writes for part in self.copy.datastore.by_key(whole)):
+        by_key = self.copy.datastore.by_key
+        for write in [part for whole in writes for part in (by_key(whole) if len(whole[2]) > 1 else (whole,))]:
             key = write[2][0]
             if write[0] == PUBLISHED:
                 values += self._take_value(entry, key, *unpack(write[4]))
             elif write[0] == WANTED:
                 self._take_wish(entry, key, *unpack(write[4]))
             else:
-                merged += self._merge_write(entry, marked(write, entry.absent))
+                merged += self._merge_write(entry, marked(write, entry.absent) if key in entry.absent else write)
                 if entry.is_early:  # whatever it has done here, the writes that it has overtaken conflict with it
                     merged.append((CANCELLED, write[1], write[2], b"", b"", 0))
         return [(merged, b"", FROM_REMOTE), *values] if merged else values
@@ -156,8 +157,9 @@ class Arrivals:
             label = "" if kind == EXPECT else self.window.label(write)
             concurrent = window.concurrent(entry.origin, entry.seen, label, new)
             conflicts, is_concurrent = concurrent.conflicts, bool(concurrent.latest)
-            rivals = (one for other, one in concurrent.latest.items() if other != label or not label)
-            rival = None if kind == EXPECT else max(rivals, default=None)
+            for other, last in concurrent.latest.items() if kind != EXPECT else ():
+                if (other != label or not label) and (rival is None or last > rival):
+                    rival = last
             self._recall(key, entry.clock, write, conflicts, is_new=concurrent.uses == 1)
         merged = None if kind == REPLAY else conflicts.merge(entry.clock, write, deadline, self.now_ms)
         if merged is None and len(write[2]) > 1 and write[3] and not any(map(self.window.keys.get, write[2])):
@@ -166,8 +168,9 @@ class Arrivals:
             self.host.note_conflict(key, conflicts.kind(write), _outcome(merged))
         is_expiry = kind == MODIFY and conflicts.kind(write) == EXPIRY
         for one in write[2]:
-            is_known = not is_concurrent and merged is not None and (one in entry.present or one in entry.absent)
-            self._expected.setdefault(one, one in entry.present if is_known else None)
+            if one not in self._expected:
+                is_known = not is_concurrent and merged is not None and (one in entry.present or one in entry.absent)
+                self._expected[one] = one in entry.present if is_known else None
             if merged is None and (rival is None or len(write[2]) > 1 or deadline or is_expiry):
                 self._want(entry, one, place_of(entry.origin), is_needed=True)
         if value is not None and value.origin == self.own and value.number > entry.seen.get(self.own, 0):
@@ -227,17 +230,17 @@ class Arrivals:
     ) -> list[Merged]:
         window = self.window.keys.get(key) or KeyWindow()
         seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
-        unseen = [item.write for item in window.unseen(entry.origin, seen)]
+        unseen = list(window.unseen(entry.origin, seen))
         if self._has_later(entry, window) or (unseen and not is_needed):
             return []
-        if any(write[0] == OVERWRITE for write in unseen):
+        if any(item.write[0] == OVERWRITE for item in unseen):
             return []
         if not writes:
             self._want(entry, key, place_of(entry.origin), is_needed=False, form=WHOLE)
             return []
         self._values[key], self._expected[key] = False, None
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
-        standing = self._standing(window, window.unseen(entry.origin, seen))
+        standing = self._standing(window, unseen) if unseen else []
         return [(self._repeated(value, standing), pack(seen), FROM_REMOTE_VALUE)]
 
     def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:

@@ -4,8 +4,8 @@ Each entry that arrives says how far its shard had merged every log. A write in 
 concurrent with the entry. The window is read from the log, so any new leader has it.
 """
 
-from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, NamedTuple
@@ -34,6 +34,7 @@ Seen = Mapping[int, int]
 """The highest merged number of each origin."""
 
 WRITES_READ_PER_USE: Final = 64
+UNLABELLED: Final = frozenset({EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED})
 
 
 class Item(NamedTuple):
@@ -73,7 +74,8 @@ class Concurrent:
 @dataclass(slots=True)
 class KeyWindow:
     items: deque[Item] = field(default_factory=deque)
-    labels: Counter[str] = field(default_factory=Counter)
+    labels: dict[str, int] = field(default_factory=dict)
+    """How many items have each."""
     by_origin: dict[int, Concurrent] = field(default_factory=dict)
     value: Value | None = None
     contains: Seen = field(default_factory=dict)
@@ -92,34 +94,42 @@ class KeyWindow:
         found.uses += 1
         return found
 
-    def read_ahead(self, origin: int, seen: Seen, label: str, new: Callable[[], Conflicts]) -> Iterator[None]:
+    def read_ahead(self, origin: int, seen: Seen, label: str, new: Callable[[], Conflicts]) -> Iterable[None]:
         """Does the reading for `concurrent`, one write at a time."""
-        return self._read(origin, self._current(origin, seen, label, new))
+        found = self._current(origin, seen, label, new)
+        return self._read(origin, found) if found.read < len(self.items) else ()
 
     def _current(self, origin: int, seen: Seen, label: str, new: Callable[[], Conflicts]) -> Concurrent:
         """A write that the origin has seen is older than its entry, so counting it as concurrent costs at most a
         whole value. That is used to keep the work for a hot key linear."""
-        wanted = None if label and self.labels.keys() <= {label} else seen
+        wanted = None if label and len(self.labels) <= (label in self.labels) else seen
         found = self.by_origin.get(origin)
         if found is None or (found.seen != wanted and (found.uses + 1) * WRITES_READ_PER_USE > len(self.items)):
             found = self.by_origin[origin] = Concurrent(wanted, new())
         return found
 
     def _read(self, origin: int, found: Concurrent) -> Iterator[None]:
-        for item in reversed(list(islice(reversed(self.items), len(self.items) - found.read))):
-            if item.write[0] == CANCELLED and item.label is None:
-                found.conflicts.note(item.clock, item.write, item.origin == origin)
-            elif item.label is not None and item.is_unseen(origin, found.seen or {}):
-                found.conflicts.note(item.clock, item.write, False)
-                found.latest[item.label] = max((item.clock, item.origin), found.latest.get(item.label, (0, 0)))
-            elif item.write[0] in (OVERWRITE, MODIFY) and item.is_write:
-                found.conflicts.outdate(item.clock, item.write)
+        conflicts, latest, seen = found.conflicts, found.latest, found.seen or {}
+        for source, number, clock, write, label, is_write in reversed(
+            list(islice(reversed(self.items), len(self.items) - found.read))
+        ):
+            if label is None and write[0] == CANCELLED:
+                conflicts.note(clock, write, source == origin)
+            elif label is not None and source != origin and number > seen.get(source, 0):
+                conflicts.note(clock, write, False)
+                if (clock, source) > latest.get(label, (0, 0)):
+                    latest[label] = clock, source
+            elif is_write and write[0] in (OVERWRITE, MODIFY):
+                conflicts.outdate(clock, write)
             found.read += 1
             yield
 
     def has_unseen(self, origin: int, seen: Seen) -> bool:
         """Whether one of its last few writes is concurrent with an entry. Only statistics rely on it."""
-        return any(item.label is not None and item.is_unseen(origin, seen) for item in islice(reversed(self.items), 8))
+        for item in islice(reversed(self.items), 8):
+            if item.label is not None and item.origin != origin and item.number > seen.get(item.origin, 0):
+                return True
+        return False
 
     def unseen(self, origin: int, seen: Seen) -> Iterator[Item]:
         return (item for item in self.items if item.label is not None and item.is_unseen(origin, seen))
@@ -173,7 +183,7 @@ class Window:
     def _label_of(self, write: Write) -> str | None:
         if write[0] == CANCELLED and not write[4]:  # see Arrivals.merge
             return ""
-        return None if write[0] in (EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED) else self.label(write)
+        return None if write[0] in UNLABELLED else self.label(write)
 
     def _note_own(self, entry: Entry, key: bytes, item: Item) -> None:
         kind = item.write[0]
@@ -184,18 +194,23 @@ class Window:
             window.wanted = item.number, unpack(item.write[4])[1]
 
     def _add(self, seq: int, key: bytes, item: Item) -> KeyWindow:
-        window = self.keys.get(key) or self.keys.setdefault(key, KeyWindow())
+        window = self.keys.get(key)
+        if window is None:
+            window = self.keys[key] = KeyWindow()
         window.items.append(item)
         if item.label is not None:
-            window.labels[item.label] += 1
+            window.labels[item.label] = window.labels.get(item.label, 0) + 1
         self._order.append((seq, item.origin, item.number, key))
         return window
 
     def forget(self, is_seen: Callable[[int, int], bool]) -> None:
         """Drops the oldest writes for as long as every other datacenter has seen that number of that origin."""
         order, known = self._order, (0, 0)
-        while order and (order[0][1:3] == known or is_seen(*order[0][1:3])):
-            _, origin, number, key = order.popleft()
+        while order:
+            _, origin, number, key = order[0]
+            if (origin, number) != known and not is_seen(origin, number):
+                return
+            order.popleft()
             known, window = (origin, number), self.keys[key]
             label = window.items.popleft().label
             window.by_origin.clear()

@@ -6,7 +6,6 @@ RULES states them, and the manual's table is generated from it. MEANINGS says wh
 import re
 from bisect import bisect_right, insort
 from collections import Counter
-from functools import lru_cache
 from operator import itemgetter
 from typing import Final, NamedTuple
 
@@ -25,8 +24,10 @@ from dynomite_mp.proto.log.entries import (
     reminder_of,
 )
 from dynomite_mp.proto.redis.log.per_write import split_name
-from dynomite_mp.proto.redis.log.writes import FLOAT_STEP_AT, Words
+from dynomite_mp.proto.redis.log.write_parser import Parsed, WriteParser
+from dynomite_mp.proto.redis.log.writes import FLOAT_STEP_AT
 from dynomite_mp.proto.redis.replies import elements_of, text_of
+from dynomite_mp.proto.redis.request_writer import request_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.transaction_commands import words_in
 
@@ -34,11 +35,10 @@ NEVER: Final = -1
 UNASSIGNED: Final = NEVER, False
 REMOVALS: Final = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
 PERSIST: Final = b"*2\r\n$7\r\npersist\r\n"
-CACHED_BYTES: Final = 4096
 EXPIRY_MARGIN_MS: Final = 1000
 STREAM_ID: Final = re.compile(rb"\d+(-\d+)?")
 BOUNDS: Final = frozenset({b"maxlen", b"minid", b"limit", b"~", b"="})  # of XADD; a number follows
-ZADD_OPTIONS: Final = frozenset({b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"})
+FIRST: Final = itemgetter(0)
 
 
 class Meaning(NamedTuple):
@@ -92,38 +92,14 @@ RULES: Final = {
 
 Timed = tuple[int, Write]
 
-
-class Parsed(NamedTuple):
-    meaning: Meaning
-    head: Words
-    groups: list[Words]
-
-    @property
-    def fields(self) -> list[bytes]:
-        return [group[self.meaning.field_at] for group in self.groups]
-
-
-def parsed(write: Write) -> Parsed:
-    command = write[3] if len(write[2]) == 1 else b""
-    return _parsed(command) if len(command) < CACHED_BYTES else _parsed.__wrapped__(command)
-
-
-@lru_cache(256)  # a merge looks at each write several times in a row
-def _parsed(command: bytes) -> Parsed:
-    words = words_in(command) if command else [b""]
-    name = words[0].lower()
-    meaning, first = MEANINGS.get(name, OTHER), 2
-    while name == b"zadd" and words[first].lower() in ZADD_OPTIONS:
-        meaning = meaning._replace(action="add") if words[first].lower() == b"incr" else meaning
-        first += 1
-    step = meaning.step or 1
-    return Parsed(meaning, words[:first], [words[at : at + step] for at in range(first, len(words), step)])
+PARSER: Final = WriteParser(MEANINGS, OTHER, FLOAT_STEP_AT)
+parsed: Final = PARSER.parsed
 
 
 def popped(write: Write, found: Parsed) -> list[bytes]:
     """The elements that a pop or an LREM has removed."""
     expected = write[4]
-    if found.head[0].lower() == b"lrem":
+    if found.name == b"lrem":
         return found.groups[1] * int(expected[1:] or 1)
     return [text_of(one) for one in (elements_of(expected) if expected.startswith(b"*") else [expected])]
 
@@ -149,7 +125,8 @@ class KeyConflicts:
         self._popped: Counter[bytes] = Counter()  # elements from before the partition that this side has popped
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
-        write = remembered(write)
+        if write[0] == CANCELLED:
+            write = remembered(write)
         kind = write[0]
         if kind == CANCELLED and is_merged:
             self._popped[write[4]] -= 1
@@ -158,7 +135,7 @@ class KeyConflicts:
         if is_merged:
             self.outdate(timestamp, write)
             return
-        self._last = max(self._last, timestamp)
+        self._last = timestamp if timestamp > self._last else self._last
         self._note_life(timestamp, write)
         if kind == OVERWRITE:
             self._overwritten = max(self._overwritten, timestamp)
@@ -171,9 +148,11 @@ class KeyConflicts:
         if action == "expire":
             self._expiry_set = max(self._expiry_set, timestamp)
         elif action == "pop":
-            self._popped.update(popped(write, found))
+            for element in popped(write, found):
+                self._popped[element] = self._popped.get(element, 0) + 1
         elif action == "push":
-            self._popped.subtract(found.fields)
+            for element in found.fields:
+                self._popped[element] = self._popped.get(element, 0) - 1
         elif action == "append":
             self._stream_ms = max(self._stream_ms, _stream_id(write)[1])
 
@@ -185,17 +164,17 @@ class KeyConflicts:
             self._deadline, self._deadline_set = write[5], timestamp
 
     def _keep(self, timestamp: int, write: Write, found: Parsed) -> None:
-        insort(self._writes, (timestamp, write), key=itemgetter(0))
-        family, action = found.meaning[:2]
+        _insert(self._writes, timestamp, write)
+        family, action, _, _ = found.meaning
         if action != "expire" and (write[0] != CREATE or found.meaning is not OTHER):
             self._families.add(family)
         for field in found.fields if action in ("assign", "add") else ():
             if timestamp < self._assigned.get(field, UNASSIGNED)[0]:
                 continue
             if action == "add" or write[0] == CREATE:
-                insort(self._added.setdefault(field, []), (timestamp, write), key=itemgetter(0))
+                _insert(self._added.setdefault(field, []), timestamp, write)
             else:
-                self._assigned[field] = timestamp, found.head[0].lower() not in REMOVALS
+                self._assigned[field] = timestamp, found.name not in REMOVALS
                 self._added[field] = _later(self._added.get(field, []), timestamp)
 
     def _note_merged(self, timestamp: int, write: Write) -> None:
@@ -214,7 +193,7 @@ class KeyConflicts:
     def _outdate_field(self, field: bytes, timestamp: int, found: Parsed) -> None:
         assigned = self._assigned.get(field, UNASSIGNED)[0]
         if timestamp >= assigned:
-            self._assigned[field] = assigned, found.head[0].lower() not in REMOVALS
+            self._assigned[field] = assigned, found.name not in REMOVALS
             self._added[field] = _later(self._added.get(field, []), timestamp)
 
     def _forget_until(self, timestamp: int, overwrite: Write) -> None:
@@ -226,17 +205,7 @@ class KeyConflicts:
             for when, write in later:
                 self._keep(when, write, parsed(write))
 
-    def kind(self, write: Write) -> str:
-        family, action = parsed(write).meaning[:2]
-        return "overwrite" if write[0] == OVERWRITE else "pop" if action == "pop" else family
-
-    def label(self, write: Write) -> str:
-        if write[0] == OVERWRITE:
-            return "overwrite"
-        found = parsed(write)
-        family, action = found.meaning[:2]
-        is_plain = write[0] == MODIFY and len(found.head) == 2 and action in ("commute", "assign", "add")
-        return f"{family} {action}" if is_plain and not _adds_fraction(found) else ""
+    kind, label = staticmethod(PARSER.kind), staticmethod(PARSER.label)
 
     def merge_value(self, timestamp: int) -> bool:
         return timestamp > self._last
@@ -270,8 +239,8 @@ class KeyConflicts:
         return merged
 
     def _modified(self, timestamp: int, write: Write, found: Parsed) -> list[Write] | None:
-        kind, (family, action) = write[0], found.meaning[:2]
-        if self._families - {family} or (self._families and action in ("other", "none")):
+        kind, (family, action, _, _) = write[0], found.meaning
+        if self._families and (len(self._families) > (family in self._families) or action in ("other", "none")):
             return None
         if action == "append" and (self._families or not timestamp):
             return [_with_new_id(write, self._stream_ms if timestamp and self._has_partial_ids else None)]
@@ -336,7 +305,7 @@ class KeyConflicts:
 
     def _removed(self, write: Write, found: Parsed) -> list[Write]:
         _, database, keys, _, _, _ = write
-        name = found.head[0].lower()
+        name = found.name
         count = -1 if name == b"rpop" or (name == b"lrem" and found.groups[0][0].startswith(b"-")) else 1
         writes: list[Write] = []
         for element in popped(write, found):
@@ -348,18 +317,19 @@ class KeyConflicts:
         return writes
 
     def _fields(self, timestamp: int, write: Write, found: Parsed) -> list[Write]:
-        kept, again = list[bytes](), list[Write]()
-        for field, group in zip(found.fields, found.groups, strict=True):
+        kept: list[bytes] = []
+        again: list[Write] = []
+        for at, field in enumerate(found.fields):
             if self._assigned.get(field, UNASSIGNED)[0] > timestamp:
                 continue
-            kept += group
+            kept += found.groups[at]
             if found.meaning.action == "assign" and field in self._added:
                 self._outdate_field(field, timestamp, found)
-                again += _replayed(self._added[field]) or ()
+                again += (self._added[field] and _replayed(self._added[field])) or ()
         if not kept:
             return []
-        merged = MODIFY, write[1], write[2], request(*found.head, *kept), b"", 0
-        may_find_nothing = self._last != NEVER and found.head[0].lower() in (b"hdel", b"zrem")
+        merged = MODIFY, write[1], write[2], request_of(found.head + kept), b"", 0
+        may_find_nothing = self._last != NEVER and found.name in (b"hdel", b"zrem")
         return [reminder_of(merged), merged, *again] if may_find_nothing else [merged, *again]
 
 
@@ -420,14 +390,15 @@ def _conditional(write: Write) -> Write:
     return CREATE, write[1], write[2], command, b"", write[5]
 
 
-def _adds_fraction(found: Parsed) -> bool:
-    """Sums of fractions are rounded, so their order matters."""
-    at = FLOAT_STEP_AT.get(found.head[0].lower().decode())
-    return at is not None and not found.groups[0][at - len(found.head)].lstrip(b"-").isdigit()
+def _insert(writes: list[Timed], timestamp: int, write: Write) -> None:
+    if writes and timestamp < writes[-1][0]:
+        insort(writes, (timestamp, write), key=FIRST)
+    else:
+        writes.append((timestamp, write))
 
 
 def _later(writes: list[Timed], timestamp: int) -> list[Timed]:
-    return writes[bisect_right(writes, timestamp, key=itemgetter(0)) :]
+    return writes[bisect_right(writes, timestamp, key=FIRST) :] if writes else []
 
 
 def _replayed(writes: list[Timed]) -> list[Write] | None:
@@ -447,4 +418,4 @@ def _replayed(writes: list[Timed]) -> list[Write] | None:
         elif found.meaning.action == "pop":
             commands = [request(b"LREM", found.head[1], 1, element) for element in popped(write, found)]
         placed += [(place, (REPLAY, write[1], write[2], command, b"", max(write[5], 0))) for command in commands]
-    return [write for _, write in sorted(placed, key=itemgetter(0))]
+    return [write for _, write in sorted(placed, key=FIRST)]

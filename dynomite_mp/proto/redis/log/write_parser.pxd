@@ -1,0 +1,1 @@
+# Only Python code uses the parser; see write_parser.pyx.
