@@ -164,6 +164,7 @@ class Leader:
         if self.term > 0 and self._copy.dirty:
             return self._restate()
         if self.is_leaving:
+            self._around.has_news |= self.is_idle  # it steps down now, and not at the next heartbeat
             return None
         syncing = [one for one in self.exchange.shippers if one.wants_page] if self.exchange is not None else []
         return self._sync(syncing[0]) if syncing else self._execute() if self._batches.waiting else None

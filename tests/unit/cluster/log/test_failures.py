@@ -7,7 +7,7 @@ from dynomite_mp.cluster.log.ports import Limits
 from dynomite_mp.proto.log.messages import Contents
 from tests.kit.operations import Error
 from tests.sim.log import world as simulator
-from tests.sim.log.runs import FAULTS, ask, differences, partition, settle, started
+from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored, timed
 from tests.sim.nodes.store_commands import Keys
 
@@ -262,3 +262,17 @@ def test_delayed_overwrites_outlast_their_coordinator_and_stay_before_later_writ
     other.start()
     settle(world)
     assert stored(leader, "k") == b"kept"
+
+
+def test_a_leader_that_is_stopped_during_a_write_steps_down_right_after_its_reply(world):
+    leader, _, _ = leader_first(world)
+    replica, replies = replica_of(leader), []
+    leader.pause_store(True)
+    send(leader, (b"INCR", b"n"), "DC_QUORUM", lambda _, reply: replies.append(reply))
+    world.run(0.002)
+    leader.leave()
+    leader.pause_store(False)
+    assert world.run(1, lambda: replies) and replies == [1]
+    assert not replica.status().term
+    world.run(0.5)
+    leader.start()
