@@ -35,14 +35,20 @@ dyn_o_mite:
   #rack: localrack
 
   # This node's tokens, from 0 to 4294967295, separated by commas. A node owns the keys whose hash is above the
-  # previous token in its rack, up to and including its own. Required if there are other nodes. Changing tokens
-  # moves no data, so it hides keys. Netflix Dynomite accepts only one token.
+  # previous token in its rack, up to and including its own. Required if there are other nodes, unless `join` is
+  # given. To change them later, use `dynomite-mp topology`. Netflix Dynomite accepts only one token.
   tokens: 0
 
   # The other nodes, one `host:port:rack:datacenter:tokens` per line. An entry for this node itself is ignored.
   # Default: none, a single node.
   #dyn_seeds:
   #- 127.0.0.2:8101:rack2:localdc:0
+
+  # Peer addresses of members of a running cluster, one `host:port` per line. The node needs no tokens and no seeds,
+  # and serves no keys until `dynomite-mp topology apply` adds it. A member ignores this setting. Default: none, the
+  # node serves at once.
+  #join:
+  #- 127.0.0.1:8101
 
   # Where the list of other nodes comes from: simple_provider (dyn_seeds only), florida_provider (HTTP) or
   # dns_provider (TXT record).

@@ -323,6 +323,18 @@ _LATER: tuple[Row, ...] = (
         "see dynomite-mp status, or use DC_ONE",
         NOT_YET,
     ),
+    (
+        "no_member",
+        "-ERR dynomite-mp: this node is not a member of the cluster, and nothing was executed; "
+        "see dynomite-mp topology status",
+        NOT_YET,
+    ),
+    (
+        "map_undecided",
+        "-ERR dynomite-mp: this node cannot learn the outcome of a topology change, and nothing was executed; "
+        "see dynomite-mp topology status",
+        NOT_YET,
+    ),
 )
 
 

@@ -161,6 +161,39 @@ def show_up(made: "LocalCluster", seconds: float, where: str) -> None:
     )
 
 
+@cluster.command()
+@directory_option
+@click.option("--dcs", type=COUNT, metavar="N", help="Datacenters.  [default: as now]")
+@click.option("--racks", type=COUNT, metavar="N", help="Racks of each datacenter.  [default: as in the first one]")
+@click.option("--nodes", type=COUNT, metavar="N", help="Nodes of each rack.  [default: as in the first one]")
+@click.option("--layout", "layouts", multiple=True, metavar="DC=N,N,...", help="A datacenter: nodes of each rack.")
+def resize(directory: Path | None, **options: Any) -> None:
+    """Add and remove nodes of the running cluster, and move their keys."""
+    from dynomite_mp.cli.console import load
+    from dynomite_mp.cli.topology import apply_change, changes_text, request
+    from dynomite_mp.local_cluster.cluster import LocalCluster
+
+    with reported():
+        made = LocalCluster.open(directory_of(directory))
+        if wanted_layout(options) is None:
+            raise click.UsageError("give --dcs, --racks, --nodes or --layout")
+        first = next(iter(made.layout.racks.values()))
+        now = {"dcs": len(made.layout.racks), "racks": len(first), "nodes": first[0]}
+        layout = wanted_layout(options | ({} if options["layouts"] else {key: options[key] or now[key] for key in now}))
+        assert layout is not None
+        names = {place.name for place in layout.places()}
+        contact = next((node for node in made.nodes if node.name in names), made.nodes[0])
+        config = load(str(contact.conf_path))
+        members = {row["address"] for row in request(config, "GET", "/topology")["nodes"]}
+        made.add_nodes(layout, contact)
+        added = [node.peer_address for node in made.nodes if node.name in names and node.peer_address not in members]
+        removed = [node.peer_address for node in made.nodes if node.name not in names and node.peer_address in members]
+        if added or removed:
+            apply_change(config, changes_text(add=added, remove=removed))
+        made.drop_nodes(layout)
+    click.echo(f"the cluster has {layout.node_count} nodes: {layout}")
+
+
 @cluster.command("status")
 @directory_option
 @click.option("--json", "as_json", is_flag=True, help="One JSON object with all that is known.")

@@ -36,6 +36,7 @@ class Commands(click.Group):
 
     elsewhere = (
         "backup", "cluster", "export", "health", "home", "import", "init", "kubernetes", "repair", "restore", "tokens",
+        "topology",
     )  # fmt: skip
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -52,6 +53,10 @@ class Commands(click.Group):
             from dynomite_mp.cli import health as health_command
 
             return health_command.health
+        if cmd_name == "topology":
+            from dynomite_mp.cli import topology as topology_command
+
+            return topology_command.topology
         if cmd_name == "home":
             from dynomite_mp.cli import home as home_command
 

@@ -37,6 +37,8 @@ class Node:
     tokens: tuple[int, ...]
     is_local: bool = False
     secured: bool = False
+    generation: int = 0
+    """Of the cluster map that it is from (cluster.moves). 0: no keys have been moved yet."""
 
     @property
     def name(self) -> str:

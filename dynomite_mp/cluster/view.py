@@ -57,4 +57,4 @@ def configured_topology(config: Config, version: int = 1) -> Topology:
     seeds = (
         Node(seed.datacenter, seed.rack, seed.address.host, seed.address.port, seed.tokens) for seed in config.dyn_seeds
     )
-    return Topology.build([own, *seeds], version)
+    return Topology.build([own, *(seeds if config.tokens or not config.join else ())], version)

@@ -444,7 +444,7 @@ def note_setting(key: str, row: Setting, given: Given, value: Any, reading: Read
 def check_required(given: Mapping[str, Given], reading: Reading) -> None:
     """Report missing keys. Netflix Dynomite also needs listen, and fails later without dyn_listen or tokens."""
     required = ["dyn_listen"] if "tls_listen" in given else ["listen", "dyn_listen"]
-    if given.keys() & {"dyn_seeds", "dyn_seed_provider", "enable_gossip"}:
+    if given.keys() & {"dyn_seeds", "dyn_seed_provider", "enable_gossip"} and "join" not in given:
         required.append("tokens")
     for key in required:
         if key not in given:

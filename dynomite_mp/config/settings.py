@@ -134,12 +134,18 @@ class Config:
     tokens: tuple[int, ...] = c_setting(
         "place", read.read_tokens, "0",
         "This node's tokens, from 0 to 4294967295, separated by commas. A node owns the keys whose hash is above the"
-        " previous token in its rack, up to and including its own. Required if there are other nodes. Changing tokens"
-        " moves no data, so it hides keys. Netflix Dynomite accepts only one token.", shape="commas")
+        " previous token in its rack, up to and including its own. Required if there are other nodes, unless `join`"
+        " is given. To change them later, use `dynomite-mp topology`. Netflix Dynomite accepts only one token.",
+        shape="commas")
     dyn_seeds: tuple[Seed, ...] = c_setting(
         "place", read.read_seed, None,
         "The other nodes, one `host:port:rack:datacenter:tokens` per line. An entry for this node itself is ignored.",
         shape="list", default_doc="none, a single node", example="127.0.0.2:8101:rack2:localdc:0")
+    join: tuple[Address, ...] = setting(
+        "place", read.read_peer_address, None,
+        "Peer addresses of members of a running cluster, one `host:port` per line. The node needs no tokens and no"
+        " seeds, and serves no keys until `dynomite-mp topology apply` adds it. A member ignores this setting.",
+        shape="list", default_doc="none, the node serves at once", example="127.0.0.1:8101")
     dyn_seed_provider: SeedProvider = c_setting(
         "place", read.starts_with({p.value: p for p in SeedProvider}), "simple_provider",
         "Where the list of other nodes comes from: simple_provider (dyn_seeds only), florida_provider (HTTP) or"

@@ -19,6 +19,7 @@ V = TypeVar("V")
 E = TypeVar("E", bound=Enum)
 
 TOKEN_SPACE = 2**32
+HASH_SPACES = {"crc32": 2**15, "redis_slot": 2**14}  # hash functions whose results do not fill a token
 MAX_C_INT = 2**31 - 1
 MAX_SIZE_BYTES = 2**62
 MAX_PORT = 65535
@@ -321,6 +322,11 @@ def read_listen(text: str) -> Address:
     """`hostname:port` or `/path/of/a/unix/socket`."""
     if text.startswith("/"):
         return Address("", 0, text)
+    return Address(*split_port(text, LISTEN_FORMAT, LISTEN_PORT))
+
+
+def read_peer_address(text: str) -> Address:
+    """`hostname:port`."""
     return Address(*split_port(text, LISTEN_FORMAT, LISTEN_PORT))
 
 

@@ -220,6 +220,9 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _count("doorbell_wakeups", "times this process was woken to read its ring buffers", _WORKERS),
     # topology and links
     _latest("topology_version", "version of the topology in use", _WORKERS),
+    _latest("cluster_map_version", "version of the cluster map; 0: there is none yet"),
+    _latest("topology_changing", "1 while this node takes part in a topology change or deletes keys after one"),
+    _latest("outside_cluster", "1 while this node is no member of the cluster, or is being removed"),
     _count("topology_swaps", "topology changes applied", _WORKERS),
     _count("link_state_changes", "link changes reported to gossip", _PEERS),
     _latest("node_state", "state of this node, as in the gossip text", (Role.GOSSIP,)),

@@ -48,6 +48,9 @@ REPORT_REPLY: Final = 0x39
 TOPOLOGY: Final = 0x40
 LINK_STATE: Final = 0x48
 GOSSIP_TEXT: Final = 0x49
+MAP_CHANGED: Final = 0x4A
+TOPOLOGY_ORDER: Final = 0x4B
+TOPOLOGY_ANSWER: Final = 0x4C
 REPLICATE: Final = 0x50
 HINT: Final = 0x51
 KEY_COPY: Final = 0x52
@@ -167,6 +170,23 @@ _ROWS = (
         1,
         "gossip of a C node, which came in on the peer port",
         with_sender=True,
+    ),
+    Message(MAP_CHANGED, "map_changed", "io > gossip", (), 1, "the file of the cluster map has other nodes"),
+    Message(
+        TOPOLOGY_ORDER,
+        "topology_order",
+        "admin > io",
+        ("request_id", "verb", "changes"),
+        1,
+        "an operator's plan, apply, status or abort, for the first io worker",
+    ),
+    Message(
+        TOPOLOGY_ANSWER,
+        "topology_answer",
+        "io > admin",
+        ("request_id", "status", "body"),
+        1,
+        "the HTTP status and the body that answer a TOPOLOGY_ORDER",
     ),
     Message(
         REPLICATE,

@@ -184,8 +184,14 @@ class GossipProxy(WorkerProxy):
     def gossip_text(self, text: bytes) -> bool:
         return self._send(messages.GOSSIP_TEXT, text)
 
+    def map_changed(self) -> bool:
+        return self._send(messages.MAP_CHANGED)
+
 
 class AdminProxy(WorkerProxy):
+    def topology_answer(self, request_id: int, status: int, body: str) -> bool:
+        return self._send(messages.TOPOLOGY_ANSWER, request_id, status, body)
+
     def command_result(self, request_id: int, ok: bool, detail: Any = None) -> bool:
         return self._send(messages.COMMAND_RESULT, request_id, ok, detail)
 
@@ -263,6 +269,9 @@ class ReplicationProxy(WorkerProxy):
 
 
 class IoProxy(WorkerProxy):
+    def topology_order(self, request_id: int, verb: str, changes: str) -> bool:
+        return self._send(messages.TOPOLOGY_ORDER, request_id, verb, changes)
+
     def replica_reply(self, req_id: int, dc_index: int, status: int, reply: bytes) -> bool:
         return self._send(messages.REPLICA_REPLY, req_id, dc_index, status, reply)
 

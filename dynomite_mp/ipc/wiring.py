@@ -79,6 +79,8 @@ _CONTROL = (messages.CONTROL, messages.PING_PROBE)
 _REPORT = (messages.EVENT, messages.PING_PROBE)
 _HEALTH = (messages.REPORT_REQUEST, messages.REPORT_REPLY, messages.PING_PROBE)
 _TOPOLOGY = (messages.TOPOLOGY, messages.PING_PROBE)
+_ORDERS = (messages.TOPOLOGY_ORDER, messages.PING_PROBE)
+_ANSWERS = (messages.TOPOLOGY_ANSWER, messages.PING_PROBE)
 _LINKS = (messages.LINK_STATE, messages.PING_PROBE)
 _LEAD = (messages.LEAD_READY, messages.LEADING_SEEN, messages.LEAD_DOUBT, messages.LOG_STATE)
 _KEYS = (
@@ -126,10 +128,12 @@ WIRING: Final[tuple[RingRow, ...]] = (
     RingRow(Role.ADMIN, Role.GOSSIP, (messages.PING_PROBE,), 64 * KIB, FullPolicy.DROP, "answers to probes"),
     RingRow(Role.ADMIN, Role.REPLICATION, _HEALTH, 128 * KIB, FullPolicy.QUEUE, "health reports", bound=MIB),
     RingRow(Role.REPLICATION, Role.ADMIN, _HEALTH, 128 * KIB, FullPolicy.QUEUE, "health reports", bound=8 * MIB),
+    RingRow(Role.ADMIN, Role.IO, _ORDERS, 64 * KIB, FullPolicy.REFUSE, "orders about the topology; HTTP 503 when full"),
+    RingRow(Role.IO, Role.ADMIN, _ANSWERS, 64 * KIB, FullPolicy.DROP, "their answers; HTTP 504 without one"),
     RingRow(
         Role.IO,
         Role.GOSSIP,
-        (*_LINKS, messages.GOSSIP_TEXT),
+        (*_LINKS, messages.GOSSIP_TEXT, messages.MAP_CHANGED),
         256 * KIB,
         FullPolicy.DROP,
         "links to peers; gossip repeats itself",

@@ -38,6 +38,7 @@ from typing import Any, Self
 from dynomite_mp.config import reading as configuration
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.local_cluster.addresses import CLIENT_PORT, PEER_PORT, STATS_PORT, AddressBlock
+from dynomite_mp.local_cluster.cluster_map import readdress
 from dynomite_mp.local_cluster.layout import DEFAULTS, NODE_KEYS, Layout, Place, conf_text
 from dynomite_mp.local_cluster.node import POLL_S, STOP_TIMEOUT_S, LocalClusterError, LocalNode
 
@@ -105,7 +106,7 @@ class LocalCluster:
         if layout.racks != self.layout.racks:
             raise LocalClusterError(
                 f"{self.directory} holds a cluster of another layout: {self.layout}",
-                f"remove it (cluster down --purge), or {OTHER_DIRECTORY}",
+                f"change it (cluster resize), remove it (cluster down --purge), or {OTHER_DIRECTORY}",
             )
         running = [node.name for node in self.nodes if node.runs]
         if running:
@@ -118,6 +119,11 @@ class LocalCluster:
         self.prefix = self._block.prefix
         places = list(self.layout.places())
         hosts = self._block.hosts(len(places))
+        if state_path(self.directory).exists():
+            former = {row["name"]: row["host"] for row in read_state(self.directory)["nodes"]}
+            moved = {former[place.name]: host for place, host in zip(places, hosts, strict=True)}
+            for place in places:
+                readdress(self.directory / place.name / "data", moved)
         seeds = {
             place.name: f"{host}:{PEER_PORT}:{place.rack}:{place.datacenter}:{self._token(place)}"
             for place, host in zip(places, hosts, strict=True)
@@ -125,12 +131,18 @@ class LocalCluster:
         rows = []
         for place, host in zip(places, hosts, strict=True):
             settings = self._settings(place, host, [seed for name, seed in seeds.items() if name != place.name])
-            settings["runtime_dir"] = str(read_settings(settings).runtime_dir)
-            directory = self.directory / place.name
-            directory.mkdir(mode=0o700, exist_ok=True)
-            (directory / "node.yml").write_text(conf_text(settings))
-            rows.append({**row_of(place), "host": host, "token": self._token(place),
-                         "runtime_dir": settings["runtime_dir"]})  # fmt: skip
+            rows.append(self._configure(place, host, settings))
+        self._keep(rows)
+
+    def _configure(self, place: Place, host: str, settings: dict[str, str | Sequence[str]]) -> dict[str, Any]:
+        """Write a node's file, and return its row of the state."""
+        settings["runtime_dir"] = str(read_settings(settings).runtime_dir)
+        directory = self.directory / place.name
+        directory.mkdir(mode=0o700, exist_ok=True)
+        (directory / "node.yml").write_text(conf_text(settings))
+        return {**row_of(place), "host": host, "token": self._token(place), "runtime_dir": settings["runtime_dir"]}
+
+    def _keep(self, rows: Sequence[Mapping[str, Any]]) -> None:
         write_state(self, rows)
         self._make_nodes(rows)
 
@@ -165,6 +177,39 @@ class LocalCluster:
             )
             for row in rows
         )
+
+    # -- growing and shrinking ---------------------------------------------------------------------------------------
+
+    def add_nodes(self, layout: Layout, contact: LocalNode) -> None:
+        """Start the nodes that `layout` has and this cluster has not. They wait for a change of the topology."""
+        with exclusively(self.directory):
+            rows, known = read_state(self.directory)["nodes"], {node.name: node.host for node in self.nodes}
+            self.layout = self.layout.with_nodes_of(layout)
+            places = [place for place in self.layout.places() if place.name not in known]
+            stopped = sum(not node.runs for node in self.nodes)
+            hosts = [host for host in self._have_block().hosts(len(places) + stopped) if host not in known.values()]
+            for place, host in zip(places, hosts, strict=False):
+                settings = self._settings(place, host, []) | {"join": [contact.peer_address]}
+                del settings["tokens"], settings["dyn_seeds"]
+                rows.append(self._configure(place, host, settings))
+            self._keep(rows)
+            self.start([node for node in self.nodes if node.name not in known])
+
+    def drop_nodes(self, layout: Layout) -> None:
+        """Stop and delete the nodes that `layout` does not have. A change of the topology must have removed them."""
+        with exclusively(self.directory):
+            names = {place.name for place in layout.places()}
+            dropped = [node for node in self.nodes if node.name not in names]
+            for node in dropped:
+                node.terminate()
+            for node in dropped:
+                node.wait_ended()
+                node.forget_slab()
+                shutil.rmtree(node.runtime_dir, ignore_errors=True)
+            self.layout = layout
+            self._keep([row for row in read_state(self.directory)["nodes"] if row["name"] in names])
+            for node in dropped:
+                shutil.rmtree(node.directory)
 
     # -- life --------------------------------------------------------------------------------------------------------
 

@@ -11,14 +11,13 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 
 from dynomite_mp.config.settings import DEFAULT_POOL
-from dynomite_mp.config.values import TOKEN_SPACE, InvalidValue, read_name
+from dynomite_mp.config.values import HASH_SPACES, TOKEN_SPACE, InvalidValue, read_name
 from dynomite_mp.errors import DynomiteError
 
 MAX_NODES = 254
-# Hash functions whose results do not fill the 32 bits of a token.
-HASH_SPACES: Mapping[str, int] = {"crc32": 2**15, "redis_slot": 2**14}
 # Keys that the cluster sets, each node its own value.
 NODE_KEYS = frozenset(
     {"listen", "dyn_listen", "stats_listen", "advertise", "datacenter", "rack", "tokens", "dyn_seeds", "servers",
@@ -88,6 +87,11 @@ class Layout:
     @property
     def node_count(self) -> int:
         return sum(map(sum, self.racks.values()))
+
+    def with_nodes_of(self, other: "Layout") -> "Layout":
+        """The smallest layout that has the nodes of both."""
+        pairs = {name: (self.racks.get(name, ()), other.racks.get(name, ())) for name in (*self.racks, *other.racks)}
+        return Layout({name: tuple(map(max, zip_longest(*pair, fillvalue=0))) for name, pair in pairs.items()})
 
     def places(self) -> Iterator[Place]:
         for datacenter, sizes in self.racks.items():

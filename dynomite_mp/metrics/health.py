@@ -71,6 +71,8 @@ def ready(node: NodeMetrics, now_ns: int) -> Verdict:
     workers = node.all(Role.IO)
     if not workers:
         return Verdict(False, ("no io worker runs",))
+    if node.total("outside_cluster"):
+        return Verdict(False, ("this node is no member of the cluster, or is being removed; see topology status",))
     reasons = tuple(reason for worker in workers if (reason := _io_reason(worker, now_ns)))
     is_good = len(reasons) < len(workers)
     peers = node.cluster.peers

@@ -17,11 +17,14 @@ from dynomite_mp.errors import TopologyError
 from dynomite_mp.node.paths import NodePaths
 from dynomite_mp.node.user_file import read_users
 from dynomite_mp.store import managed
+from dynomite_mp.workers.cluster_view import read_stored
 
 
 def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credentials:
     """Check that the configuration and this machine allow a start, and return the checked credentials."""
-    _check_homes(config, configured_topology(config))
+    topology = configured_topology(config)
+    if read_stored(NodePaths.of(config).data_dir).map is None and not config.join:  # else the seeds do not count
+        _check_homes(config, topology)
     read_users(config)
     credentials = read_credentials(config)
     if config.secure_server_option is not SecureServerOption.NONE:

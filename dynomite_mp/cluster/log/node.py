@@ -73,6 +73,9 @@ class LogNode:
             self._by_name.setdefault(shard.name, []).append(coordinator)
         self._beat_ms = 0.0
         self._has_changed = True  # what this node knows of the others
+        self._is_frozen = False
+        self.connection = self._boot
+        """Changes whenever the datastore may have restarted, which makes the cursors of its scans void."""
 
     def statuses(self, shard: Shard) -> dict[str, Status]:
         """Of the shard's replicas that are reachable."""
@@ -96,6 +99,7 @@ class LogNode:
             self._has_changed = self._around.has_news = True
 
     def on_datastore(self, shard: Shard, is_connected: bool) -> None:
+        self.connection += 1
         self.replicas[shard.name].on_connection(is_connected)
 
     def on_datastore_replies(self, shard: Shard, replies: list[bytes]) -> None:
@@ -127,7 +131,7 @@ class LogNode:
                 return
             for coordinator in self._by_name.get(shard, ()):
                 coordinator.on_replies(sender, message)
-        if replica := self.replicas.get(shard):
+        if (replica := self.replicas.get(shard)) and not self._is_frozen:
             replica.on_message(sender, message)
 
     def tick(self) -> None:
@@ -137,7 +141,7 @@ class LogNode:
             around.has_news = True
         elif any(replica.role is None for replica in self.replicas.values()):
             self._has_changed = True
-        for replica in self.replicas.values():
+        for replica in () if self._is_frozen else self.replicas.values():
             replica.tick()
         for coordinator in self._all:
             coordinator.tick()
@@ -178,6 +182,18 @@ class LogNode:
         """Whether no request waits for a leader that could answer it."""
         return all(one.is_idle or not one.leader for one in self._all)
 
+    @property
+    def is_drained(self) -> bool:
+        """Whether leaders have answered every request of this node, and confirmed every write of its outboxes."""
+        return all(one.is_idle for one in self._all)
+
+    def freeze(self, is_frozen: bool) -> None:
+        """Frozen replicas keep their roles and their positions, as if their process were paused."""
+        self._around.has_news |= is_frozen != self._is_frozen
+        self._is_frozen = is_frozen
+        for replica in self.replicas.values():
+            replica.is_frozen = is_frozen
+
     def close(self) -> None:
         for coordinator in self._all:
             coordinator.close()
@@ -192,7 +208,7 @@ class LogNode:
         self._has_changed = False
         if self.peers.refresh(self._around.now_ms):
             self._around.has_news = True
-        for replica in self.replicas.values():
+        for replica in () if self._is_frozen else self.replicas.values():
             replica.reconsider()
         for coordinator in self._all:
             coordinator.choose_leader()

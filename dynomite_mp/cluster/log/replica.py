@@ -53,6 +53,10 @@ class Replica:
         self.is_leaving = False
         self.is_resting = False  # by an operator's order
         self.is_forced = False  # the same: it does without the absent replicas, until it is part of a majority
+        # A log that a move has prepared starts on all replicas at once. Two candidates would prolong the pause.
+        is_prepared = self.copy.ballot.floor == (self.copy.ballot.epoch, 1) and not self.copy.log.last
+        self._yields_ms = around.limits.silence_ms / 2 if is_prepared and shard.members[0] != around.me else 0.0
+        self.is_frozen = False  # see LogNode.freeze; it runs only chores
         self._is_connected = self._is_open = self._is_readable = self._can_lead = False
         self._job: Job[None] | None = None
         self._job_ms = self._open_ms = self._check_ms = 0.0
@@ -124,6 +128,8 @@ class Replica:
         """Starts the next job, if the connection is free."""
         while self._job is None and self._is_connected and not self.is_resting:
             now_ms = self._around.now_ms
+            if self.is_frozen and not (self._is_open and self._chores):
+                return
             if not self._is_open:
                 self._job = self._open() if now_ms >= self._open_ms else None
             elif self._chores and self.copy.contents is not Contents.UNKNOWN:
@@ -218,6 +224,14 @@ class Replica:
     def remove(self, keys: Sequence[bytes]) -> None:
         """Deletes keys that are of no shard of this node."""
         self._chores.append(self.copy.save(keys))
+
+    def add_chore(self, job: Job[None]) -> None:
+        """It runs between two transactions. It is dropped if the connection ends meanwhile."""
+        self._chores.append(job)
+
+    @property
+    def has_job(self) -> bool:
+        return self._job is not None
 
     def has_reloaded(self, keys: Sequence[bytes]) -> bool:
         return not self._chores and self._is_readable and self.copy.dirty.keys().isdisjoint(keys)
@@ -450,7 +464,7 @@ class Replica:
         if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
             better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)
             self._may_stand_ms = now_ms if self._may_stand_ms is None else self._may_stand_ms
-            if now_ms >= self._may_stand_ms + better * 2 * self._around.heartbeat_ms:
+            if now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * self._around.heartbeat_ms):
                 self._stand(max(status.epoch for status in statuses.values()) + 1)
             return
         self._may_stand_ms = None

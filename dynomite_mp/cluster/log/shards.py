@@ -2,6 +2,8 @@
 
 A shard is named after its token ranges, so its name, and with it its stored position, stays when a rack is added or a
 node is replaced. A member is a node, named by its rack, its lowest token and its datacenter.
+
+Each generation of the cluster map (cluster.moves) has logs of its own, so both names include the generation.
 """
 
 import zlib
@@ -27,7 +29,11 @@ class Shard(NamedTuple):
 
 
 def member_of(node: Node) -> str:
-    return f"{node.rack}/{min(node.tokens)}@{node.dc}"
+    return f"{node.rack}/{min(node.tokens)}{_suffix(node)}@{node.dc}"
+
+
+def _suffix(node: Node) -> str:
+    return f".{node.generation}" if node.generation else ""
 
 
 def datacenter_of(member: str) -> str:
@@ -35,8 +41,8 @@ def datacenter_of(member: str) -> str:
 
 
 def has_replicas(topology: Topology) -> bool:
-    """Whether any key is kept by more than one node."""
-    return len(topology.datacenters) > 1 or len(topology.local_dc.racks) > 1
+    """Whether the cluster needs the log: a key is kept by more than one node, or keys have been moved."""
+    return len(topology.datacenters) > 1 or len(topology.local_dc.racks) > 1 or topology.local.generation > 0
 
 
 def shards_of(datacenter: Datacenter) -> list[Shard]:
@@ -51,7 +57,7 @@ def shards_of(datacenter: Datacenter) -> list[Shard]:
     shards = []
     for number, (members, own) in enumerate(ranges.items()):
         turn = number % len(members)  # the racks share the leaders
-        name = f"{own[0][1]}-{zlib.crc32(repr(own).encode()):08x}"
+        name = f"{own[0][1]}-{zlib.crc32(repr(own).encode()):08x}{_suffix(datacenter.racks[0].nodes[0])}"
         shards.append(Shard(name, members[turn:] + members[:turn], tuple(own)))
     return shards
 

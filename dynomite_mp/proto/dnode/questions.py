@@ -71,6 +71,11 @@ def key_answered(reply: bytes) -> Any:
     return reader.gets()
 
 
+def move_request(frame: bytes, part_bytes: int) -> bytes:
+    """A frame about the cluster map, cut into parts that the other node's parser accepts."""
+    return request(b"DYNO", b"MOVE", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))
+
+
 def log_request(frame: bytes, part_bytes: int) -> bytes:
     """A frame of the replication log, cut into parts that the other node's parser accepts."""
     if len(frame) <= part_bytes:

@@ -116,6 +116,7 @@ class RestService:
         self._source = source
         self._settings = settings
         self._link = link
+        self.ask_topology: Callable[[str, str], Awaitable[tuple[int, str]]] | None = None
 
     # -- reading
 
@@ -277,6 +278,13 @@ class RestService:
         if words["datacenter"] not in names:
             return Answer.text(f"no such datacenter; known are {', '.join(names)}\n", 404)
         return await self._set("home", "\n".join((words["verb"], words["datacenter"], rules[words["rule"]])))
+
+    async def topology(self, words: Words) -> Answer:
+        verb = words.get("verb", "status")
+        if self.ask_topology is None or verb not in (("plan", "apply") if "changes" in words else ("status", "abort")):
+            return Answer.text("the topology takes abort, plan/CHANGES or apply/CHANGES\n", 400)
+        status, body = await self.ask_topology(verb, words.get("changes", ""))
+        return Answer(status, body.encode() + b"\n", JSON if status == 200 else TEXT)
 
     async def force_election(self, words: Words) -> Answer:
         if not self._source.figures().cluster.replicas:
@@ -481,6 +489,15 @@ ROUTES: Final[tuple[Route, ...]] = (
         "moves a home; force does not ask the old one",
         {"verb": "move|force", "rule": "rule-number", "datacenter": "name"},
     ),
+    Route("/topology", RestService.topology, READ_ONLY, "the cluster map and the progress of a change, as JSON"),
+    Route(
+        "/topology/{verb}/{changes}",
+        RestService.topology,
+        MUTATING,
+        "shows or begins a change such as add=HOST:PORT,remove=HOST:PORT",
+        {"verb": "plan|apply", "changes": "changes"},
+    ),
+    Route("/topology/{verb}", RestService.topology, MUTATING, "ends that change", {"verb": "abort"}),
     Route(
         "/election/force",
         RestService.force_election,

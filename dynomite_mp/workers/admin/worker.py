@@ -17,7 +17,6 @@ import os
 import socket
 from typing import Any, Final
 
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.ipc.proxies import SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.metrics.node import identity_of
@@ -29,7 +28,9 @@ from dynomite_mp.workers.admin.http_server import HttpServer
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource
 from dynomite_mp.workers.admin.routes import CommandRefused, RestService
+from dynomite_mp.workers.admin.topology_link import TopologyLink
 from dynomite_mp.workers.base import Worker, WorkerContext
+from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.links.security import HANDSHAKE_S, SECURITY
 
 COMMAND_DEADLINE_S: Final = 5.0
@@ -84,6 +85,8 @@ class AdminWorker(Worker):
         super().__init__(context)
         self.settings = LiveSettings.of(context.config)
         self.link = SupervisorLink(self.proxies.supervisor)
+        self._views = ClusterViews(context.config, context.data_dir)
+        self._topology = TopologyLink(self.proxies.io(0))
         self._listeners: list[asyncio.Server] = []
         self._http: HttpServer | None = None
         self._source: SlabSource | None = None
@@ -92,10 +95,11 @@ class AdminWorker(Worker):
     async def start(self) -> None:
         slab = Slab.open(self.context.slab_name)
         identity = identity_of(self.config, slab.created_at_ns / 1e9, os.environ)
-        self._source = SlabSource(slab, identity, ClusterView.configured(self.config))
+        self._source = SlabSource(slab, identity, self._views.view)
         backups = BackupService(self.context)
         self._watch = ClusterWatch(self.context, self._source, backups, self.proxies.replication)
         service = RestService(self._source, self.settings, self.link, backups, self._watch)
+        service.ask_topology = self._topology.ask
         self._http = HttpServer(
             service,
             self.config.admin_token,
@@ -148,9 +152,12 @@ class AdminWorker(Worker):
         if self._watch is not None:
             self._watch.channel.on_reply(*fields)
 
+    def on_topology_answer(self, request_id: int, status: int, body: str) -> None:
+        self._topology.answered(request_id, status, body)
+
     def on_topology(self, topology_version: int, blob: bytes) -> None:
         """Replace the view of the cluster with a snapshot from gossip."""
         if self._source is not None:
-            self._source.view = ClusterView.published(blob)
+            self._source.view = self._views.take(blob)
         self.slab.set_gauge("topology_version", topology_version)
         self.slab.count("topology_swaps")

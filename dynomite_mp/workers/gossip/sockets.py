@@ -27,7 +27,7 @@ from dynomite_mp.cluster.gossip.membership import Membership
 from dynomite_mp.cluster.gossip.own_record import Identity
 from dynomite_mp.cluster.gossip.packets import LARGEST_PACKET_BYTES
 from dynomite_mp.cluster.gossip.post import Event, Outputs
-from dynomite_mp.cluster.gossip.record import Address, is_wildcard
+from dynomite_mp.cluster.gossip.record import Address, Profile, is_wildcard
 from dynomite_mp.cluster.gossip.seeds import SeedError, SeedList
 from dynomite_mp.enums import NodeState, SecureServerOption
 from dynomite_mp.errors import DynomiteError
@@ -150,6 +150,9 @@ class GossipSockets:
 
     def set_state(self, state: NodeState) -> None:
         self._do(self.membership.set_state(now_ms(), state))
+
+    def set_profile(self, profile: Profile) -> None:
+        self._do(self.membership.set_profile(now_ms(), profile))
 
     def set_hints(self, hints: Mapping[int, int]) -> None:
         self._do(self.membership.set_hints(now_ms(), hints))

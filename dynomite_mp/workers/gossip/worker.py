@@ -12,8 +12,10 @@ The protocol itself is in cluster/gossip/membership.py. Without `enable_gossip` 
 Invariant: a reader that (re)started is sent the topology again.
 """
 
+import asyncio
 import logging
 import time
+from dataclasses import replace
 from typing import Any
 
 from dynomite_mp import __version__
@@ -23,11 +25,13 @@ from dynomite_mp.cluster.gossip.record import Profile
 from dynomite_mp.cluster.gossip.seeds import SeedList
 from dynomite_mp.config.credentials import node_files
 from dynomite_mp.config.reading import Config
+from dynomite_mp.config.values import Address, Seed, SeedProvider
 from dynomite_mp.enums import NodeState, Role
 from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.proto.dnode.introduction import ClusterIdentity, Refusal
 from dynomite_mp.workers.base import Worker, WorkerContext
+from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.gossip.seed_sources import environment, source_of
 from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets, advertised
 from dynomite_mp.workers.links.security import SECURITY
@@ -49,27 +53,64 @@ class GossipWorker(Worker):
         self._ticks = 0
         self._topology = (0, b"")
         self._sockets: GossipSockets | None = None
+        self._following: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        config = self.config
+        self.slab.set_gauge("node_state", NodeState.NORMAL)
+        await self._open(NodeState.NORMAL)
+
+    def _mapped_config(self) -> Config:
+        """The configuration as the cluster map overrules it. A node that is no member must claim no tokens."""
+        config, views = self.config, ClusterViews(self.config, self.context.data_dir)
+        if views.stored.map is None and views.is_member:
+            return config
+        topology = views.view.topology
+        seeds = tuple(
+            Seed(Address(node.host, node.port), node.rack, node.dc, node.tokens, node.host)
+            for node in topology.nodes()
+            if not node.is_local
+        )
+        return replace(
+            config, tokens=topology.local.tokens, dyn_seeds=seeds, dyn_seed_provider=SeedProvider.SIMPLE,
+            enable_gossip=config.enable_gossip and views.is_member,
+        )  # fmt: skip
+
+    def on_map_changed(self) -> None:
+        self.publish()
+        self._following = asyncio.get_running_loop().create_task(self._follow_map(self._following))
+
+    async def _follow_map(self, earlier: asyncio.Task[None] | None) -> None:
+        if earlier is not None:
+            await earlier
+        config, sockets = self._mapped_config(), self._sockets
+        if sockets is None:
+            return
+        own = sockets.membership.own.member
+        if config.enable_gossip != sockets.settings.gossips:
+            await sockets.close(for_good=True)
+            await self._open(own.state)
+        elif config.tokens and config.tokens != own.profile.tokens:
+            sockets.set_profile(replace(own.profile, tokens=config.tokens))
+
+    async def _open(self, state: NodeState) -> None:
+        config = self._mapped_config()
         base = SeedList(config.dyn_seeds)
         listen = (config.dyn_listen.host or "127.0.0.1", config.dyn_listen.port)
         advertise = (config.advertise.host, config.advertise.port) if config.advertise else None
         profile = profile_of(config, await advertised(listen, advertise, base))
         settings = GossipSettings(
-            Identity(self.context.node_id, self.context.boot_id, profile, NodeState.NORMAL),
+            Identity(self.context.node_id, self.context.boot_id, profile, state),
             listen,
             secure=config.secure_server_option,
             gossips=config.enable_gossip,
             interval_ms=config.gos_interval,
-            first_version=self.context.boot * VERSIONS_PER_BOOT,
+            first_version=max(self.context.boot * VERSIONS_PER_BOOT, self._topology[0] + 1),
             base_seeds=base,
         )
         tls = (lambda: node_files(config, with_key=False)) if config.seed_provider_tls else None
         source = source_of(config.dyn_seed_provider.value, config.dyn_seeds, listen[1], environment(), tls)
         self._sockets = GossipSockets(settings, source, self._on_topology, self._on_event)
         self._sockets.membership.set_keys(signing_keys(SECURITY.identity))
-        self.slab.set_gauge("node_state", NodeState.NORMAL)
         await self._sockets.start()
 
     async def drain(self, deadline_s: float) -> None:

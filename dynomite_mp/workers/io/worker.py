@@ -12,6 +12,7 @@ import asyncio
 import logging
 import math
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from dynomite_mp.cluster.log.shards import has_replicas
@@ -30,6 +31,7 @@ from dynomite_mp.ipc.spill import SpillDirectory
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.proto.dnode.questions import answer_of
 from dynomite_mp.workers.base import Worker, WorkerContext
+from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.applied_keys import AppliedKeys
 from dynomite_mp.workers.io.broadcasts import Broadcasts
 from dynomite_mp.workers.io.catch_up import WayBack
@@ -40,6 +42,7 @@ from dynomite_mp.workers.io.datastore_link import DatastoreLink
 from dynomite_mp.workers.io.gauges import IoGauges
 from dynomite_mp.workers.io.listeners import Listeners
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
+from dynomite_mp.workers.io.moves.worker_moves import WorkerMoves
 from dynomite_mp.workers.io.path.replication_ring import RemoteLane
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.path.shard_link import ShardLink
@@ -76,15 +79,15 @@ class IoWorker(Worker):
         config = context.config
         self._loop = asyncio.get_running_loop()
         self._timeout_factor = 1
-        self._view = ClusterView.configured(config)
-        self._members = self._view.members()
-        self._topology_answer = TopologyAnswer(context.slab_name, config, self._view)
+        self._views = views = ClusterViews(config, context.data_dir)
+        self._members = views.view.members()
+        self._topology_answer = TopologyAnswer(context.slab_name, config, views.view)
         self._sessions = Sessions(
             listen=str(config.listen), worker_index=context.index, worker_count=config.io_workers,
             topology=self._topology_answer, databases=config.databases,
         )  # fmt: skip
-        self._log = WorkerLog(context, self.proxies.replication, lambda service: self._dispatcher.serve_log(service))
-        topology = self._log.known(self._view.topology)
+        self._log = WorkerLog(context, views, self.proxies.replication, lambda log: self._dispatcher.serve_log(log))
+        topology = self._log.known(views.view.topology)
         self._path = RequestPath(
             self._schedule_turn,
             lambda: self._timer.start_ticking(),
@@ -123,6 +126,7 @@ class IoWorker(Worker):
         self._wanted_keys = WantedKeys(self._path, self.proxies.replication)
         self._applied_keys = AppliedKeys(self.proxies.replication)
         self._listen_to_path()
+        self._moves = WorkerMoves(context, self._path, views, self._log, self._on_map)
         for sender, ring in context.port.inbound:
             if sender.role is Role.IO:
                 self._path.shards.connect(sender.index, self._shard_link(sender, ring))
@@ -130,9 +134,11 @@ class IoWorker(Worker):
 
     def _follow_topology(self, topology: Topology) -> None:
         """Apply a topology to the other parts. Call it after the mesh has given the data path its route table."""
-        self._path.questions.place = answer_of(place_of(topology.local).encode())
+        has_place = self._views.stored.map is None and self._views.is_member  # a map's nodes switch one after another
+        self._path.questions.place = answer_of(place_of(topology.local).encode()) if has_place else None
         self._dispatcher.context.swap(topology)
         self._log.swap(self._path, topology, self._mesh.links)
+        self._moves.swap(topology, self._mesh.links)
         self._way_back.has_others = has_replicas(topology) and not self.config.has_log
         if self._way_back.has_others and not self._path.has_remote_lane():
             self._open_remote_lane()
@@ -298,6 +304,7 @@ class IoWorker(Worker):
         await self._until_no_clients(min(end, self._loop.time() + PART_S))
         self._path.answers.begin_drain()
         await self._until_no_clients(end)
+        self._moves.close()
         await self._log.close(end)
         await self._mesh.settle(min(end, self._loop.time() + COPIES_S))
         self._mesh.close()
@@ -324,7 +331,8 @@ class IoWorker(Worker):
         # All io workers see the same members, so only the first reports them.
         links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._mesh.links))
         links = self._log.report(links)
-        self.slab.post(encode(replace(links, alerts=SECURITY.alerts(), certificates=SECURITY.certificates())))
+        alerts = (*SECURITY.alerts(), *self._moves.tick())
+        self.slab.post(encode(replace(links, alerts=alerts, certificates=SECURITY.certificates())))
         self._tell_ready(again=True)
         self.proxies.flush()
 
@@ -354,15 +362,25 @@ class IoWorker(Worker):
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:
         """Apply a complete new topology. The data path and its links switch over in one step."""
-        self._view = ClusterView.published(blob)
-        self._members = self._view.members()
-        self._topology_answer.take(self._view)
-        topology = self._log.known(self._view.topology)
+        self._moves.pin()
+        self._take_view(self._views.take(blob))
+        self.slab.set_gauge("topology_version", topology_version)
+        self.slab.count("topology_swaps")
+
+    def _on_map(self) -> None:
+        self._take_view(self._views.take())
+        self.proxies.gossip.map_changed()
+
+    def _take_view(self, view: ClusterView) -> None:
+        self._members = view.members()
+        self._topology_answer.take(view)
+        topology = self._log.known(view.topology)
         self._mesh.swap(topology)
         self._follow_topology(topology)
         self._note_older()
-        self.slab.set_gauge("topology_version", topology_version)
-        self.slab.count("topology_swaps")
+
+    def on_topology_order(self, request_id: int, verb: str, changes: str) -> None:
+        self._moves.take_order(verb, changes, partial(self.proxies.admin.topology_answer, request_id))
 
     def on_replica_reply(self, req_id: int, _dc_index: int, status: int, reply: bytes) -> None:
         """Handle a remote datacenter's result for a request at DC_EACH_SAFE_QUORUM."""
@@ -455,6 +473,7 @@ class IoWorker(Worker):
             return  # the main connection to the node reports whether it is up
         self._note_older()
         self._log.on_link(link)
+        self._moves.on_link(link)
         count_peer_change(self.slab, link, self._mesh.links)
         self.proxies.gossip.link_state(link.node.address, link.is_up)
 

@@ -10,7 +10,8 @@ A cursor holds the whole position of the scan, so a client can continue at any n
 
     the datastore's own cursor | checksum of the datastore's identity (8 bits) | number of the node (14 bits)
 
-Nodes are numbered from 1, sorted by datacenter, rack and token. Cursor 0 starts and ends a scan.
+Nodes are numbered from 1, sorted by datacenter, rack and token. Cursor 0 starts and ends a scan. Each generation of the
+cluster map numbers them from elsewhere, so a scan starts again when keys have moved.
 
 A restarted datastore has a different key order, so its part of the scan starts again. So does the part of a node that
 is replaced. In a rack with other tokens, the whole scan starts again. Keys may then be returned twice, but no key that
@@ -46,6 +47,7 @@ ANSWER_MS: Final = 10_000
 LACKS_MS: Final = 1000
 AWAY_S, AGAIN_S = 3.0, 0.1  # connections may be lost for a moment
 NODE_BITS, MARK_BITS = 14, 8
+GENERATIONS, GENERATION_NODES = 31, 512  # their product fits NODE_BITS
 WHOLE, LACKING, AWAY = 0, 1, 2
 """A node's state for a scan: up to date, possibly missing writes, or unreachable."""
 LOST: Final = 0, WIRE_ERRORS["datastore_refused"].line
@@ -84,6 +86,7 @@ class ClusterScan:
         self._last_scanned: dict[frozenset[Node], Node] = {}  # for each set of replicas
         self._has_databases = False
         self.positions: dict[Node, int] = {}  # the keys of the replication log in each node's database 0
+        self.token_of: Callable[[bytes], int | None] = lambda _key: None  # None: the key has no owner
         self._words: dict[str, Callable[[Scope, Sequence[bytes]], Awaitable[Any]]] = {
             "count": partial(self._anew, self._count),
             "keys": partial(self._anew, self._keys),
@@ -227,8 +230,16 @@ class ClusterScan:
         if any(node.is_local for node in nodes):
             await self._check_database(scope.database)
         asked = (self._ask(node, self._dialect.matching(scope.database, options)) for node in nodes)
-        found = await asyncio.gather(*asked)
+        found = (self._owned(node, scope, keys) for node, keys in zip(nodes, await asyncio.gather(*asked), strict=True))
         return list(dict.fromkeys(itertools.chain.from_iterable(found)))
+
+    def _owned(self, node: Node, scope: Scope, keys: Sequence[bytes]) -> list[bytes]:
+        """Leave out the keys that a former owner has not deleted yet. Clients may have deleted them since."""
+        if not node.generation or scope.token is not None:
+            return list(keys)
+        rack, continuum = next(one for one in self._racks if (one[0].dc, one[0].name) == (node.dc, node.rack))
+        tokens = zip(keys, map(self.token_of, keys), strict=True)
+        return [key for key, token in tokens if token is None or rack.nodes[continuum.owner(token)] == node]
 
     async def _any_key(self, scope: Scope, _options: Sequence[bytes]) -> bytes | None:
         """Return a random key. Nodes are weighted by their key count, so all keys are equally likely."""
@@ -247,7 +258,9 @@ class ClusterScan:
 
     async def _page_at(self, scope: Scope, cursor: int, options: Sequence[bytes]) -> tuple[int, list[bytes]]:
         assert self._topology is not None
-        numbers = {node.address: number for number, node in enumerate(sorted(self._topology.nodes(), key=place_of), 1)}
+        ordered = sorted(self._topology.nodes(), key=place_of)
+        first = 1 + self._topology.local.generation % GENERATIONS * GENERATION_NODES
+        numbers = {node.address: number for number, node in enumerate(ordered, first)}
         racks = self._holders(scope)
         spots = {numbers[node.address]: (rack, place) for rack in racks for place, node in enumerate(rack)}
         rack: Sequence[Node]
@@ -265,6 +278,7 @@ class ClusterScan:
         if found is None:
             raise CallError(f"{rack[place].address} does not answer")
         after, mark, keys = found
+        keys = self._owned(rack[place], scope, keys)
         if after:
             return (after << MARK_BITS | mark) << NODE_BITS | numbers[rack[place].address], keys
         return (numbers[rack[place + 1].address] if place + 1 < len(rack) else 0), keys

@@ -15,6 +15,7 @@ import asyncio
 import gc
 import logging
 from collections.abc import Awaitable, Iterable, Sequence
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -24,7 +25,6 @@ from dynomite_mp.cluster.log.shards import shard_counts
 from dynomite_mp.cluster.replicas.hints import Bounds, DirtyReason
 from dynomite_mp.cluster.replicas.key_sources import Sources
 from dynomite_mp.cluster.topology import Topology
-from dynomite_mp.cluster.view import ClusterView, configured_topology
 from dynomite_mp.config.values import DatastorePersistence
 from dynomite_mp.enums import Missing, Role
 from dynomite_mp.ipc import messages
@@ -40,6 +40,7 @@ from dynomite_mp.ipc.message_codec import (
 from dynomite_mp.ipc.ring import SpscRing
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.workers.base import Worker, WorkerContext
+from dynomite_mp.workers.cluster_view import ClusterViews, token_of
 from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, count_peer_change, lag_rows, peer_rows
 from dynomite_mp.workers.replication.calls import CallWays, PeerCalls
@@ -118,8 +119,9 @@ class ReplicationWorker(Worker):
         self._file_sync = file_sync_of(context)
         self._dropped: dict[Endpoint, int] = {}  # records that io workers gave up, as far as it was told to the lanes
         self._replicas: list[str] = []  # of this datacenter
+        self._views = ClusterViews(config, context.data_dir)
         self.copies = KeyCopies(
-            self.calls, self.proxies.io, config.io_workers, self._sources(configured_topology(config)), context.dialect
+            self.calls, self.proxies.io, config.io_workers, self._sources(self._views.view.topology), context.dialect
         )
         self.copies.offers.owed = self.hints.pending
         self._from_leads = KeysFromLeads(self.proxies.io, config.io_workers)
@@ -220,7 +222,7 @@ class ReplicationWorker(Worker):
         self.repairs.rounds.has_writes = self.returning.has_writes
         self._loop.add_reader(self._path.fd, self._path.turn)
         self.calls.start()
-        self._swap(configured_topology(self.config))
+        self._swap(self._views.view.topology)
         if self.config.has_log:
             files = FileSync(self.context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
             self._syncs.append(self._loop.create_task(files.run()))
@@ -429,6 +431,7 @@ class ReplicationWorker(Worker):
 
     def _swap(self, topology: Topology) -> None:
         self._cluster_scan.swap(topology)
+        self._cluster_scan.token_of = partial(token_of, self.config)
         self._cluster_scan.positions = shard_counts(topology) if self.config.has_log else {}
         self._peer_poll.swap(topology)
         self._relay.swap(topology)
@@ -452,7 +455,7 @@ class ReplicationWorker(Worker):
         return Sources(topology, hash_name=self.config.hash, hash_tag=self.config.hash_tag)
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:
-        self._swap(ClusterView.published(blob).topology)
+        self._swap(self._views.take(blob).topology)
         self._doubt_datastore()
         if topology_version != self.slab.get("topology_version"):
             self.slab.set_gauge("topology_version", topology_version)

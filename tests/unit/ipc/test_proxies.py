@@ -128,9 +128,9 @@ def test_a_message_goes_only_where_the_wiring_says(fabric: Fabric) -> None:
     with pytest.raises(ValueError, match="does not travel"):
         io.to(GOSSIP).control("drain")
     with pytest.raises(KeyError):
-        io.to(ADMIN)
-    assert GOSSIP in io and ADMIN not in io
-    assert {endpoint for endpoint, _ in io} == {SUPERVISOR, GOSSIP, REPLICATION, IO1}
+        io.to(IO0)
+    assert GOSSIP in io and IO0 not in io
+    assert {endpoint for endpoint, _ in io} == {SUPERVISOR, GOSSIP, REPLICATION, ADMIN, IO1}
 
 
 def test_sending_rings_a_sleeping_receiver(fabric: Fabric) -> None:

@@ -8,7 +8,6 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.cluster.log.shards import shard_counts
 from dynomite_mp.cluster.places import place_of
-from dynomite_mp.cluster.token import hash_key, tagged
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import Consistency
@@ -19,6 +18,7 @@ from dynomite_mp.proto.redis.databases import anchor, named
 from dynomite_mp.proto.redis.framer import frame_keys
 from dynomite_mp.proto.redis.replies import error_line
 from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.workers.cluster_view import token_of
 from dynomite_mp.workers.io.broadcasts import Broadcasts
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.path.conversations import Conversations
@@ -72,6 +72,7 @@ class CommandContext:
         self.loop = asyncio.get_running_loop()
         self.is_alone = True
         self.has_one_owner = True  # every rack has a single node
+        self.has_moved = False  # keys have been moved between nodes
         self.nodes = 1
         self.near: list[Node] = []  # the nodes of this datacenter
         self.positions = 0  # the keys of the replication log in this node's datastore
@@ -80,7 +81,9 @@ class CommandContext:
 
     def swap(self, topology: Topology) -> None:
         sizes = [len(rack.nodes) for dc in topology.datacenters for rack in dc.racks]
-        self.is_alone = self.broadcasts.is_alone = sum(sizes) == 1
+        self.broadcasts.is_alone = sum(sizes) == 1
+        self.has_moved = topology.local.generation > 0
+        self.is_alone = sum(sizes) == 1 and not self.has_moved  # after a move it runs the log
         self.nodes = sum(sizes)
         self.has_one_owner = max(sizes) == 1
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
@@ -153,7 +156,7 @@ class CommandContext:
             return error_line("older_nodes")
         await self.until_logged()
         name = anchor(database) if database else name
-        token = None if name is None else self._token_of(name)
+        token = None if name is None else token_of(self.config, name)
         reply: asyncio.Future[bytes] = self.loop.create_future()
         self.broadcasts.call((word, protocol, database, options, token), ANSWER_S, reply.set_result)
         return await reply or error_line("call_lost")
@@ -170,13 +173,6 @@ class CommandContext:
             if copies:
                 return
             await asyncio.sleep(LOGGED_POLL_S)
-
-    def _token_of(self, name: bytes) -> int | None:
-        """Return None for a key with an empty hash tag that stays at the node that was asked."""
-        config = self.config
-        hashed = tagged(name, config.hash_tag)
-        has_owner = hashed or not name or config.owns_empty_tags
-        return hash_key(config.hash, hashed) if has_owner else None
 
     @property
     def marks_cursors(self) -> bool:

@@ -39,6 +39,8 @@ class Functions:
 
     def tick(self) -> None:
         self._libraries.tick()
+        if self._context.has_moved and not self._has_looked:  # a single node has told nobody of its libraries
+            self._context.spawn(self.learn())
         if self.is_known:
             self._outdate()
         while self._unloaded:

@@ -117,13 +117,13 @@ class LogService:
         nodes = [(place, node) for place, rack in enumerate(topology.local_dc.racks) for node in rack.nodes]
         self._racks = {member_of(node): rack for rack, node in nodes}
         self._addresses = {member_of(node): node.address for _, node in nodes}
-        if self._context.config.enable_gossip:
+        if self._context.config.enable_gossip and not topology.local.generation:
             remember(topology, self._directory)
 
     def swap(self, topology: Topology, links: Sequence[PeerLink]) -> None:
         """Takes a new topology into use. The replicas start anew from their files if a shard has changed."""
         if (shards_of(topology.local_dc), _remote_shards(topology)) != (self.node.shards, self.node.remote):
-            log.warning("the racks or tokens have changed; the replicas of this node start anew")
+            log.info("the racks or tokens have changed; the replicas of this node start anew")
             self._close()
             self._begin(topology)
             self.set_resting(self._is_resting)
@@ -156,9 +156,14 @@ class LogService:
     async def close(self, end_s: float) -> None:
         end_s = min(end_s, asyncio.get_running_loop().time() + LEAVE_S)
         await self._until(lambda: self.node.is_idle, end_s)
+        self.stop()
+
+    def stop(self) -> None:
         self._is_closed = True
         self._close()
         self._mark.end()
+        for index in self._indexes.values():
+            self._log_path.serve_reads(index, False)
 
     async def _until(self, condition: Callable[[], bool], end_s: float) -> None:
         loop = asyncio.get_running_loop()
@@ -332,9 +337,7 @@ class LogService:
         return self._kind.datastore(shard.name, self.keys_in(shard), options)
 
     def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:
-        config = self._context.config
-        in_ranges = KeysIn(config.hash, config.hash_tag, shard.ranges)
-        return lambda key: in_ranges(key) and _has_owner(config, key)
+        return keys_in(self._context.config, shard.ranges)
 
     def exchange(self, shard: Shard, exchange: Exchange) -> None:
         self._links[shard.name].exchange(exchange)
@@ -376,6 +379,11 @@ def _backlog_bytes(link: PeerLink) -> float:
 
 def _remote_shards(topology: Topology) -> dict[str, list[Shard]]:
     return {dc.name: shards_of(dc) for dc in topology.datacenters[1:]}
+
+
+def keys_in(config: Config, ranges: Sequence[tuple[int, int]]) -> Callable[[bytes], bool]:
+    in_ranges = KeysIn(config.hash, config.hash_tag, ranges)
+    return lambda key: in_ranges(key) and _has_owner(config, key)
 
 
 def _has_owner(config: Config, key: bytes) -> bool:

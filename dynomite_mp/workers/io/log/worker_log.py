@@ -9,12 +9,14 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
+from dynomite_mp.cluster.log.node import LogNode
 from dynomite_mp.cluster.log.shards import has_replicas
 from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.bulletin import Bulletin, HomeRow
 from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.log.files import log_directory
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
@@ -31,8 +33,14 @@ class WorkerLog:
     """`on_start` gets the service when this worker starts to run the log."""
 
     def __init__(
-        self, context: WorkerContext, replication: ReplicationProxy, on_start: Callable[[LogService], None]
+        self,
+        context: WorkerContext,
+        views: ClusterViews,
+        replication: ReplicationProxy,
+        on_start: Callable[[LogService], None],
     ) -> None:
+        self._views = views
+        self.on_remote_link: Callable[[PeerLink], None] = lambda _link: None
         self._context = context
         self._replication = replication
         self._on_start = on_start
@@ -46,26 +54,46 @@ class WorkerLog:
     def known(self, topology: Topology) -> Topology:
         """The topology, with the members that gossip has not found again since the start."""
         config = self._context.config
-        return with_remembered(topology, self._directory) if config.has_log and config.enable_gossip else topology
+        is_gossiped = config.has_log and config.enable_gossip and self._views.is_member and not self._has_map
+        return with_remembered(topology, self._directory) if is_gossiped else topology
+
+    @property
+    def _has_map(self) -> bool:
+        """With a map, a change deletes the logs that it replaces (cluster.moves.local_steps)."""
+        return self._views.stored.map is not None
+
+    @property
+    def node(self) -> LogNode | None:
+        return self._service.node if self._service is not None else None
+
+    @property
+    def remote_links(self) -> list[PeerLink]:
+        return self._remote.links if self._remote is not None else []
 
     def swap(self, path: RequestPath, topology: Topology, links: Sequence[PeerLink]) -> None:
         """To be called when the data path has the route table of that topology."""
+        if self._service is not None and self._remote is not None and not self._views.is_member:
+            self._service.stop()
+            self._remote.close()
+            self._service = self._remote = None
         if self._service is None and self._context.config.has_log and has_replicas(topology):
             if self._context.index:
                 leave_log_to_first_worker(path)
                 return
             self._service = LogService(self._context, path, topology, self._on_readable)
-            self._remote = RemoteMesh(path, self._context.config, self.on_link)
+            self._remote = RemoteMesh(path, self._context.config, self._on_remote_link)
             self._service.set_state(self._state)
             self._on_start(self._service)
         if self._service is not None and self._remote is not None:
             self._remote.swap(topology)
             service = self._service
             service.swap(topology, [*links, *self._remote.links])
-            self._spawn(forget_former_shards(self._context, self._directory, lambda: service.node))
+            if not self._has_map:
+                self._spawn(forget_former_shards(self._context, self._directory, lambda: service.node))
 
     async def start(self) -> None:
-        if self._context.index == 0 and self._service is None and self._directory.exists():
+        may_run_later = self._has_map and self._context.config.has_log
+        if self._context.index == 0 and self._service is None and self._directory.exists() and not may_run_later:
             await asyncio.wait([self._spawn(forget_log(self._context, self._directory))], timeout=FORGET_S)
 
     async def leave(self, end_s: float) -> None:
@@ -86,6 +114,10 @@ class WorkerLog:
     def on_link(self, link: PeerLink) -> None:
         if self._service is not None:
             self._service.on_link(link)
+
+    def _on_remote_link(self, link: PeerLink) -> None:
+        self.on_link(link)
+        self.on_remote_link(link)
 
     def set_state(self, state: NodeState) -> None:
         self._state = state

@@ -18,6 +18,7 @@ cdef class Answers:
     cdef WriteOrder order
     cdef Buf scratch                # a reply being made here
     cdef Buf merged                 # the reply of a split request
+    cdef int gate                   # see set_gate
     cdef list held                  # SourceConn whose next request waits, oldest first
     cdef bint rerunning
     cdef list shards                # ShardLink by io worker index, None for this one
@@ -30,5 +31,6 @@ cdef class Answers:
     cdef int answer_scratch(self, SourceConn source) except -1
     cdef int answer(self, SourceConn source, const char* p, size_t n) except -1
     cdef int hold(self, SourceConn source, uint32_t bucket, bint is_order) except -1
+    cdef int stop_at_gate(self, SourceConn source) except -1
     cdef int rerun_held(self) except -1
     cdef void stop_waiting(self, Conn conn) noexcept

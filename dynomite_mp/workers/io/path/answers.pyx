@@ -143,6 +143,24 @@ cdef class Answers:
             self.path.start_ticking()
         return HOLD
 
+    cdef int stop_at_gate(self, SourceConn source) except -1:
+        return self.hold(source, 0, False) if self.gate < 0 else self.refuse(source, <uint16_t>self.gate)
+
+    def set_gate(self, int gate):
+        """Requests with keys go on (0), are held (-1), or get the error with this code."""
+        self.gate = gate
+        self.want_turn()
+
+    def want_turn(self):
+        """To be called before something is sent outside a turn."""
+        if not self.path.in_turn:
+            self.path.read_clock()
+            self.path.want_turn()
+
+    @property
+    def in_flight(self):
+        return self.path.in_flight
+
     cdef int rerun_held(self) except -1:
         cdef list held = self.held
         cdef SourceConn source

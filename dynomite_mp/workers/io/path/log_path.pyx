@@ -228,7 +228,7 @@ cdef class LogPath:
     # ---- turns
 
     cdef int act(self) except -1:
-        cdef bint has_work = self.has_event
+        cdef bint has_work = self.has_event and self.service is not None
         self.is_due = self.has_event = False
         if self.gathering.hand_over(self.path.now_ns, self.path.crowd) or has_work:
             self.service.flush()
@@ -244,6 +244,11 @@ cdef class LogPath:
             self.is_timed = True
             self.timer.every(GATHERING_MS)
         return 0
+
+    @property
+    def has_gathered(self):
+        """Whether a request has not reached its coordinator yet."""
+        return bool(self.gathering.overwrites or self.gathering.waiting)
 
     def on_timer(self):
         self.is_due |= self.gathering.is_waiting()

@@ -20,6 +20,7 @@ cdef class PeerQuestions:
     cdef Answers answers
     cdef object on_call             # (call id, address, payload) -> bool: towards the replication process
     cdef public object on_hear      # the same, for the io workers
+    cdef public object on_move      # (frame) -> None: about the cluster map
     cdef dict calls                 # call id -> (SourceConn, frame id, until ns)
     cdef uint64_t next_call
     cdef public bytes place         # the reply to DYNO PLACE: this node's position in the token ring

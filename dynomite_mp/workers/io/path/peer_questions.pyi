@@ -6,8 +6,9 @@ class PeerQuestions:
     """Serves the requests that peers address to this node itself."""
 
     on_hear: Callable[[int, str, bytes], bool] | None
+    on_move: Callable[[bytes], None] | None
     state: bytes
-    place: bytes
+    place: bytes | None
     """The complete reply to DYNO PLACE: this node's position in the token ring."""
 
     def connect(self, on_call: Callable[[int, str, bytes], bool] | None, first_id: int) -> None:

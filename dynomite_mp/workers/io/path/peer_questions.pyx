@@ -2,6 +2,7 @@
 
 - `DYNO CALL <question>` is for the replication process.
 - `DYNO HEAR <broadcast>` is for the io workers.
+- `DYNO MOVE <part> ..` is a frame about the cluster map, for the first io worker.
 - `DYNO TELL behind` says that this node missed writes while it was unreachable, which it cannot know otherwise.
 
 The io worker passes a call to the replication process unchanged. The answer returns on the same connection, in request
@@ -47,6 +48,9 @@ cdef class PeerQuestions:
             return self.pass_on(peer, self.on_hear, p, scan)
         if scan.argc == 3 and arg_is(p, &scan.args[1], b"tell") and arg_is(p, &scan.args[2], b"behind"):
             self.steps.told_behind()
+            return self.answers.answer(peer, self.protocol.ok, self.protocol.ok_len)
+        if arg_is(p, &scan.args[1], b"move") and self.on_move is not None:
+            self.on_move(b"".join(self.protocol.arguments(p, scan)[2:]))
             return self.answers.answer(peer, self.protocol.ok, self.protocol.ok_len)
         if arg_is(p, &scan.args[1], b"place") and self.place is not None:
             return self.answers.answer(peer, self.place, len(self.place))

@@ -430,6 +430,8 @@ cdef class RequestPath(DataPath):
         cdef int code, taken
         cdef Request* request
         cdef RequestScan rewritten
+        if self.answers.gate and row.key_kind != KEYS_NONE and not flags & WITH_LOCAL_ONLY:
+            return self.answers.stop_at_gate(source)
         code = self.protocol.refusal(p, scan, row) if row.options else 0
         if code:
             return self.answers.refuse(source, <uint16_t>code)
@@ -658,7 +660,7 @@ cdef class RequestPath(DataPath):
         cdef RequestScan scan
         cdef CommandRow* row
         cdef Place place
-        cdef int taken
+        cdef int code, taken
         memset(&scan, 0, sizeof(RequestScan))
         if self.protocol.next_request(p, n, &scan) != FRAME_OK:
             raise ValueError(f"io worker {link.peer_index} sent a request that is none")
@@ -674,9 +676,19 @@ cdef class RequestPath(DataPath):
         if request.is_foreign and self.stamps.is_stamping:
             self.stamps.adopt(request, link.clock)
         place_init(&place, self.owners.shard_index, link.flags)
-        self.placing.place(p, &scan, row, &place)
+        code = self.placing.place(p, &scan, row, &place)
         place.shard = self.owners.shard_index
-        taken = self.send_on(request, row, &place, p, n)
+        if self.answers.gate and row.key_kind != KEYS_NONE and not place.flags & WITH_LOCAL_ONLY:
+            if self.answers.gate < 0:
+                return HOLD
+            code = self.answers.gate
+        if code > 0 and row.key_kind != KEYS_NONE and (self.owners.is_logged or self.answers.gate):
+            self.answers.fail(request, <uint16_t>code)
+            taken = REFUSED
+        elif code == SPLIT and self.owners.is_logged:   # the other worker has used an earlier cluster map
+            taken = self.split(request, p, &scan, row, link.flags)
+        else:
+            taken = self.send_on(request, row, &place, p, n)
         if taken != HOLD:
             self.slab.add(self.cells.shard_received, 1)
             request_release(request)                # only the references of slots, if any, remain

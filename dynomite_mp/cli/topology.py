@@ -1,0 +1,174 @@
+"""`dynomite-mp topology`: adds and removes nodes, racks and datacenters, through the admin port of any member."""
+
+import json
+import time
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+import click
+
+from dynomite_mp.cli.console import fail, load
+from dynomite_mp.cli.repair import RefusedError, ask
+from dynomite_mp.enums import ExitCode
+from dynomite_mp.errors import ConfigError
+
+if TYPE_CHECKING:
+    from dynomite_mp.config.reading import Config
+
+POLL_S = 0.1
+PROGRESS_S = 1.0
+ABSENT_S = 30.0  # the node that is asked may restart while the change goes on
+MB = 1 << 20
+
+conf_option = click.option("--conf", "-c", metavar="FILE", help="Configuration file of any member.")
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+
+
+def change_options(command: Callable[..., None]) -> Callable[..., None]:
+    nodes = "Give a peer address, DATACENTER/RACK or DATACENTER."
+    for option in reversed((
+        conf_option,
+        click.option("--add", multiple=True, metavar="ADDRESS", help="The peer address of a waiting node, or `all`."),
+        click.option("--remove", multiple=True, metavar="NODES", help=f"Running nodes that are to leave. {nodes}"),
+        click.option("--lost", multiple=True, metavar="NODES", help=f"Nodes that are dead for good. {nodes}"),
+        click.option("--rebalance", is_flag=True, help="Give the nodes of each rack equal shares."),
+        click.option(
+            "--rate", type=click.IntRange(0, 10**12 - 1), metavar="BYTES_PER_S",
+            help="The most that a node copies per second. 0: no limit. [default: 32 MiB]",
+        ),
+        json_option,
+    )):  # fmt: skip
+        command = option(command)
+    return command
+
+
+@click.group()
+def topology() -> None:
+    """Add and remove nodes, racks and datacenters while the cluster serves."""
+
+
+@topology.command()
+@change_options
+def plan(conf: str | None, as_json: bool, **changes: Any) -> None:
+    """Show what a change would move, and change nothing."""
+    document = request(load(conf), "GET", f"/topology/plan/{changes_text(**changes)}")
+    click.echo(json.dumps(document) if as_json else plan_text(document))
+
+
+@topology.command()
+@change_options
+@click.option("--no-wait", is_flag=True, help="Return as soon as the change has begun.")
+def apply(conf: str | None, as_json: bool, no_wait: bool, **changes: Any) -> None:
+    """Make a change, and show its progress. It goes on if this command is interrupted."""
+    apply_change(load(conf), changes_text(**changes), as_json=as_json, waits=not no_wait)
+
+
+@topology.command()
+@conf_option
+@json_option
+def status(conf: str | None, as_json: bool) -> None:
+    """Show the cluster map, the progress of a change, and the nodes that wait to be added."""
+    document = request(load(conf), "GET", "/topology")
+    click.echo(json.dumps(document) if as_json else status_text(document))
+
+
+@topology.command()
+@conf_option
+def abort(conf: str | None) -> None:
+    """End the change that is under way, and delete the copies that it has made."""
+    request(load(conf), "POST", "/topology/abort")
+    click.echo("the change is aborted")
+
+
+def changes_text(
+    add: Sequence[str] = (), remove: Sequence[str] = (), lost: Sequence[str] = (), rebalance: bool = False,
+    rate: int | None = None,
+) -> str:  # fmt: skip
+    parts = [f"{word}={one}" for word, own in (("add", add), ("remove", remove), ("lost", lost)) for one in own]
+    parts += ["rebalance"] * rebalance
+    if not parts:
+        raise click.UsageError("give --add, --remove, --lost or --rebalance")
+    return quote(",".join(parts if rate is None else [*parts, f"rate={rate}"]), safe="=,:")
+
+
+def request(config: "Config", method: str, path: str) -> Any:
+    try:
+        return ask(config, method, path)
+    except OSError as error:
+        fail(f"no answer at {config.stats_listen}: {error}", ExitCode.NOT_RUNNING)
+    except (RefusedError, ConfigError) as error:
+        fail(str(error), ExitCode.FAILURE)
+
+
+def apply_change(config: "Config", changes: str, *, as_json: bool = False, waits: bool = True) -> None:
+    began_s, planned = time.monotonic(), request(config, "POST", f"/topology/apply/{changes}")
+    click.echo(json.dumps(planned) if as_json else plan_text(planned))
+    if not (waits and planned["changes"]):
+        return
+    ended = follow(config, sum(row["copies_keys"] for row in planned["nodes"]), quiet=as_json)
+    wanted = {row["address"]: row["tokens"] for row in planned["nodes"] if row["tokens"]}
+    if {row["address"]: row["tokens"] for row in ended["nodes"]} != wanted:
+        fail("the change has been aborted", ExitCode.FAILURE)
+    if not as_json:
+        click.echo(f"done in {time.monotonic() - began_s:.1f} s")
+        for row in (row for row in planned["nodes"] if row["action"] == "leaves"):
+            click.echo(f"{row['address']} has left and can be stopped")
+
+
+def follow(config: "Config", keys: int, *, quiet: bool) -> Any:
+    """Returns the status after the change. Prints a line whenever there is something new."""
+    shown, shown_s, answered_s = "", 0.0, time.monotonic()
+    while True:
+        time.sleep(POLL_S)
+        try:
+            document = ask(config, "GET", "/topology")
+        except (OSError, RefusedError) as error:
+            if time.monotonic() > answered_s + ABSENT_S:
+                fail(f"no answer at {config.stats_listen}: {error}; the change goes on", ExitCode.NOT_RUNNING)
+            continue
+        if document["state"] == "stable":
+            return document
+        line, answered_s = progress(document, keys), time.monotonic()
+        if line != shown and not quiet and answered_s > shown_s + PROGRESS_S:
+            click.echo(line)
+            shown, shown_s = line, answered_s
+
+
+def progress(document: dict[str, Any], keys: int) -> str:
+    line, rows = document["state"], document["nodes"]
+    if line == "copying":
+        line += f": {sum(row['copied_keys'] for row in rows)} of about {keys} keys"
+    waiting = [f"{row['address']}: {row['waits_for']}" for row in rows if row["waits_for"]]
+    more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
+    return f"{line}; waiting for {waiting[0]}{more}" if waiting else line
+
+
+def plan_text(document: dict[str, Any]) -> str:
+    if not document["changes"]:
+        return "nothing would change"
+    rows = [("node", "rack", "action", "share", "copies")]
+    for row in document["nodes"]:
+        copies = f"{row['copies_keys']} keys, {row['copies_bytes'] / MB:.1f} MiB" if row["copies_keys"] else "-"
+        shares = f"{row['share_before']:.1%} -> {row['share_after']:.1%}"
+        rows.append((row["address"], f"{row['datacenter']}/{row['rack']}", row["action"], shares, copies))
+    took = [] if document["seconds"] is None else [f"at this rate, the copy takes at least {document['seconds']} s"]
+    return "\n".join([*table(rows), *took, *(f"warning: {text}" for text in document["warnings"])])
+
+
+def status_text(document: dict[str, Any]) -> str:
+    head = f"cluster map {document['version']}: {document['state']}" if document["version"] else "no cluster map yet"
+    if document["failed_switches"]:
+        head += f"; {document['failed_switches']} pauses have ended without a switch"
+    rows = [("node", "rack", "action", "copied", "waits for")]
+    for row in document["nodes"]:
+        copied = f"{row['copied_keys']} keys, {row['copied_bytes'] / MB:.1f} MiB" if row["copied_keys"] else "-"
+        rack = f"{row['datacenter']}/{row['rack']}"
+        rows.append((row["address"], rack, row["action"], copied, row["waits_for"] or "-"))
+    others = [f"{row['address']} is no member: {row['state']}" for row in document["others"]]
+    return "\n".join([head, *table(rows), *others, *(f"! {text}" for text in document["alerts"])])
+
+
+def table(rows: Sequence[Sequence[str]]) -> list[str]:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ["  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]

@@ -1,0 +1,36 @@
+"""Sets of tokens, as sorted and disjoint pairs of a first and a last token."""
+
+from collections.abc import Iterable
+
+Range = tuple[int, int]
+Ranges = tuple[Range, ...]
+
+
+def union(*sets: Iterable[Range]) -> Ranges:
+    found: list[Range] = []
+    for first, last in sorted(one for ranges in sets for one in ranges):
+        if found and first <= found[-1][1] + 1:
+            found[-1] = found[-1][0], max(last, found[-1][1])
+        else:
+            found.append((first, last))
+    return tuple(found)
+
+
+def common(one: Ranges, other: Ranges) -> Ranges:
+    pairs = ((max(first, start), min(last, end)) for first, last in one for start, end in other)
+    return union(pair for pair in pairs if pair[0] <= pair[1])
+
+
+def without(ranges: Ranges, removed: Ranges) -> Ranges:
+    found = []
+    for first, last in ranges:
+        at = first
+        for start, end in common(((first, last),), removed):
+            found.append((at, start - 1))
+            at = end + 1
+        found.append((at, last))
+    return tuple(pair for pair in found if pair[0] <= pair[1])
+
+
+def width(ranges: Iterable[Range]) -> int:
+    return sum(last + 1 - first for first, last in ranges)

@@ -1,0 +1,86 @@
+"""The view of the cluster that a worker routes by: that of gossip or the seeds, unless `cluster-map.json` overrules.
+
+    the file has a map                           its nodes; a node that is no member sees only itself
+    the setting `join` is given                  only this node
+    the file has pinned nodes, which contradict  the pinned nodes, because the keys are stored by them
+
+The first io worker writes the file, and then has gossip send its snapshot again. Every worker reads the file anew for
+each snapshot.
+"""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from dynomite_mp.cluster.gossip.snapshot import NodeRow, is_secured
+from dynomite_mp.cluster.moves.cluster_map import Layout, layout_of
+from dynomite_mp.cluster.moves.pinning import would_hide_keys
+from dynomite_mp.cluster.moves.ports import Stored
+from dynomite_mp.cluster.token import hash_key, tagged
+from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.cluster.view import ClusterView
+from dynomite_mp.config.reading import Config
+from dynomite_mp.errors import TopologyError
+
+MAP_FILE: Final = "cluster-map.json"
+
+
+def read_stored(data_dir: Path) -> Stored:
+    """Raises TopologyError."""
+    try:
+        return Stored.decode((data_dir / MAP_FILE).read_bytes())
+    except (FileNotFoundError, NotADirectoryError):
+        return Stored()
+    except (ValueError, OSError) as problem:
+        raise TopologyError(
+            f"{data_dir / MAP_FILE} cannot be read: {problem}",
+            "remove it, set `join`, and start this node while the others are running",
+        ) from None
+
+
+def token_of(config: Config, key: bytes) -> int | None:
+    """None for a key with an empty hash tag that stays at the node that was asked."""
+    hashed = tagged(key, config.hash_tag)
+    return hash_key(config.hash, hashed) if hashed or not key or config.owns_empty_tags else None
+
+
+class ClusterViews:
+    def __init__(self, config: Config, data_dir: Path) -> None:
+        self._config = config
+        self._data_dir = data_dir
+        self.told = ClusterView.configured(config)
+        """By gossip, or else by the configuration."""
+        self.stored = Stored()
+        self.view = self.take()
+
+    @property
+    def is_member(self) -> bool:
+        stored = self.stored
+        return stored.id in stored.map.voters if stored.map else bool(stored.pinned or not self._config.join)
+
+    def take(self, snapshot: bytes = b"") -> ClusterView:
+        """Reads the file, and takes a snapshot of gossip if there is one."""
+        self.told = told = ClusterView.published(snapshot) if snapshot else self.told
+        self.stored = stored = read_stored(self._data_dir)
+        if not self.is_member:
+            own = next(row for row in told.rows if row.is_local)
+            self.view = ClusterView(Topology.build([own.node()], told.topology.version), (own,))
+        elif stored.map is not None:
+            self.view = self._view_of(stored.map.layout)
+        elif stored.pinned and would_hide_keys(stored.pinned, stored.id, told.topology):
+            self.view = self._view_of(layout_of(stored.pinned, 0))
+        else:
+            self.view = told
+        return self.view
+
+    def _view_of(self, layout: Layout) -> ClusterView:
+        """Gossip still gives the state and the ports of each node."""
+        topology = layout.topology(self.stored.id, self.told.topology.version)
+        own = next(row for row in self.told.rows if row.is_local)
+        known = {row.address: row for row in self.told.rows if not row.is_local}
+        rows = []
+        for node in topology.nodes():
+            row = own if node.is_local else known.get((node.host, node.port), NodeRow("", "", "", 0, ()))
+            rows.append(replace(row, dc=node.dc, rack=node.rack, host=node.host, port=node.port, tokens=node.tokens))
+            rows[-1].secured = is_secured(self._config.secure_server_option, own, rows[-1] if row is not own else own)
+        return ClusterView(topology, tuple(rows))

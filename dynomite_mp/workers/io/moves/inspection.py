@@ -1,0 +1,66 @@
+"""Looks at this node's datastore for a plan: whether it has keys, how many, and of which size."""
+
+import asyncio
+import re
+from collections.abc import Callable
+from typing import Final, NamedTuple, TypeVar
+
+from dynomite_mp.proto.log.datastore import Datastore, DatastoreTrouble, Exchange, Job
+from dynomite_mp.store.log_stores import LOG_STORES
+from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.io.log.store_link import StoreLink
+from dynomite_mp.workers.io.path.request_path import RequestPath
+
+T = TypeVar("T")
+
+ANSWER_S: Final = 2.0
+PAGE_KEYS: Final = 1000
+KEYS: Final = re.compile(rb"(?m)^(?:db\d+:keys=|STAT curr_items )(\d+)")
+BYTES: Final = re.compile(rb"(?m)^(?:used_memory_dataset:|STAT bytes )(\d+)")
+
+
+class Contents(NamedTuple):
+    sample: list[bytes]
+    """Some keys of clients; none only if it has none."""
+    keys: int
+    size_bytes: int
+
+
+async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -> Contents | None:
+    """None: the datastore does not answer. `store` covers all tokens."""
+
+    def job() -> Job[Contents]:
+        cursor, sample = yield from store.scan(0, PAGE_KEYS)
+        while cursor and not sample:
+            cursor, sample = yield from store.scan(cursor, PAGE_KEYS)
+        (told,) = yield Exchange(LOG_STORES[context.config.data_store].statistics, 1)
+        keys, size_bytes = (sum(map(int, pattern.findall(told))) for pattern in (KEYS, BYTES))
+        return Contents(sample, max(keys, len(sample)), size_bytes) if sample else Contents([], 0, 0)
+
+    return await _run(context, path, job)
+
+
+async def _run(context: WorkerContext, path: RequestPath, make: Callable[[], Job[T]]) -> T | None:
+    if context.datastore is None:
+        return None
+    events: asyncio.Queue[bool | list[bytes]] = asyncio.Queue()
+
+    def note(event: bool | list[bytes]) -> None:
+        events.put_nowait(event)
+        path.conversations.make_way()
+
+    link, job = StoreLink(path, context.datastore, context.dialect, note, note), make()
+    try:
+        async with asyncio.timeout(ANSWER_S):
+            while (event := await events.get()) is not False:
+                exchange = next(job) if event is True else job.send(event)
+                path.answers.want_turn()
+                link.exchange(exchange)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    except (TimeoutError, DatastoreTrouble):
+        return None
+    finally:
+        link.close()
+    return None

@@ -1,0 +1,208 @@
+"""The cluster map in the first io worker: the host of its Mover, with real sockets, files and clocks.
+
+Frames arrive in the middle of a turn of the data path, and a new map replaces the route table and the logs. So the
+Mover runs between two turns.
+"""
+
+import asyncio
+import logging
+import secrets
+import shutil
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from dynomite_mp.cluster.log.node import LogNode
+from dynomite_mp.cluster.moves.mover import Mover
+from dynomite_mp.cluster.moves.ports import MapStore, Stored
+from dynomite_mp.cluster.moves.ranges import Ranges
+from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.proto.log.datastore import Datastore, Exchange, StoreOptions
+from dynomite_mp.store.log_stores import LOG_STORES
+from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.cluster_view import MAP_FILE, read_stored
+from dynomite_mp.workers.io.log.files import ShardFiles, log_directory
+from dynomite_mp.workers.io.log.service import keys_in, limits_of
+from dynomite_mp.workers.io.log.store_link import StoreLink
+from dynomite_mp.workers.io.moves.links import MoveLinks
+from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.links.peer_link import PeerLink
+
+log = logging.getLogger("dynomite_mp.io")
+
+OPEN, HELD = 0, -1
+NO_MEMBER: Final = WIRE_ERRORS["no_member"].code
+UNDECIDED: Final = WIRE_ERRORS["map_undecided"].code
+
+
+class MoveService:
+    """`log_node()` gives the node's log while it runs one. `follow()` makes the worker read the map's file again."""
+
+    def __init__(
+        self,
+        context: WorkerContext,
+        path: RequestPath,
+        topology: Topology,
+        log_node: Callable[[], LogNode | None],
+        follow: Callable[[], None],
+    ) -> None:
+        self._context = context
+        self._path = path
+        self._log_node = log_node
+        self.follow = follow
+        self._loop = asyncio.get_running_loop()
+        self._kind = LOG_STORES[context.config.data_store]
+        self._directory = log_directory(context.data_dir)
+        self._events: deque[Callable[[], None]] = deque()
+        self._timer: asyncio.Handle | None = None
+        self._is_due = self._is_closed = False
+        self._store_link: StoreLink | None = None
+        self._held_s: float | None = None
+        self._gate = OPEN
+        self.refuses = False
+        """Something outside the Mover forbids this node to serve keys."""
+        self.links = MoveLinks(path, context.config)
+        stored = read_stored(context.data_dir)
+        contacts = [str(address) for address in context.config.join] if not stored.pinned else []
+        self.mover = Mover(self, limits_of(context.config), MapStore(stored, self._write), topology, contacts)
+        path.questions.on_move = lambda frame: self._note(lambda: self.mover.on_frame(frame))
+
+    def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
+        """To be called when the log runs for that topology, and before its first turn."""
+        self.links.swap(links)
+        self.mover.configure(topology)
+        self.mover.steps.restrain()
+        self._set_gate()
+        self.wake()
+
+    def set_refusal(self, refuses: bool) -> None:
+        self.refuses = refuses
+        self._set_gate()
+
+    def on_link(self, link: PeerLink) -> None:
+        if link.is_up and link.index == 0:
+            self._note(lambda: self.mover.on_link(link.node.address))
+
+    def close(self) -> None:
+        self._is_closed = True
+        self.connect(False)
+        self.links.close()
+
+    # ---- running
+
+    def _note(self, event: Callable[[], None]) -> None:
+        self._events.append(event)
+        self.wake()
+
+    def wake(self) -> None:
+        if not self._is_due:
+            self._is_due = True
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = self._loop.call_soon(self._run)
+            self._path.conversations.make_way()
+
+    def _run(self) -> None:
+        if self._is_closed:
+            return
+        self._is_due = True
+        try:
+            while self._events:
+                self._events.popleft()()
+            self.mover.act()
+            self._set_gate()
+            if self.mover.steps.is_active:
+                self._path.log.wake()
+        finally:
+            self._is_due = False
+            self._timer = self._loop.call_later(0 if self._events else self.mover.tick_ms / 1000, self._run)
+
+    def _set_gate(self) -> None:
+        gate = OPEN
+        if self.refuses or not self.mover.is_member:
+            gate = NO_MEMBER
+        elif self._held_s is not None:
+            gate = HELD if self._loop.time() < self._held_s + self._context.config.timeout / 1000 else UNDECIDED
+        if gate != self._gate:
+            self._gate = gate
+            self._path.answers.set_gate(gate)
+
+    def _write(self, stored: Stored) -> None:
+        ShardFiles(self._context.data_dir).save(MAP_FILE, stored.encode(), sync=True)
+
+    # ---- cluster.moves.ports.MoveHost
+
+    @property
+    def log(self) -> LogNode | None:
+        return self._log_node()
+
+    def monotonic_us(self) -> int:
+        return time.monotonic_ns() // 1000
+
+    def wall_us(self) -> int:
+        return time.time_ns() // 1000 + self._context.config.debug_clock_offset_ms * 1000
+
+    def nonce(self) -> int:
+        return 1 + secrets.randbits(52)  # JSON keeps it exact
+
+    def send(self, address: str, frame: bytes) -> None:
+        self.links.send(address, frame, self._may_connect)
+
+    def _may_connect(self, address: str) -> bool:
+        """Without a map, a peer that has no ordinary link is of a cluster that does not run the log."""
+        return bool(self.mover.map.version) or address not in self.mover.map.ids
+
+    def hold(self, is_held: bool) -> None:
+        if not is_held and self._held_s is not None:
+            log.info("requests were paused for %d ms", 1000 * (self._loop.time() - self._held_s))
+        self._held_s = (self._held_s or self._loop.time()) if is_held else None
+        self._set_gate()
+
+    def has_requests(self) -> bool:
+        return self._path.log.has_gathered if self.log is not None else self._path.answers.in_flight > 0
+
+    def keys_in(self, ranges: Ranges) -> Callable[[bytes], bool]:
+        return keys_in(self._context.config, ranges)
+
+    def datastore(self, name: str, ranges: Ranges) -> Datastore:
+        options = StoreOptions(self._context.config.databases)
+        return self._kind.datastore(name, self.keys_in(ranges), options)
+
+    def connect(self, is_wanted: bool) -> None:
+        store, steps = self._context.datastore, self.mover.steps
+        if is_wanted and self._store_link is None and store is not None:
+
+            def on_change(is_up: bool) -> None:
+                steps.on_datastore(is_up)
+                self.wake()
+
+            def on_replies(replies: list[bytes]) -> None:
+                steps.on_replies(replies)
+                if not steps.has_job:
+                    self.wake()
+
+            self._store_link = StoreLink(self._path, store, self._context.dialect, on_change, on_replies)
+        elif not is_wanted and self._store_link is not None:
+            self._store_link.close()
+            self._store_link = None
+            steps.on_datastore(False)
+
+    def exchange(self, exchange: Exchange) -> None:
+        assert self._store_link is not None
+        self._path.answers.want_turn()
+        self._store_link.exchange(exchange)
+
+    def disk(self, shard: str) -> ShardFiles:
+        return ShardFiles(self._directory / shard)
+
+    def shards_on_disk(self) -> Sequence[str]:
+        return [path.name for path in self._directory.glob("*") if path.is_dir()]
+
+    def forget(self, shards: Sequence[str]) -> Exchange:
+        return Exchange(b"".join(self._kind.commands.forget([one]) for one in shards), len(shards) * self._kind.records)
+
+    def remove_files(self, shards: Sequence[str]) -> None:
+        for name in shards:
+            shutil.rmtree(self._directory / name)

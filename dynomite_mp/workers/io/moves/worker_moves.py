@@ -1,0 +1,173 @@
+"""What an io worker does about the cluster map besides the moves: it pins its nodes, checks its keys, and reports."""
+
+import logging
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Final
+
+from dynomite_mp.cluster.moves.pinning import would_hide_keys
+from dynomite_mp.cluster.moves.status import alerts_of
+from dynomite_mp.cluster.topology import LARGEST_TOKEN, Topology
+from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.cluster_view import ClusterViews
+from dynomite_mp.workers.io.log.worker_log import WorkerLog
+from dynomite_mp.workers.io.moves.orders import Orders
+from dynomite_mp.workers.io.moves.service import NO_MEMBER, OPEN, MoveService
+from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.links.peer_link import PeerLink
+
+log = logging.getLogger("dynomite_mp.io")
+
+WOULD_HIDE_KEYS: Final = (
+    "the configuration or gossip gives other tokens than those by which the keys are stored, so this node keeps the "
+    "stored ones; undo that change, and use dynomite-mp topology apply"
+)
+HAS_OTHERS_KEYS: Final = (
+    "its datastore has keys that other nodes own, which no client could find; this node serves no keys. Start it with "
+    "an empty datastore, and copy the keys with dynomite-mp import"
+)
+OTHER_HASHING: Final = "its keys were stored with `%s`, so this node serves no keys; restore these settings"
+WITHOUT_LOG: Final = "keys move only with the replication log, and this node has `replication: fanout`"
+WRITES: Final = "client_write_requests"
+OTHERS_SHARE: Final = 0.1  # fewer may be left by scripts that write keys which they do not name
+
+Follow = Callable[[], None]
+
+
+class WorkerMoves:
+    """Of every io worker. Only the first has a MapKeeper, and only if the node may run the log.
+
+    `follow()` makes the worker read the map's file again.
+    """
+
+    def __init__(
+        self, context: WorkerContext, path: RequestPath, views: ClusterViews, logs: WorkerLog, follow: Follow
+    ) -> None:
+        self._path = path
+        self._views = views
+        self._logs = logs
+        has_keeper = context.index == 0 and context.config.has_log
+        self._keeper = MapKeeper(context, path, views, logs, follow) if has_keeper else None
+        logs.on_remote_link = self.on_link
+
+    def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
+        if self._keeper is not None:
+            self._keeper.swap(topology, [*links, *self._logs.remote_links])
+        else:
+            self._path.answers.set_gate(OPEN if self._views.is_member else NO_MEMBER)
+
+    def on_link(self, link: PeerLink) -> None:
+        if self._keeper is not None:
+            self._keeper.service.on_link(link)
+
+    def pin(self) -> None:
+        """To be called before another topology is taken, in case a key has been stored since the last tick."""
+        if self._keeper is not None:
+            self._keeper.pin()
+
+    def take_order(self, verb: str, changes: str, give: Callable[[int, str], object]) -> None:
+        if self._keeper is not None:
+            self._keeper.orders.take(verb, changes, give)
+        else:
+            give(409, WITHOUT_LOG)
+
+    def tick(self) -> tuple[str, ...]:
+        """To be called once a second. Returns the alerts for `status`."""
+        return self._keeper.tick() if self._keeper is not None else ()
+
+    def close(self) -> None:
+        if self._keeper is not None:
+            self._keeper.close()
+
+
+class MapKeeper:
+    def __init__(
+        self, context: WorkerContext, path: RequestPath, views: ClusterViews, logs: WorkerLog, follow: Follow
+    ) -> None:
+        self._context = context
+        self._told: Callable[[], Topology] = lambda: logs.known(views.told.topology)
+        self._hashing = f"hash: {context.config.hash}, hash_tag: {(context.config.hash_tag or b'').decode('latin-1')!r}"
+        self.service = MoveService(context, path, views.view.topology, lambda: logs.node, follow)
+        self.orders = Orders(context, path, self.service)
+        self._mover = self.service.mover
+        self._alerts: tuple[str, ...] = ()
+        self._is_inspecting = self._has_others_keys = False
+        self._writes = 0  # the count of write requests when the node was last found empty
+        # Only a node that starts for the first time can have been put in front of a filled datastore.
+        self._is_unchecked = context.node_boot == 1
+
+    def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
+        self.service.swap(topology, links)
+        self._set_refusal()
+
+    def close(self) -> None:
+        self.pin()
+        self.service.close()
+
+    def tick(self) -> tuple[str, ...]:
+        self.pin()
+        self.service.links.tick()
+        mover, stored = self._mover, self._mover.store.stored
+        is_hiding = bool(stored.pinned) and would_hide_keys(stored.pinned, stored.id, self._told())
+        may_unpin = is_hiding or (bool(stored.pinned) and self._has_other_hashing)
+        self._is_unchecked &= stored.map is None
+        if (may_unpin or (self._is_unchecked and self._is_sharded and mover.is_member)) and not self._is_inspecting:
+            self._is_inspecting = True
+            self.orders.spawn(self._inspect(may_unpin))
+        alerts = (
+            *alerts_of(mover),
+            *[WOULD_HIDE_KEYS] * is_hiding,
+            *[HAS_OTHERS_KEYS] * self._has_others_keys,
+            *[OTHER_HASHING % stored.hashing] * self._has_other_hashing,
+        )
+        for alert in set(alerts) - set(self._alerts):
+            log.warning("%s", alert)
+        self._alerts = alerts
+        self._set_refusal()
+        return alerts
+
+    @property
+    def _is_sharded(self) -> bool:
+        return any(len(shards) > 1 for shards in self._mover.map.layout.shards.values())
+
+    @property
+    def _has_other_hashing(self) -> bool:
+        return self._mover.store.stored.hashing not in ("", self._hashing) and self._is_sharded
+
+    def _set_refusal(self) -> None:
+        mover, slab = self._mover, self._context.port.slab
+        self.service.set_refusal(self._has_others_keys or self._has_other_hashing)
+        is_leaving = bool(mover.map.target) and all(node.id != mover.id for node in mover.map.target)
+        slab.set_gauge("cluster_map_version", mover.map.version)
+        slab.set_gauge("topology_changing", mover.steps.is_active)
+        slab.set_gauge("outside_cluster", is_leaving or self.service.refuses or not mover.is_member)
+
+    def pin(self) -> None:
+        mover, node, store = self._mover, self.service.log, self._mover.store
+        if not mover.is_member or self.service.refuses:
+            return
+        has_written = any(one.copy.origins for one in node.replicas.values()) if node is not None else False
+        if store.stored.map is not None:
+            store.save(replace(store.stored, hashing=self._hashing))
+        elif store.stored.pinned or has_written or self._context.port.slab.get(WRITES) > self._writes:
+            store.save(replace(store.stored, pinned=mover.map.nodes, id=mover.id, hashing=self._hashing))
+
+    async def _inspect(self, may_unpin: bool) -> None:
+        writes = self._context.port.slab.get(WRITES)
+        contents, mover = await self.orders.contents(), self._mover
+        self._is_inspecting = False
+        if contents is None or mover.store.stored.map is not None:
+            return
+        if not may_unpin:
+            owns = self.service.keys_in(mover.map.layout.ranges_of(mover.id))
+            has_owner = self.service.keys_in(((0, LARGEST_TOKEN),))
+            others = sum(has_owner(key) and not owns(key) for key in contents.sample)
+            keeps_strays = self._context.config.stray_script_keys
+            self._has_others_keys = others > OTHERS_SHARE * len(contents.sample) and not keeps_strays
+            self._is_unchecked = self._has_others_keys  # it serves once the datastore has been emptied
+        elif not contents.sample and writes == self._context.port.slab.get(WRITES):
+            log.info("this node has no keys, so it takes the new tokens")
+            self._writes = writes
+            mover.store.save(replace(mover.store.stored, pinned=(), id="", hashing=""))
+            self.service.follow()
+        self._set_refusal()

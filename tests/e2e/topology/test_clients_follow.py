@@ -1,0 +1,75 @@
+"""What clients see of a move: scans, functions, the Python client, Redis Cluster clients, and the local cluster."""
+
+import subprocess
+import sys
+
+import pytest
+import redis
+
+from dynomite_mp.local_cluster.cluster import LocalCluster
+from dynomite_mp.local_cluster.layout import Layout
+from tests.kit.nodes import CLIENT_PORT, REPO, Resp, wait_for
+from tests.kit.scenarios.moves import change, fill, start_waiting, started
+
+LIBRARY = "#!lua name=shop\nredis.register_function('bump', function(keys) return redis.call('INCR', keys[1]) end)"
+
+
+def test_a_scan_misses_no_key_across_a_switch_and_lists_no_leftover(nodes):
+    first, _ = started(nodes, {"dc1": {"r1": 1, "r2": 1}})
+    values = fill(first, 400)
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    cursor, seen = first.call("scan", 0, "count", 50)
+    change(first, add=[new])
+    with first.store() as store:
+        store.call("mset", *(word for number in range(40) for word in (f"leftover:{number}", 1)))
+    wait_for(lambda: first.call("dbsize") == len(values) + 40, 30)  # the replication process has the new map
+    while cursor != b"0":
+        cursor, keys = first.call("scan", cursor, "count", 50)
+        seen += keys
+    assert set(seen) >= values.keys()
+    listed = [key for key in {*seen, *first.call("keys", "*")} if key.startswith(b"leftover")]
+    assert 0 < len(listed) < 40
+    assert first.call("exists", *listed) == len(listed)
+
+
+@pytest.mark.slow
+def test_functions_and_cluster_clients_follow(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, hash="redis_slot", cluster_mode="slots")
+    assert first.call("function", "load", LIBRARY) == b"shop"
+    values = fill(first, 200)
+    with redis.RedisCluster(first.host, CLIENT_PORT) as before:
+        (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+        change(first, add=[new])
+        assert {key: before.get(key) for key in values} == values
+    with redis.RedisCluster(first.host, CLIENT_PORT) as after:
+        assert {node.host for node in after.get_primaries()} == {first.host, new.host}
+        assert after.dbsize(target_nodes=after.PRIMARIES) == len(values)
+    wait_for(lambda: new.call("fcall", "bump", 1, "visits") == 1, 30)
+
+
+@pytest.mark.slow
+def test_a_local_cluster_is_resized_and_keeps_its_keys_across_a_restart(tmp_path):
+    def resize(*arguments):
+        words = [sys.executable, "-m", "dynomite_mp", "cluster", "resize", "--directory", str(tmp_path), *arguments]
+        done = subprocess.run(words, cwd=REPO, capture_output=True, text=True, timeout=120, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def has_keys(cluster):
+        with Resp(cluster.nodes[-1].host, timeout_s=30) as client:
+            return client.call("mget", *keys) == keys and client.call("dbsize") == len(keys)
+
+    keys = [b"key:%d" % number for number in range(100)]
+    with LocalCluster.create(Layout.even(1, 2, 1), tmp_path, {"replication": "log"}) as made:
+        made.up()
+        try:
+            with Resp(made.nodes[0].host, timeout_s=30) as client:
+                assert client.call("mset", *(key for key in keys for _ in "kv")) == b"OK"
+            assert "the cluster has 4 nodes" in resize("--nodes", "2")
+            assert "the cluster has 3 nodes" in resize("--layout", "dc1=2,1")
+            assert has_keys(LocalCluster.open(tmp_path))
+        finally:
+            LocalCluster.open(tmp_path).down()
+    with LocalCluster.open(tmp_path) as again:
+        again.up()
+        wait_for(lambda: has_keys(again), 30)

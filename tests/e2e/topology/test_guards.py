@@ -1,0 +1,96 @@
+"""A change of tokens that moves no keys is refused, and the nodes say what to do."""
+
+import pytest
+
+from tests.kit.nodes import seed_line, wait_for
+from tests.kit.scenarios.moves import PATIENT, address, change, fill, is_ready, order, read, started
+
+HALF = str(2**31)
+
+
+def alerts(node):
+    return " ".join(node.status()["problems"])
+
+
+def refuses(node):
+    return "not a member" in str(node.call("get", "filler:1"))
+
+
+def test_new_seeds_change_no_tokens_and_the_new_node_can_then_be_added(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, datastore_persistence="aof_everysec")
+    values = fill(first, 300)
+    new = nodes.make(**PATIENT, datacenter="dc1", rack="r1", tokens=HALF, dyn_seeds=[seed_line(first)])
+    first.conf["dyn_seeds"] = [seed_line(new)]
+    first.write_conf()
+    reloaded = first.command("reload", "--conf", str(first.conf_path))
+    assert "dyn_seeds" in reloaded.stdout + reloaded.stderr + first.log()
+
+    first.restart()
+    new.start()
+    wait_for(lambda: refuses(new) and "disagree about the tokens" in alerts(new) and not is_ready(new), 30)
+    wait_for(lambda: "keeps the stored ones" in alerts(first), 30)
+    assert read(first, list(values)) == values
+
+    change(first, add=["all"])
+    assert read(new, list(values)) == values
+    assert first.call("dbsize") == len(values)
+
+
+@pytest.mark.slow
+def test_gossip_adds_no_token_to_a_rack_that_has_keys(nodes):
+    members = started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}}, enable_gossip="true")
+    values = fill(members[0], 300)
+    place = {"datacenter": "dc1", "rack": "r1", "tokens": HALF, "dyn_seeds": [seed_line(members[0])]}
+    new = nodes.start(**PATIENT, **place, enable_gossip="true")
+    wait_for(lambda: refuses(new) and all("keeps the stored ones" in alerts(node) for node in members), 30)
+    assert [read(node, list(values)) for node in members] == [values] * 3
+    assert {"address": address(new), "state": "waiting"} in order(members[0])["others"]
+
+
+@pytest.mark.slow
+def test_a_node_without_keys_takes_new_tokens(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}})
+    fill(first, 10)
+    new = nodes.make(**PATIENT, datacenter="dc1", rack="r1", tokens=HALF, dyn_seeds=[seed_line(first)])
+    first.conf["dyn_seeds"] = [seed_line(new)]
+    first.restart()  # its datastore keeps nothing
+    first.logged("so it takes the new tokens", 30)
+    new.start()
+    wait_for(lambda: is_ready(new) and len(order(first)["nodes"]) == 2, 30)
+    assert read(first, list(values := fill(new, 100))) == values
+
+
+def test_a_node_with_a_mistyped_token_serves_no_keys(nodes):
+    members = nodes.cluster({"dc1": {"r1": 2, "r2": 1}}, **PATIENT)
+    members[1].conf["tokens"] = HALF[:-1]
+    for node in members:
+        node.start(wait=False)
+    for node in members:
+        node.wait_ready(60)
+    wait_for(lambda: refuses(members[1]) and not is_ready(members[1]), 30)
+    wait_for(lambda: f"{address(members[1])} and this node disagree" in alerts(members[0]), 30)
+    assert is_ready(members[0])
+
+
+@pytest.mark.slow
+def test_a_node_with_another_hash_than_its_keys_serves_none(nodes):
+    first, _ = started(nodes, {"dc1": {"r1": 2}}, datastore_persistence="aof_everysec")
+    fill(first, 50)
+    first.conf["hash"] = "md5"
+    first.restart()
+    assert refuses(first)
+    wait_for(lambda: "stored with `hash: murmur" in alerts(first), 30)
+
+
+@pytest.mark.slow
+def test_a_filled_datastore_behind_one_of_two_shards_is_refused(nodes):
+    (lender,) = started(nodes, {"dc1": {"r1": 1}})
+    fill(lender, 300)
+    members = nodes.cluster({"dc1": {"r1": 2}}, **PATIENT)
+    members[0].conf["servers"] = [f"{lender.runtime_dir / 'datastore.sock'}:1"]
+    for node in members:
+        node.start()
+    wait_for(lambda: refuses(members[0]) and "has keys that other nodes own" in alerts(members[0]), 30)
+    assert not is_ready(members[0])
+    assert lender.call("flushall") == b"OK"
+    wait_for(lambda: not refuses(members[0]), 30)

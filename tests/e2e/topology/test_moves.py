@@ -1,0 +1,241 @@
+"""Nodes, racks and datacenters are added and removed on real processes, while clients run."""
+
+import shutil
+import socket
+
+import pytest
+
+from tests.kit.cluster import rest
+from tests.kit.nodes import CLIENT_PORT, wait_for
+from tests.kit.scenarios.moves import (
+    QUICK,
+    Refused,
+    address,
+    begin,
+    change,
+    checked_load,
+    crash,
+    fill,
+    has_no_keys,
+    is_ready,
+    order,
+    read,
+    start_waiting,
+    started,
+    wait_equal_racks,
+    wait_stable,
+)
+
+THREE_RACKS = {"dc1": {"r1": 1, "r2": 1, "r3": 1}}
+SLOW_RATE = 20_000  # the copy of 600 keys lasts for seconds
+
+
+@pytest.fixture(autouse=True)
+def no_tracebacks(nodes):
+    yield
+    assert not [node.tail(40) for node in nodes.made if "Traceback" in node.log()]
+
+
+def test_a_node_is_added_to_one_of_three_racks_and_removed_again(nodes):
+    members = started(nodes, THREE_RACKS)
+    first = members[0]
+    values, in_database = fill(first, 600), fill(first, 50, database=1)
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    assert "not a member" in str(new.call("get", "filler:1"))
+    assert not is_ready(new)
+
+    with checked_load(members, "DC_QUORUM"):
+        done = first.command("topology", "apply", "--conf", str(first.conf_path), "--add", "all", timeout_s=90)
+        assert done.returncode == 0, done.stderr
+    assert f"{address(new)}  dc1/r1  joins   0.0% -> 50.0%" in done.stdout
+    wait_equal_racks([*members, new])
+    assert read(new, list(values)) == values
+    assert [node.call("dbsize") for node in (*members, new)] == [len(values)] * 4
+    wait_for(lambda: is_ready(new), 30)
+    assert not begin(first, add=["all"])["changes"]
+
+    deleted = list(values)[::2]
+    assert new.call("del", *deleted) == len(deleted)
+    with checked_load(members[:1], "DC_ONE"):
+        change(members[1], remove=[new])
+    wait_equal_racks(members)
+    assert read(first, list(values)) == {key: value for key, value in values.items() if key not in deleted}
+    assert read(first, list(in_database), 1) == in_database
+    assert has_no_keys(new)
+    assert "not a member" in str(new.call("get", "filler:1"))
+
+
+def test_a_node_is_added_to_the_only_rack_and_takes_over_all_keys(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}})
+    values, in_databases = fill(first, 600), [fill(first, 20, database) for database in (1, 2, 3, 4)]
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    with first.connect(30) as blocked:
+        blocked.send("blpop", *(f"jobs:{number}" for number in range(8)), 0)
+        with checked_load([first], "DC_ONE"):
+            change(first, add=[new])
+        assert new.call("rpush", "jobs:7", "job") == 1
+        assert blocked.reply() == [b"jobs:7", b"job"]
+    assert read(new, list(values)) == values
+    assert first.call("dbsize") == len(values)
+
+    change(new, remove=[first])
+    assert [read(new, list(own), database) for database, own in enumerate(in_databases, 1)] == in_databases
+    assert sorted(new.call("keys", "*")) == sorted(values)
+    assert has_no_keys(first)
+
+
+def test_an_aborted_change_leaves_nothing_behind_and_bad_orders_are_refused(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 1, "r2": 1}})
+    values = fill(first, 600)
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    with new.store() as store:
+        store.call("set", "precious", 1)
+        for changes, reason in (
+            ({"add": [new]}, "has keys in its datastore"),
+            ({"add": ["nonsense"]}, "is no peer address"),
+            ({"remove": ["dc1/r7"]}, "has no node, rack or datacenter dc1/r7"),
+            ({"remove": ["dc1"]}, "would remove every node"),
+            ({"lost": [second]}, "is running, so it is not lost"),
+            ({"grow": 1}, "is no change"),
+        ):
+            with pytest.raises(Refused, match=reason):
+                begin(first, **changes)
+        assert store.call("del", "precious") == 1
+    assert order(first)["version"] == 0
+
+    begin(first, add=[new], rate=1000)
+    wait_for(lambda: any(row["copied_keys"] for row in order(second)["nodes"]), 30)
+    with pytest.raises(Refused, match="another change is under way"):
+        begin(second, remove=[second])
+    order(second, "/abort", "POST")
+    assert [row["address"] for row in wait_stable(first)["nodes"]] == [address(first), address(second)]
+    wait_for(lambda: has_no_keys(new), 30)
+    assert read(second, list(values)) == values
+    assert first.call("dbsize") == len(values)
+
+
+def test_memcached_keeps_its_items(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 1, "r2": 1}}, data_store=1)
+    keys = [b"item:%d" % number for number in range(200)]
+
+    def ask(node, request, end):
+        with socket.create_connection((node.host, CLIENT_PORT), 30) as connection:
+            connection.sendall(request + b"version\r\n")
+            reply = b""
+            while b"VERSION" not in reply:
+                reply += connection.recv(1 << 16)
+        return reply.count(end)
+
+    assert ask(first, b"".join(b"set %b 7 600 2\r\nok\r\n" % key for key in keys), b"STORED") == len(keys)
+    (new,) = start_waiting(nodes, first, [("dc1", "r2")])
+    change(first, add=[new])
+    change(new, remove=[first, second])
+    assert ask(new, b"get %b\r\n" % b" ".join(keys), b" 7 2\r\nok\r\n") == len(keys)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "conf",
+    [{}, {"enable_gossip": "true"}, {"io_workers": 2}, {"datastore_engine": "lmdb"}, {"hash": "redis_slot"}],
+    ids=["plain", "gossip", "two workers", "disk", "slots"],
+)
+def test_every_rack_gains_a_node_and_all_restart(nodes, conf):
+    members = started(nodes, THREE_RACKS, **{"datastore_persistence": "aof_everysec"} | conf)
+    values, in_database = fill(members[0], 600), fill(members[0], 20, database=1)
+    new = start_waiting(nodes, members[0], [("dc1", rack) for rack in ("r1", "r2", "r3")])
+    with checked_load(members, "DC_QUORUM"):
+        change(members[2], add=["all"])
+    members += new
+    wait_equal_racks(members)
+    wait_for(lambda: all(rest(node, "/cluster_describe").count('"NORMAL"') == 6 for node in members), 30)
+
+    for node in members:
+        node.stop()
+    for node in members:
+        node.start(wait=False)
+    for node in members:
+        node.wait_ready(60)
+    wait_for(lambda: all(node.call("dbsize") == len(values) for node in members), 30)
+    assert (read(new[0], list(values)), read(new[1], list(in_database), 1)) == (values, in_database)
+    assert not any("full sync" in node.log() for node in members)
+
+
+@pytest.mark.slow
+def test_a_datacenter_is_added_and_the_first_one_removed(nodes):
+    members = started(nodes, {"dc1": {"r1": 1, "r2": 1}}, debug_dc_delay_ms=40)
+    values = fill(members[0], 600)
+    new = start_waiting(nodes, members[0], [("dc2", "r1"), ("dc2", "r1"), ("dc2", "r2")])
+    with checked_load(members, "DC_QUORUM"):
+        change(members[0], add=new)
+    assert new[0].call("set", "from", "dc2") == b"OK"
+    wait_equal_racks([*members, *new])
+    assert not any("all keys are sent" in node.log() for node in nodes.made)
+    with checked_load(new, "DC_QUORUM"):
+        change(new[0], remove=["dc1"])
+    wait_equal_racks(new)
+    assert read(new[2], list(values)) == values
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("role", ["driver", "old owner", "new owner"])
+def test_a_change_ends_although_a_node_is_killed(nodes, role):
+    members = started(nodes, THREE_RACKS, **QUICK, datastore_persistence="aof_everysec")
+    values = fill(members[0], 600)
+    (new,) = start_waiting(nodes, members[0], [("dc1", "r2")])
+    victim = {"driver": members[0], "old owner": members[1], "new owner": new}[role]
+    with checked_load(members[2:], "DC_QUORUM", allows_errors=True):
+        begin(members[2], add=[new], rate=SLOW_RATE)
+        wait_for(lambda: any(row["copied_keys"] for row in order(members[2])["nodes"]), 30)
+        crash(victim)
+        wait_for(lambda: any("does not answer" in row["waits_for"] for row in order(members[2])["nodes"]), 30)
+        victim.start()
+        assert len(wait_stable(members[2])["nodes"]) == 4
+    wait_equal_racks([*members, new])
+    assert read(new, list(values)) == values
+
+
+@pytest.mark.slow
+def test_dead_nodes_are_replaced_at_their_own_address_and_at_another(nodes):
+    members = started(nodes, THREE_RACKS, **QUICK)
+    first, second, third = members
+    values = fill(first, 600)
+    crash(third)
+    (new,) = start_waiting(nodes, first, [("dc1", "r3")])
+    with pytest.raises(Refused, match="does not answer"):
+        begin(first, add=[new], remove=[third])
+    change(first, add=[new], lost=[third])
+    wait_equal_racks([first, second, new])
+
+    third.start()
+    wait_for(lambda: "not a member" in str(third.call("get", "filler:1")), 30)
+    crash(new)
+    shutil.rmtree(new.conf["data_dir"])
+    new.start()
+    wait_equal_racks([first, second, new])
+    assert read(new, list(values)) == values
+
+
+@pytest.mark.slow
+def test_three_of_six_racks_are_retired_under_gossip(nodes):
+    members = started(nodes, {"dc1": {f"r{rack}": 1 for rack in range(6)}}, enable_gossip="true")
+    values = fill(members[0], 100)
+    change(members[0], remove=members[3:])
+    for node in members[3:]:
+        node.stop()
+    members[1].restart()
+    with checked_load(members[:3], "DC_QUORUM"):
+        assert read(members[1], list(values)) == values
+
+
+@pytest.mark.slow
+def test_half_of_the_racks_are_declared_lost(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 1, "r2": 1}}, **QUICK)
+    values = fill(first, 100)
+    wait_equal_racks([first, second])
+    crash(second)
+    begin(first, lost=[second])
+    wait_for(lambda: "/election/force" in order(first)["nodes"][0]["waits_for"], 30)
+    rest(first, "/election/force")
+    wait_stable(first)
+    with checked_load([first], "DC_QUORUM"):
+        assert read(first, list(values)) == values
