@@ -114,6 +114,14 @@ class Replica:
         """Whether it needs ticks every few milliseconds."""
         return (isinstance(self.role, Leader) and self.role.is_busy) or self.role is None
 
+    @property
+    def has_left(self) -> bool:
+        """Whether a leaving replica may stop. It stays to vote, because two candidates would tie without it."""
+        statuses = self.statuses()
+        if statuses.pop(self._around.me).term:
+            return False
+        return any(one.term for one in statuses.values()) or not any(one.can_lead for one in statuses.values())
+
     # ---- the datastore connection
 
     def on_connection(self, is_connected: bool) -> None:

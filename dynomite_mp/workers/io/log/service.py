@@ -151,7 +151,7 @@ class LogService:
             replica.is_leaving = True
         self._note_order()
         end_s = min(end_s, asyncio.get_running_loop().time() + LEAVE_S)
-        await self._until(lambda: not any(one.status().term for one in self.node.replicas.values()), end_s)
+        await self._until(lambda: all(one.has_left for one in self.node.replicas.values()), end_s)
 
     async def close(self, end_s: float) -> None:
         end_s = min(end_s, asyncio.get_running_loop().time() + LEAVE_S)

@@ -276,3 +276,12 @@ def test_a_leader_that_is_stopped_during_a_write_steps_down_right_after_its_repl
     assert not replica.status().term
     world.run(0.5)
     leader.start()
+
+
+def test_a_stopping_leader_stays_until_another_is_elected(world):
+    leader, *others = leader_first(world)
+    leader.leave()
+    assert world.run(0.1, lambda: replica_of(leader).has_left)
+    assert any(replica_of(other).status().term > 0 for other in others)
+    world.run(0.5)
+    leader.start()
