@@ -75,6 +75,8 @@ class Blocking:
         if self.is_move:
             return self.attempt(self.keys[0]), answer
         key, *found = elements_of(answer)
+        if self.before[0] in (b"LPOP", b"RPOP"):
+            return self.attempt(text_of(key)), found[0]
         return self.attempt(text_of(key)), answer if self.after else array_of(found)
 
     def taking_back(self, answer: bytes) -> Words:
