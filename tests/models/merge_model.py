@@ -52,7 +52,8 @@ def finals(writes: Iterable[Write], now_ms: float) -> list[Key]:
             keys.append(Key())
         after = (_after(_at(key, write.at_ms), write) for key in keys)
         keys = [key if key.value else Key() for key in after]
-        has_expiring = write.words[0] != b"DEL" and (has_expiring or any(_at(key, now_ms) != key for key in keys))
+        has_expired = _is_creation(write.words) and not _at(_after(Key(), write), now_ms).value
+        has_expiring = write.words[0] != b"DEL" and (has_expiring or has_expired)
     return [_at(key, now_ms) for key in keys]
 
 

@@ -64,6 +64,7 @@ class RulesRun:
         self._deadlines = defaultdict(list)  # by key: those within the run
         self._ids = defaultdict(dict)  # by stream: the value of each entry
         self._is_partitioned = False
+        self._is_causal_order_lost = False  # as it may be once a third datacenter was unreachable
 
     @property
     def _now_ms(self):
@@ -77,6 +78,7 @@ class RulesRun:
                 name, machine = rng.choice(LINK_FAULTS), rng.choice(self._machines)
                 self.events.append(f"{world.now_us / 1e6:.3f} {name} {machine.datacenter}")
                 end, self._is_partitioned = REMOTE_FAULTS[name](world, machine), "datacenter" in name
+                self._is_causal_order_lost |= name == "datacenter" and len(self._machines) > 2
             self._write(number)
             world.run(0.001 + rng.expovariate(1 / rng.choice((0.005, 0.005, 0.1))))
         end()
@@ -103,6 +105,9 @@ class RulesRun:
         while any(abs(one - self._now_ms) < UNSURE_MS for one in self._deadlines[key]):
             self.world.run(0.001)
         at_ms, found = self._now_ms, elements_of(stored(machine, key))
+        if isinstance(found, list) and self._is_causal_order_lost:
+            own = {write.words[-1] for write, datacenter in self.history[key] if datacenter == machine.datacenter}
+            found = [element for element in found if element in own]
         if "S" in line:
             self._deadlines[key].append(at_ms + values["S"])
         if kind.startswith("expiring"):  # a merge may come between the look at the datastore and the write

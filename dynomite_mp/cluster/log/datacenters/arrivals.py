@@ -92,6 +92,8 @@ class Arrivals:
     """The writes to keys of the window, with their clocks. The window gets them only after the transaction."""
     _dated: dict[bytes, tuple[int, Write]] = field(default_factory=dict)
     """Of those, the last one that has created its key or changed its expiry."""
+    _renewed: set[bytes] = field(default_factory=set)
+    """The keys whose renewal came too late. The sender's value wins, even if it has asked for this one."""
     _sender: Arrived | None = None
     _read: int = 0
 
@@ -177,6 +179,8 @@ class Arrivals:
             self._want(entry, key, place_of(entry.origin), is_needed=False)
         elif rival is not None and (latest := max(rival, (entry.clock, entry.origin))[1]) != self.own:
             self._want(entry, key, place_of(latest), is_needed=False)
+        if is_expiry and merged is None:
+            self._renewed.add(key)
         if is_expiry and merged != [] and (merged is None or window is not None):
             return [reminder_of(write), *(merged or [write])]  # it counts even if the key has expired here
         return merged or []
@@ -284,7 +288,7 @@ class Arrivals:
             if key not in existing and not self._is_refused_again(key):
                 self._want(entry, key, sender, is_needed=True, form=PORTABLE if key in self._values else WHOLE)
         for key, (_, is_lacking, _) in self._to_want.items():
-            if is_lacking and not self.to_publish.get(key, (True,))[0]:
+            if is_lacking and key in self.to_publish and (key in self._renewed or not self.to_publish[key][0]):
                 del self.to_publish[key]  # its value would claim the writes that were not merged
         writes: list[Write] = []
         for is_portable in (False, True):
