@@ -48,6 +48,7 @@ class DataSet:
         self._has_new_identity = False
         self.records = Records(self.engine, self.state.seed)
         self.records.arrange(self.state.spaces, self.state.tallies)
+        self.records.value_bytes_most = options.value_bytes_max
         replay = Replay(self.records)
         number, end = self._replay(replay)
         if self.state.boot not in ("", boot):
@@ -66,10 +67,10 @@ class DataSet:
 
     def _stored_state(self) -> State:
         (stored,) = self.engine.get([layout.STATE_ROW])
-        if stored is not None:
-            return State.of(stored)
-        state = State(secrets.token_bytes(16), secrets.token_hex(20), segment=0)  # no journal has segment 0
-        self.engine.write([(layout.STATE_ROW, state.packed())])
+        new = State(secrets.token_bytes(16), secrets.token_hex(20), segment=0)  # no journal has segment 0
+        state = new if stored is None else State.of(stored)
+        if state.packed() != stored:  # an earlier release must refuse the data set before it reads the journal
+            self.engine.write([(layout.STATE_ROW, state.packed())])
         return state
 
     def _is_another(self, why: str) -> None:
@@ -173,7 +174,7 @@ class DataSet:
         """Give database i the keys of database `places[i]`, or empty it if that is None."""
         self.loans.take_all_back()
         self.settle()
-        state, fresh = self.state, iter(range(max(self.state.spaces) + 1, 1 << 31))
+        state, fresh = self.state, iter(range(max(self.state.spaces) + 1, layout.PARTS))
         state.spaces = [next(fresh) if place is None else state.spaces[place] for place in places]
         self.records.arrange(state.spaces, [[0] * 4 if place is None else state.tallies[place] for place in places])
         self.settle()

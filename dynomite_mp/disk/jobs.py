@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.loans import Job, Versions
+from dynomite_mp.disk.string_commands import has_fast_path
 from dynomite_mp.disk.value_limit import ValueLimit, grown_key
 from dynomite_mp.disk.workbench import Name, Workbench
 from dynomite_mp.proto.redis import field_expiry
@@ -54,7 +55,8 @@ class Jobs:
         """Return the order for a command in the table, or None if the keys that it reads cannot be determined."""
         is_write, grown = row.access == "write", grown_key(row.name, database, words)
         if row.key_spec == "1:1:1" and row.name not in ("dump", "restore", "move"):
-            return Order(Job((frame,), 0, ((database, words[1]),), is_write, row.name in OF_CONSUMERS, grown))
+            name = database, words[1]
+            return Order(Job((frame,), 0, (name,), is_write, row.name in OF_CONSUMERS, grown, has_fast_path(row.name)))
         found = frame_keys(frame)
         names = [(database, key) for key in found.keys]
         if found.refusal == "sort_by_other_keys":
@@ -72,7 +74,8 @@ class Jobs:
             return Order(Job((frame,), 0, names, is_write), functools.partial(_log_if_unreadable, words[1]))
         if others := keys_elsewhere(row.name, words):
             return Order(Job((LOG_DATABASE, frame), 1, names + others, is_write))
-        return Order(Job((frame,), 0, names, is_write, grown=grown), _plain if row.name == "dump" else None)
+        job = Job((frame,), 0, names, is_write, grown=grown, has_fast_path=has_fast_path(row.name))
+        return Order(job, _plain if row.name == "dump" else None)
 
     def unknown(self, words: Sequence[bytes], frame: bytes) -> bytes | None:
         """Return the error for a command that is not in the table, or None if the helper Valkey knows it."""

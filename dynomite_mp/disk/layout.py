@@ -1,13 +1,17 @@
-"""Format 1 of a data set: the rows of the engine, and the entries (notes) of the journal.
+"""Format 2 of a data set: the rows of the engine, and the entries (notes) of the journal.
 
     row                                      value
     0 (4) | "state"                          State, as of the last checkpoint that was written to its end
     space (4) | hash of a key (16)           kind (1) | expiry in ms, or 0 (8) | size of the key (4) | key | value
+    PARTS + space (4) | a hash (16)          the same, for a part of a large hash; it has no key and no expiry
     255 | expiry (8) | a row of a key        nothing: the list of expiries
 
-Numbers in rows are big-endian, and all others are little-endian. A string is stored as its bytes, and any other value
-as its DUMP payload. Each database has a row prefix, called its space. A flushed database gets a new space, and the rows
-of the old one are deleted in the background.
+Numbers in rows are big-endian, and all others are little-endian. A string is stored as its bytes, a hash as
+hash_records.pyx says, and any other value as its DUMP payload. Each database has a row prefix, called its space. A
+flushed database gets a new space, and the rows of the old one are deleted in the background.
+
+Format 1 stored every hash as its DUMP payload. Such a record is still valid, and is converted when a command uses it.
+So opening a data set of format 1 only raises the number in its state, after which earlier releases refuse it.
 
     note    tag (1) | size (4) | content
 """
@@ -21,9 +25,10 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.errors import StoreError
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 DATABASES: Final = 16
 STATE_ROW: Final = bytes(4) + b"state"
+PARTS: Final = 1 << 30  # above every space
 EXPIRIES: Final = b"\xff"
 ROW_BYTES: Final = 20
 RECORD_BYTES_MOST: Final = 0x7FFFFF00
@@ -34,8 +39,8 @@ NOTE_RECORD: Final = 1  # a row, then its record unless the key was deleted
 NOTE_COMMANDS: Final = 2  # [database, [[database, key]..], what the workbench wrote to its log]
 NOTE_STATE: Final = 3  # the state; all earlier commands have been applied to records
 
-STRING, LIST, SET, ZSET, HASH, STREAM, TIMED_HASH = range(7)
-TYPE_NAMES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream", b"hash")
+STRING, LIST, SET, ZSET, HASH, STREAM, TIMED_HASH, FIELDS, PART = range(9)
+TYPE_NAMES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream", b"hash", b"hash")
 KIND_OF_DUMP: Final = {
     0: STRING,
     **dict.fromkeys((1, 10, 14, 18), LIST),
@@ -83,9 +88,9 @@ class State:
     @classmethod
     def of(cls, data: bytes) -> "State":
         fields = msgpack.unpackb(data)
-        if fields["format"] != FORMAT:
+        if fields["format"] > FORMAT:
             raise StoreError(f"the data set has format {fields['format']}", "start the release that wrote it")
-        return cls(**fields)
+        return cls(**fields | {"format": FORMAT})
 
     def packed(self) -> bytes:
         return bytes(msgpack.packb(asdict(self)))

@@ -4,8 +4,8 @@
                     records <--DUMP-- settled (written back): for a checkpoint, and to free memory in the workbench
 
 A key stays checked out (lent) from its first such command until memory is needed. Each checkpoint also returns some
-strings. While a key is checked out, its record has one use: after a crash, the journal's commands are applied to it
-(`Replay`).
+strings and hashes to the fast path. While a key is checked out, its record has one use: after a crash, the journal's
+commands are applied to it (`Replay`).
 
 A script's declared keys are checked out before it starts, and any other key on first use (script_calls.py).
 """
@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.disk import layout
+from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.layout import Record
 from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.string_commands import string_in
@@ -49,6 +50,7 @@ class Job(NamedTuple):
     """Redis logs neither a consumer that claimed nothing, nor the redelivery of a consumer's entries."""
     grown: Name | None = None
     """The collection to which the command adds."""
+    has_fast_path: bool = False
 
 
 @dataclass(slots=True)
@@ -57,7 +59,8 @@ class Loan:
     key: bytes
     is_counted: bool = False  # its record is included in the key counts
     is_expiring: bool = False
-    is_string: bool = True  # also True for a missing key
+    kind: int = layout.STRING  # also for a missing key
+    is_needed: bool = False  # since the last checkpoint, by a command that has no fast path
 
 
 class Versions:
@@ -106,7 +109,7 @@ class Replay:
             if (row := self._records.row(*name)) not in self.loans:
                 self.loans[row] = Loan(*name)
                 if (data := self._records.get([row], as_stored=True)[0]) is not None:
-                    self._steps += [SELECT[name[0]], Record.of(data)]
+                    self._steps += [SELECT[name[0]], Record.of(as_whole(self._records, row, data))]
         self._steps += [SELECT[database], commands]
 
     def requests(self, versions: Versions) -> list[bytes]:
@@ -148,18 +151,19 @@ class Loans:
 
     def add(self, job: Job) -> None:
         for name in job.names:
-            row = self._use(name)
+            row = self._use(name, is_needed=not job.has_fast_path)
             if job.may_be_unlogged:
                 self._changed[row] = None
         self._jobs.append(job)
 
-    def _use(self, name: Name) -> bytes:
+    def _use(self, name: Name, *, is_needed: bool = True) -> bytes:
         """Make this key the most recently used one, and return its row. The next `_lend` loads it if necessary."""
         row = self._records.row(*name)
         if (loan := self._lent.pop(row, None)) is None:
             loan = Loan(*name)
             self._new.append(row)
         self._lent[row] = loan
+        loan.is_needed |= is_needed
         return row
 
     def finish(self, database: int, protocol: int, *, in_multi: bool = False) -> list[bytes]:
@@ -192,7 +196,8 @@ class Loans:
     def _lend(self) -> dict[Name, bytes]:
         """Load the new keys into the helper Valkey. Return an error for each rejected value, which stays stored."""
         rows, self._new = self._new, []
-        found = [(row, Record.of(data)) for row, data in zip(rows, self._records.get(rows), strict=True) if data]
+        stored = zip(rows, self._records.get(rows), strict=True)
+        found = [(row, Record.of(as_whole(self._records, row, data))) for row, data in stored if data]
         if not found:
             return {}
         asked = []
@@ -207,7 +212,7 @@ class Loans:
                 refusals[self._lent.pop(row).database, record.key] = b"-ERR the stored value is not taken: " + reply[1:]
             elif 0 < record.expires_ms <= now_ms:  # it may not have been loaded, so no deletion would be logged
                 late += [self._select(row), request(UNLOGGED, b"DEL", record.key)]
-                self._records.set(row, b"")
+                write_back(self._records, row, b"")
             else:
                 self._count(self._lent[row], record)
                 self.limit.lent((self._lent[row].database, record.key), len(record.value))
@@ -225,7 +230,7 @@ class Loans:
         counted[0] += (record is not None) - loan.is_counted
         counted[1] += bool(record and record.expires_ms) - loan.is_expiring
         loan.is_counted, loan.is_expiring = record is not None, bool(record and record.expires_ms)
-        loan.is_string = record is None or record.kind == layout.STRING
+        loan.kind = layout.STRING if record is None else record.kind
 
     def _note(self, database: int, jobs: Sequence[Job], commands: bytes) -> None:
         """Journal the logged commands, and mark their keys as changed.
@@ -294,7 +299,7 @@ class Loans:
             for row, expiry, dump in zip(part, said[1::3], said[2::3], strict=True):
                 loan = self._lent[row]
                 record = None if dump in NULLS else _record(loan.key, int(expiry[1:]), text_of(dump))
-                records.set(row, record.packed() if record else b"")
+                write_back(records, row, record.packed() if record else b"")
                 self._count(loan, record)
                 del self._changed[row]
                 self._unrecorded.discard(row)
@@ -331,9 +336,17 @@ class Loans:
             self._bench.written()
             self._is_measured = False
 
-    def strings(self) -> list[bytes]:
-        """Return the rows of up to SOME checked-out strings."""
-        return list(itertools.islice((row for row, loan in self._lent.items() if loan.is_string), SOME))
+    def for_fast_path(self) -> list[bytes]:
+        """Return the rows of up to SOME strings, and of hashes that have needed no other path since the last call."""
+        rows: list[bytes] = []
+        for row, loan in self._lent.items():
+            is_idle_hash = loan.kind == layout.HASH and not loan.is_needed
+            if len(rows) == SOME:
+                break
+            if loan.kind == layout.STRING or (is_idle_hash and is_plain_hash(self._records, row)):
+                rows.append(row)
+            loan.is_needed = False
+        return rows
 
     def oldest(self, *, only_unchanged: bool) -> list[bytes]:
         """Return the rows of some least recently used keys, never that of the last one used."""

@@ -9,6 +9,8 @@ class Records:
     """The current contents of one data set. Only the server's thread uses it."""
 
     now_ms: int
+    value_bytes_most: int
+    """The fast path leaves a hash that may be larger than this to the helper Valkey."""
     lent: dict[bytes, Any]
     """The checked-out keys, by row. Only the helper Valkey may read and write them."""
     written: list[bytes] | None
@@ -35,7 +37,7 @@ class Records:
     def row(self, database: int, key: bytes) -> bytes: ...
     def get(self, rows: Sequence[bytes], as_stored: bool = False) -> list[bytes | None]: ...
     def set(self, text: bytes, record: bytes) -> None:
-        """Replace the record of the row `text`. An empty record deletes the key."""
+        """Replace the record of the row `text`. An empty record deletes it. The parts of a hash are left alone."""
     def current(self, rows: Iterable[tuple[bytes, bytes]]) -> list[bytes]: ...
     def unstored(self, first: bytes, end: int, most: int) -> tuple[list[bytes], int]: ...
     def note(self, tag: int, content: bytes) -> None: ...

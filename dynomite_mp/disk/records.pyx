@@ -6,6 +6,7 @@ layout.py describes the format of records, notes and the expiry index. This modu
 engine, and knows no commands.
 
 Invariants: a record is read before it is changed, so the key counts are exact. A key that is found expired is removed.
+The parts of a hash are removed with it.
 """
 
 cimport cython
@@ -19,15 +20,17 @@ from dynomite_mp.disk.record_table cimport (
 )
 from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_len, buf_ptr
 
-from dynomite_mp.disk.layout import NOTE_RECORD
+from dynomite_mp.disk.layout import NOTE_RECORD, PARTS
 from dynomite_mp.errors import StoreError
 
 cdef enum:
     CHANGE_COST = 200           # bytes for an entry and its slot in a checkpoint
     WALK_MOST = 65536           # buckets
+    ADJACENT_PARTS = 8
     RECORD_MOST = 0x7FFFFF00
 
 cdef uint8_t RECORD_TAG = NOTE_RECORD
+cdef uint32_t PARTS_BIT = PARTS
 
 
 cdef bytes row_text(const Row* row):
@@ -70,12 +73,20 @@ cdef class Records:
         buf_free(&self.notes)
         buf_free(&self.changed)
         buf_free(&self.leaving)
+        buf_free(&self.scratch)
+        buf_free(&self.head_scratch)
 
     # ---- reading
 
     cdef void place(self, int database, const char* key, size_t n, Row* row) noexcept nogil:
         row.space = self.spaces[database]
         hash_row(self.seed, key, n, row)
+
+    cdef void place_part(self, const Row* key, const HashHead* head, uint32_t part, Row* row) noexcept nogil:
+        """Consecutive parts get adjacent rows, so that reading a whole hash needs fewer blocks of the disk."""
+        cdef uint64_t[4] words = [key.high, key.low, head.created_ms, part // ADJACENT_PARTS]
+        hash_row(self.seed, <char*>words, sizeof(words), row)
+        row.space, row.low = key.space | PARTS_BIT, row.low ^ part % ADJACENT_PARTS
 
     cdef bint is_lent(self, const Row* row) except -1:
         return len(self.lent) != 0 and row_text(row) in self.lent
@@ -133,6 +144,8 @@ cdef class Records:
         cdef char* record = entry.record if size == entry.size else <char*>malloc(size)
         if record == NULL:
             raise MemoryError
+        if kind != KIND_FIELDS:
+            self.drop_parts(entry)
         self.count(entry, -1)
         record[0] = kind
         memcpy(record + 1, &expires_ms, 8)
@@ -143,14 +156,29 @@ cdef class Records:
 
     cdef int remove(self, Entry* entry) except -1:
         if entry.record != NULL:
+            self.drop_parts(entry)
             self.count(entry, -1)
             self.replace(entry, NULL, 0)
+        return 0
+
+    cdef int drop_parts(self, const Entry* entry) except -1:
+        """Remove the parts of a hash without reading them. Do nothing for another kind of record."""
+        cdef HashHead head
+        cdef Row row
+        cdef Entry* found
+        if entry.record == NULL or entry.record[0] != KIND_FIELDS:
+            return 0
+        head = head_of(entry)
+        for part in range(head.parts):
+            self.place_part(&entry.row, &head, part, &row)
+            found = self.table.find(&row)
+            self.replace(found if found != NULL else self.table.add(&row), NULL, 0)
         return 0
 
     cdef int replace(self, Entry* entry, char* record, uint32_t size) except -1:
         """Install a new record. The caller must have removed the old one from the key counts."""
         cdef Piece key
-        if self.written is not None and (record != NULL or entry.record != NULL):
+        if self.written is not None and (record != NULL or entry.record != NULL) and not entry.row.space & PARTS_BIT:
             key = key_in(record if record != NULL else entry.record)
             self.written.append(row_text(&entry.row) + key.p[:key.n])
         if entry.flags & IS_CHANGED:
@@ -167,6 +195,9 @@ cdef class Records:
     cdef int noted(self, Entry* entry) except -1:
         cdef char[5 + ROW_BYTES] head
         cdef uint32_t size = ROW_BYTES + entry.size
+        if entry == self.last_noted:                # one command may change a hash many times
+            self.notes.tail = self.notes.head + self.last_note_at
+        self.last_noted, self.last_note_at = entry, buf_len(&self.notes)
         head[0] = RECORD_TAG
         memcpy(head + 1, &size, 4)
         write_row(&entry.row, head + 5)
@@ -225,7 +256,7 @@ cdef class Records:
         return found
 
     def set(self, bytes text, bytes record):
-        """Replace the record of the row `text`. An empty record deletes the key."""
+        """Replace the record of the row `text`. An empty record deletes it. The parts of a hash are left alone."""
         cdef Row row = row_named(text)
         cdef Entry* entry = self.stored(&row)
         cdef char* copy = record_copy(record) if record else NULL
@@ -278,6 +309,7 @@ cdef class Records:
 
     def note(self, uint8_t tag, bytes content):
         cdef uint32_t size = len(content)
+        self.last_noted = NULL
         must_append(&self.notes, &tag, 1)
         must_append(&self.notes, &size, 4)
         must_append(&self.notes, <char*>content, size)
@@ -285,6 +317,9 @@ cdef class Records:
     def take_notes(self):
         notes = buf_ptr(&self.notes)[:buf_len(&self.notes)] if buf_len(&self.notes) else b""
         buf_forget(&self.notes)
+        buf_forget(&self.scratch)
+        buf_forget(&self.head_scratch)
+        self.last_noted = NULL
         return notes
 
     def take_changes(self):
@@ -295,6 +330,7 @@ cdef class Records:
         cdef char[ROW_BYTES] row
         cdef Checkpoint taken = Checkpoint()
         assert not buf_len(&self.leaving)
+        self.last_noted = NULL
         for at in range(buf_len(&self.changed) // sizeof(Entry*)):
             entry = entries[at]
             entry.flags = entry.flags & IS_USED | IS_LEAVING

@@ -23,5 +23,5 @@ cdef class Session:
     cdef readonly bint has_more
     cdef readonly size_t served
 
-    cdef int look_ahead(self, int most) except -1
+    cdef bint look_ahead(self, int most) except -1
     cdef int execute(self, const char* p, RequestScan* scan) except -1

@@ -12,6 +12,7 @@ from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport int64_t
 from posix.unistd cimport read, write
 
+from dynomite_mp.disk.hash_commands cimport want_fields
 from dynomite_mp.disk.records cimport DATABASES_MOST, Records, must_append
 from dynomite_mp.disk.string_commands cimport Call, execute_plain, may_be_plain, want_keys
 from dynomite_mp.proto.buffer cimport (
@@ -73,7 +74,7 @@ cdef class Session:
         """Execute at most `most` requests."""
         cdef size_t enough = buf_len(&self.answers) + ANSWERED_AT_ONCE
         cdef int outcome = next_request(buf_ptr(&self.asked), buf_len(&self.asked), &self.scan)
-        if outcome == FRAME_OK:
+        if outcome == FRAME_OK and self.look_ahead(most):
             self.look_ahead(most)
         while outcome == FRAME_OK and not self.is_ending:
             if self.scan.is_inline and self.scan.argc:
@@ -93,7 +94,9 @@ cdef class Session:
         self.has_more = outcome == FRAME_OK and buf_len(&self.asked) and not self.is_ending
         buf_shrink_idle(&self.asked, IDLE_KEPT)
 
-    cdef int look_ahead(self, int most) except -1:
+    cdef bint look_ahead(self, int most) except -1:
+        """Read the records of the next requests at once. Return whether some of them may lead to parts of hashes."""
+        cdef bint has_hashes = False
         cdef RequestScan scan = self.scan
         cdef const char* p = buf_ptr(&self.asked)
         cdef size_t left = buf_len(&self.asked)
@@ -101,13 +104,15 @@ cdef class Session:
         for _ in range(most):
             if scan.argc > 1 and not scan.is_inline:
                 want_keys(self.records, p, &scan, database)
+                has_hashes |= want_fields(self.records, p, &scan, database)
                 if arg_is(p, &scan.args[0], b"select") and arg_integer(p, &scan.args[1], &selected):
                     database = selected if 0 <= selected < DATABASES_MOST else database
             p, left = p + scan.pos, left - scan.pos
             request_scan_reset(&scan)
             if next_request(p, left, &scan) != FRAME_OK:
                 break
-        return self.records.fetch()
+        self.records.fetch()
+        return has_hashes
 
     cdef int execute(self, const char* p, RequestScan* scan) except -1:
         cdef Call call = Call(p, scan, &self.answers, self.database, self.protocol, 0)

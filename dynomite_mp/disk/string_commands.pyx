@@ -7,8 +7,9 @@ argument, a value of another type, a number that overflows, or a checked-out key
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
+from dynomite_mp.disk.hash_records cimport hash_dump
 from dynomite_mp.disk.record_table cimport Entry, Row
-from dynomite_mp.disk.records cimport KIND_STRING, Piece, Records, expiry_in, key_in, must_append, value_in
+from dynomite_mp.disk.records cimport KIND_FIELDS, KIND_STRING, Piece, Records, expiry_in, key_in, must_append, value_in
 from dynomite_mp.proto.command_lookup cimport command_lookup
 from dynomite_mp.proto.frames cimport ArgWalk, RequestScan, Span, arg_is
 from dynomite_mp.proto.redis.request_writer cimport put_array, put_bulk
@@ -26,12 +27,8 @@ cdef enum:
     DUMP_FOOTER = 10
     DUMP_VERSION = 9            # every datastore accepts this version
     APPEND_MOST = 4096          # bytes; for a longer value, journalling the command is cheaper
-    DIGITS_MOST = 24
 
 cdef int64_t TIME_MOST = <int64_t>1 << 52
-
-# Entry* is the key's entry for a single-key command, and NULL otherwise.
-ctypedef bint (*Executor)(Records, Call*, Entry*) except -1
 
 cdef struct Plain:
     Executor execute
@@ -45,10 +42,6 @@ cdef Plain[512] PLAIN
 
 
 # ---- parts of requests and replies
-
-cdef inline Piece word(const Call* call, int index) noexcept nogil:
-    return Piece(call.p + call.scan.args[index].off, call.scan.args[index].len)
-
 
 cdef inline bint has_string(const Entry* entry) noexcept nogil:
     """Tell whether the key is a string or is missing."""
@@ -273,6 +266,8 @@ cdef bint do_dump(Records records, Call* call, Entry* entry) except -1:
         length = bytes([value.n]) if value.n < 64 else b"\x80" + (<object>value.n).to_bytes(4)
         dump = b"\0%b%b%c\0" % (length, dump, DUMP_VERSION)
         dump += (<object>checksum(dump, len(dump))).to_bytes(8, "little")
+    elif entry.record[0] == KIND_FIELDS:
+        dump = hash_dump(records, entry)
     else:
         dump = plain_value(dump) or dump
     return say_text(call, Piece(dump, len(dump)))
@@ -465,6 +460,10 @@ cdef bint execute_plain(Records records, Call* call) except -1:
         records.place(call.database, word(call, 1).p, word(call, 1).n, &row)
         return not records.is_lent(&row) and how.execute(records, call, records.living(&row))
     return not has_lent_key(records, how, call) and how.execute(records, call, NULL)
+
+
+def has_fast_path(str name):
+    return PLAIN[COMMAND_IDS[name]].execute != NULL
 
 
 def string_in(bytes dump):

@@ -135,7 +135,7 @@ class Upkeep:
         self.is_hurried = self._is_settling = False
         data.state.segment += 1
         state = data.settle()
-        data.loans.take_back(data.loans.strings())
+        data.loans.take_back(data.loans.for_fast_path())
         data.journal.write(records.take_notes())
         records.note(layout.NOTE_STATE, state)
         data.journal.begin_next(records.take_notes())
@@ -272,7 +272,10 @@ class Upkeep:
             self._dropping = self._writer.submit(self._drop_some, self._stored_spaces)
 
     def _drop_some(self, spaces: list[int]) -> int:
-        engine, space, until_s, dropped = self._data.engine, 1, time.monotonic() + 0.5, 0
+        return self._drop_from(1, spaces) or self._drop_from(layout.PARTS, [layout.PARTS | one for one in spaces])
+
+    def _drop_from(self, space: int, spaces: list[int]) -> int:
+        engine, until_s, dropped = self._data.engine, time.monotonic() + 0.5, 0
         position = layout.space_row(space)
         while time.monotonic() < until_s or not dropped:
             count = max(1, min(DROPPED_AT_ONCE, (4 << 20) // (self._records.mean_bytes + 1)))
