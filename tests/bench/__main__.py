@@ -15,9 +15,12 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from tests.bench import bullmq, clusters, measure, memcached, peers, report
+from tests.bench import bullmq, clusters, growth, kvrocks, measure, memcached, peers, report
 from tests.bench.measure import Contender
 from tests.bench.scenarios import SCENARIOS, Part, Scenario
+
+TABLES = {"growth": growth.run, "kvrocks": kvrocks.run}
+"""Scenarios with a table of their own."""
 
 
 def contenders(scenario: Scenario) -> list[str]:
@@ -111,12 +114,14 @@ def main(argv: list[str] | None = None) -> int:
         help="start the contenders anew so often on the way: each start has a speed of its own",
     )
     parser.add_argument("--quick", action="store_true", help="a fifth of the requests")
-    parser.add_argument("--scenario", choices=sorted(SCENARIOS), default="single")
+    parser.add_argument("--scenario", choices=sorted([*SCENARIOS, *TABLES]), default="single")
     parser.add_argument("--only", help="contenders to run, comma separated: " + ", ".join(peers.STARTERS))
     parser.add_argument("--loads", default="", metavar="PATTERN", help="only those whose names have a match")
     parser.add_argument("--json", type=Path, metavar="FILE", help="where to save (default: bench-results/)")
     parser.add_argument("--judge", action="store_true", help="exit with 1 when a goal is missed")
     options = parser.parse_args(argv)
+    if options.scenario in TABLES:
+        return TABLES[options.scenario](options.loads)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     only = set(options.only.split(",")) if options.only else None
     scenario = SCENARIOS[options.scenario].with_loads(options.loads)

@@ -230,6 +230,18 @@ def test_every_subscriber_has_every_message_in_order(connect):
         assert [int(client.reply()[-1]) for _ in range(402)] == list(range(402))
 
 
+def test_a_long_list_of_patterns_is_confirmed_in_order_and_ends_with_its_connection(connect):
+    names, subscriber, publisher = [b"many.%d.*" % number for number in range(1200)], connect(0), connect(1)
+    subscriber.send("PSUBSCRIBE", *names)
+    subscriber.send("PUNSUBSCRIBE", *names[600:])
+    expected = [[b"psubscribe", name, at] for at, name in enumerate(names, 1)]
+    expected += [[b"punsubscribe", name, 1200 - at] for at, name in enumerate(names[600:], 1)]
+    assert [subscriber.reply() for _ in expected] == expected
+    assert publisher.call("PUBLISH", "many.599.x", "news") == 1 and subscriber.reply()[1] == names[599]
+    subscriber.close()
+    wait_for(lambda: publisher.call("PUBSUB", "NUMPAT") == 0, 20, "no pattern")
+
+
 def test_an_event_of_a_key_comes_once(cluster, connect):
     writer, subscribers = connect(0, 2), [connect(1), connect(-1)]
     assert writer.call("CONFIG", "SET", "notify-keyspace-events", "KA") == b"OK"

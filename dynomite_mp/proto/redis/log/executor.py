@@ -45,6 +45,8 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.transaction_commands import words_in
 
 PAUSE_EVERY: Final = 4096  # commands
+FLUSH: Final = request(b"FLUSHDB", b"ASYNC")
+"""The request with which a node empties a database."""
 KEY_BYTES_MOST: Final = 65536
 WATCHES_MOST: Final = 65536
 WATCH_MS: Final = 600_000  # the client's node may have gone without a word
@@ -156,7 +158,8 @@ class RedisExecutor:
                 _add_notes(plan, at, words_in(asked))
         if any(plan.rules):
             plan.commands = list(self._rights.around(plan.rules, plan.commands))
-        return Work(True, plan.probed, plan, size_bytes, protocol, has_other_keys=has_scripts)
+        has_other_keys = has_scripts or FLUSH in requests
+        return Work(True, plan.probed, plan, size_bytes, protocol, has_other_keys=has_other_keys)
 
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
         keys, probed, size_bytes = survey(writes)

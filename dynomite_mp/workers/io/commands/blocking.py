@@ -13,9 +13,11 @@ Invariants:
 """
 
 import asyncio
+import heapq
 import itertools
 import logging
-from collections.abc import Awaitable
+from collections import OrderedDict
+from collections.abc import Awaitable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -46,6 +48,8 @@ class Waiter:
     session: Session
     form: Blocking
     reply: asyncio.Future[bytes]
+    number: int
+    """Its place in the order of arrival."""
     is_trying: bool = False
     instead: bytes | None = None
     """The reply to send unless the attempt in flight finds an element. Empty bytes close the client."""
@@ -63,7 +67,9 @@ class Line:
     """The queue of the clients that wait for one key, in order of arrival."""
 
     key: bytes
-    waiters: dict[Waiter, None] = field(default_factory=dict)
+    waiters: OrderedDict[Waiter, None] = field(default_factory=OrderedDict)  # a dict is slow to find its first item
+    rivals: dict[tuple[bytes, ...], OrderedDict[Waiter, None]] = field(default_factory=dict)
+    """The same waiters by Blocking.rivals, so that one attempt that finds nothing ends the turn of a whole group."""
     is_served: bool = False
     is_stirred: bool = False
     has_changed: bool = False
@@ -74,6 +80,30 @@ class Line:
     newcomers: list[asyncio.Future[None]] = field(default_factory=list)
     """New clients, which try after the waiters have had the turns that are due."""
 
+    def add(self, waiter: Waiter) -> None:
+        self.waiters[waiter] = None
+        self.rivals.setdefault(waiter.form.rivals(self.key), OrderedDict())[waiter] = None
+
+    def remove(self, waiter: Waiter) -> None:
+        group = waiter.form.rivals(self.key)
+        del self.waiters[waiter], self.rivals[group][waiter]
+        if not self.rivals[group]:
+            del self.rivals[group]
+
+    def in_turn(self, in_vain: set[tuple[bytes, ...]]) -> Iterator[Waiter]:
+        """Yield the waiters in order of arrival, without the groups that the caller adds to `in_vain` meanwhile."""
+        last = next(reversed(self.waiters)).number if self.waiters else 0
+        due = [(next(iter(members)).number, group) for group, members in self.rivals.items()]
+        heapq.heapify(due)
+        while due:
+            number, group = heapq.heappop(due)
+            members = () if group in in_vain else self.rivals.get(group, ())
+            waiter = next((one for one in members if one.number >= number), None)
+            if waiter is not None and waiter.number <= last:
+                heapq.heappush(due, (number + 1 if waiter.number == number else waiter.number, group))
+                if waiter.number == number:
+                    yield waiter
+
 
 class BlockedClients:
     """The blocked clients of one io worker."""
@@ -83,7 +113,7 @@ class BlockedClients:
         self._lines: dict[bytes, Line] = {}  # by the key's internal name; the next to be polled comes first
         self._waiters: dict[int, Waiter] = {}
         self._is_draining = False
-        self._changes = itertools.count()
+        self._changes, self._arrivals = itertools.count(), itertools.count()
         context.broadcasts.handlers |= {"changed": partial(self._stir, has_changed=True), "unblock": self._unblock}
         context.broadcasts.handlers["look"] = self.look_again
         self.handlers: Handlers = {name: partial(self._begin, name) for name in FORMS}
@@ -210,11 +240,11 @@ class BlockedClients:
 
     async def _wait(self, session: Session, form: Blocking) -> bytes:
         loop = self._context.loop
-        waiter = self._waiters[session.id] = Waiter(session, form, loop.create_future())
+        waiter = self._waiters[session.id] = Waiter(session, form, loop.create_future(), next(self._arrivals))
         timer = loop.call_later(form.timeout_s, waiter.end, no_array(session.protocol)) if form.timeout_s else None
         names = {named(session.database, key): key for key in form.keys}
         for name, key in names.items():
-            self._lines.setdefault(name, Line(key)).waiters[waiter] = None
+            self._lines.setdefault(name, Line(key)).add(waiter)
             self._stir(name)
         session.is_blocked = True
         try:
@@ -225,7 +255,7 @@ class BlockedClients:
             if timer is not None:
                 timer.cancel()
             for name in names:
-                del self._lines[name].waiters[waiter]
+                self._lines[name].remove(waiter)
                 if not self._lines[name].waiters:
                     del self._lines[name]
 
@@ -294,14 +324,14 @@ class BlockedClients:
         return None if is_error(kind) else kind[1:-2]
 
     async def _take_turns(self, name: bytes, line: Line, kind: bytes | None) -> None:
-        in_vain = set()
-        for waiter in list(line.waiters):
+        in_vain: set[tuple[bytes, ...]] = set()
+        for waiter in line.in_turn(in_vain):
             form = waiter.form
-            if waiter.reply.done() or form.rivals(line.key) in in_vain:
+            if waiter.reply.done():
                 continue
             if waiter.is_trying:
                 waiter.passed.append(name)
-            elif (kind in (None, form.kind) or form.is_of_group) and not await self._try(waiter, line.key, kind):
+            elif not (kind in (None, form.kind) or form.is_of_group) or not await self._try(waiter, line.key, kind):
                 in_vain.add(form.rivals(line.key))
 
     async def _try(self, waiter: Waiter, key: bytes, kind: bytes | None) -> bool:

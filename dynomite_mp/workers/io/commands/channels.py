@@ -9,17 +9,18 @@ Invariants: the messages of one client keep their order. A subscriber that leave
 
 import asyncio
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
 from dynomite_mp.proto.redis import patterns
 from dynomite_mp.proto.redis.replies import encode_reply, pushed
-from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
 
 CHANNEL, PATTERN, SHARD = KINDS = ("", "p", "s")
 PATTERN_BYTES: Final = 16384  # a longer one would hold up other clients while it is compiled
+NAMES_AT_ONCE, BYTES_AT_ONCE = 500, 16384  # of one command; other clients are served between its slices
 LONG_PATTERN: Final = b"-ERR dynomite-mp: the pattern has more than %d bytes; use a shorter one\r\n" % PATTERN_BYTES
 
 
@@ -62,35 +63,40 @@ class Channels:
         )
 
     def forget(self, session: Session) -> None:
-        for kind in list(session.subscriptions):
-            self._unsubscribe(kind, session, [])
+        for kind, names in list(session.subscriptions.items()):
+            for name in list(names):
+                self._remove(kind, session, name)
 
-    def _subscribe(self, kind: str, session: Session, words: list[bytes]) -> bytes:
+    def _subscribe(self, kind: str, session: Session, words: list[bytes]) -> Verdict:
         if kind == PATTERN and max(map(len, words)) > PATTERN_BYTES:
             return LONG_PATTERN
-        replies = []
-        for name in words[1:] if session.conn is not None else ():  # it may have closed during its EXEC
-            session.subscriptions.setdefault(kind, {})[name] = None
-            self._subscribers[kind].setdefault(name, {})[session] = None
-            if kind == PATTERN and name not in self._patterns:
-                self._patterns[name] = patterns.compiled(name)
-            replies.append(_confirmation(session, kind, "subscribe", name))
-        return b"".join(replies)
+        confirm = partial(_confirmation, session, kind, "subscribe")
+        return _for_each(partial(self._add, kind, session), confirm, words[1:])
 
-    def _unsubscribe(self, kind: str, session: Session, words: list[bytes]) -> bytes:
+    def _unsubscribe(self, kind: str, session: Session, words: list[bytes]) -> Verdict:
+        confirm = partial(_confirmation, session, kind, "unsubscribe")
+        names = words[1:] or list(session.subscriptions.get(kind, ()))
+        return _for_each(partial(self._remove, kind, session), confirm, names) if names else confirm(None)
+
+    def _add(self, kind: str, session: Session, name: bytes) -> None:
+        if session.conn is None:  # it has closed during its EXEC, or between two slices
+            return
+        session.subscriptions.setdefault(kind, {})[name] = None
+        self._subscribers[kind].setdefault(name, {})[session] = None
+        if kind == PATTERN and name not in self._patterns:
+            self._patterns[name] = patterns.compiled(name)
+
+    def _remove(self, kind: str, session: Session, name: bytes) -> None:
         own = session.subscriptions.get(kind, {})
-        replies = []
-        for name in words[1:] or list(own):
-            if name in own:
-                del own[name], self._subscribers[kind][name][session]
-                if not self._subscribers[kind][name]:
-                    del self._subscribers[kind][name]
-                    if kind == PATTERN:
-                        del self._patterns[name]
-            replies.append(_confirmation(session, kind, "unsubscribe", name))
+        if name not in own:
+            return
+        del own[name], self._subscribers[kind][name][session]
         if not own:
-            session.subscriptions.pop(kind, None)
-        return b"".join(replies) or _confirmation(session, kind, "unsubscribe", None)
+            del session.subscriptions[kind]
+        if not self._subscribers[kind][name]:
+            del self._subscribers[kind][name]
+            if kind == PATTERN:
+                del self._patterns[name]
 
     # ---- across all io workers
 
@@ -135,6 +141,27 @@ class Channels:
                 forms[session.protocol] = pushed(session.protocol, f"{kind}message", name, *rest)
             self._context.push(session, forms[session.protocol])
         return len(sessions)
+
+
+def _for_each(change: Callable[[bytes], None], confirm: Callable[[bytes], bytes], names: list[bytes]) -> Verdict:
+    """Change the subscription of each name, and return the confirmations. A long list is handled in slices."""
+
+    def confirmed(name: bytes) -> bytes:
+        change(name)
+        return confirm(name)
+
+    async def in_slices() -> bytes:
+        replies, size_bytes = [], 0
+        for name in names:
+            replies.append(confirmed(name))
+            size_bytes += len(name)
+            if size_bytes >= BYTES_AT_ONCE or len(replies) % NAMES_AT_ONCE == 0:
+                size_bytes = 0
+                await asyncio.sleep(0)
+        return b"".join(replies)
+
+    is_short = len(names) <= NAMES_AT_ONCE and sum(map(len, names)) <= BYTES_AT_ONCE
+    return b"".join(map(confirmed, names)) if is_short else Later(in_slices())
 
 
 def _confirmation(session: Session, kind: str, what: str, name: bytes | None) -> bytes:

@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
+from dynomite_mp.cluster.continuum import continuum_of
 from dynomite_mp.cluster.log.shards import shard_counts
 from dynomite_mp.cluster.places import place_of
 from dynomite_mp.cluster.topology import Node, Topology
@@ -28,6 +29,7 @@ log = logging.getLogger("dynomite_mp.io")
 UNREAD_BYTES: Final = 32 << 20  # as client-output-buffer-limit of Redis
 ANSWER_S: Final = 12.0  # a busy datastore may take seconds to respond again
 LOGGED_POLL_S: Final = 0.001
+TRIED_KEYS: Final = 10_000
 LEADER_LOST: Final = error_line("outcome_unknown")
 
 T = TypeVar("T")
@@ -76,6 +78,7 @@ class CommandContext:
         self.nodes = 1
         self.near: list[Node] = []  # the nodes of this datacenter
         self.positions = 0  # the keys of the replication log in this node's datastore
+        self._topology: Topology | None = None
         broadcasts.handlers["copies"] = lambda _serial: None
         self._tasks: set[asyncio.Task[Any]] = set()
 
@@ -86,6 +89,7 @@ class CommandContext:
         self.is_alone = sum(sizes) == 1 and not self.has_moved  # after a move it runs the log
         self.nodes = sum(sizes)
         self.has_one_owner = max(sizes) == 1
+        self._topology = topology
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.broadcasts.place = place_of(topology.local)
         self.positions = shard_counts(topology).get(topology.local, 0) if self.config.has_log else 0
@@ -173,6 +177,24 @@ class CommandContext:
             if copies:
                 return
             await asyncio.sleep(LOGGED_POLL_S)
+
+    @property
+    def generation(self) -> int:
+        """The number of the cluster map, which rises when keys have moved."""
+        return self._topology.local.generation if self._topology else 0
+
+    def key_of_each_datastore(self) -> list[bytes]:
+        """Return one key name of each shard, or none at all unless every node holds exactly one shard."""
+        topology, found = self._topology, dict[int, bytes]()
+        if topology is None or set(shard_counts(topology).values()) != {1}:
+            return []
+        continuum = continuum_of(topology.local_rack)
+        for name in (b"%d" % number for number in range(TRIED_KEYS)):
+            if (token := token_of(self.config, name)) is not None:
+                found.setdefault(continuum.owner(token), name)
+            if len(found) == len(topology.local_rack.nodes):
+                return list(found.values())
+        return []
 
     @property
     def marks_cursors(self) -> bool:

@@ -3,22 +3,30 @@
 On a single node, the datastore answers them. In a cluster, the replication process asks a whole rack (cluster_scan).
 Commands that write are turned into ordinary writes, so that a replica that is down misses none. With
 `cluster_mode: slots`, reads of database 0 cover only this node's datastore.
+
+A flush is one entry in the log of each shard where that is possible. Otherwise it deletes the keys one by one. A flush
+cannot be merged with the writes of another datacenter or an isolated leader, and it empties all shards of a node.
 """
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from dynomite_mp.enums import Consistency
 from dynomite_mp.proto.dnode.questions import OWN_NODE
 from dynomite_mp.proto.log.entries import RESERVED
+from dynomite_mp.proto.redis import transactions
+from dynomite_mp.proto.redis.databases import anchor
 from dynomite_mp.proto.redis.framer import frame_keys
+from dynomite_mp.proto.redis.log.executor import FLUSH
 from dynomite_mp.proto.redis.log.hidden import RANDOM_TRIES, without_positions
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
-REMOVED_AT_ONCE: Final = b"500"
+REMOVED_AT_ONCE: Final = b"2000"
 READS: Final = {"dbsize": "count", "keys": "keys", "randomkey": "any_key", "scan": "page"}
 
 
@@ -78,16 +86,33 @@ class Keyspace:
         return next(filter(is_error, replies), OK_LINE)
 
     async def _clear(self, session: Session, database: int) -> bytes:
-        cursor = b""
+        context = self._context
+        if not context.conversations.is_logged or len(context.near) < context.nodes:
+            return await self._delete_each(session, database)
+        await context.until_logged()
+        generation = context.generation
+        keys = [anchor(database)] if database else context.key_of_each_datastore()
+        at_quorum = replace(session, write_consistency=Consistency.DC_QUORUM)
+        flushes = (context.send_transaction(at_quorum, [key], transactions.SINGLE, [FLUSH]) for key in keys)
+        is_flushed = set(await asyncio.gather(*flushes)) == {OK_LINE} and generation == context.generation
+        return OK_LINE if is_flushed else await self._delete_each(session, database)
+
+    async def _delete_each(self, session: Session, database: int) -> bytes:
+        """Delete the keys of each page while the next page is read."""
+        context, cursor = self._context, b""
+        deleting: asyncio.Future[bytes] | None = None
         while cursor != b"0":
-            page = await self._context.ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
+            page = await context.ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
             if is_error(page):
                 return page
-            after, found = elements_of(page)
-            cursor, keys = text_of(after), [text_of(key) for key in elements_of(found)]
-            if keys and is_error(reply := await self._context.send(session, request(b"UNLINK", *keys), database)):
+            if deleting and is_error(reply := await deleting):
                 return reply
-        return OK_LINE
+            after, found = elements_of(page)
+            cursor, keys = text_of(after), found.partition(b"\n")[2]
+            if keys:  # they are encoded as the arguments of a request already
+                asked = b"*%d\r\n$6\r\nUNLINK\r\n%b" % (int(found[1 : found.index(b"\r")]) + 1, keys)
+                deleting = context.send(session, asked, database)
+        return reply if deleting and is_error(reply := await deleting) else OK_LINE
 
     def _sort(self, session: Session, words: list[bytes]) -> Verdict:
         """Send SORT with BY or GET, which may read any key, to the leader if one datastore has all the keys."""

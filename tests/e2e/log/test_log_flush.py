@@ -1,0 +1,41 @@
+"""FLUSHDB with the replication log: one entry for each shard where that is possible, and otherwise key by key."""
+
+import pytest
+
+from tests.kit.cluster import contents, running_cluster
+
+from .stage import PATIENT, stored
+
+PAIRS = [word for number in range(5000) for word in (number, "value")]
+
+
+@pytest.mark.parametrize(
+    ("racks", "is_one_entry"),
+    [({"r1": "oo", "r2": "oo", "r3": "oo"}, True), ({"r1": "oo", "r2": "o", "r3": "o"}, False)],
+    ids=["equal-racks", "two-shards-on-a-node"],
+)
+def test_a_flush_empties_its_database_at_every_replica_and_keeps_later_writes(racks, is_one_entry):
+    with running_cluster({"dc1": racks}, replication="log", **PATIENT) as cluster:
+        first = cluster.nodes[0]
+        cluster.wait_leading()
+        with first.connect(30) as client:
+            for database in (2, 1, 0):
+                client.call("SELECT", database)
+                client.call("MSET", *PAIRS)
+            cluster.wait_quiet()
+            assert [client.call("FLUSHDB"), client.call("DBSIZE"), client.call("SET", "later", 1)] == [b"OK", 0, b"OK"]
+            assert (b"cmdstat_flushdb" in stored(first, "INFO", "commandstats")) is is_one_entry
+            assert [client.call("SELECT", 1), client.call("FLUSHDB"), client.call("DBSIZE")] == [b"OK", b"OK", 0]
+        cluster.wait_quiet()
+        for database, keys in enumerate((1, 0, 5000)):
+            assert sum(len(contents(node, database=database)) for node in cluster.nodes) == 3 * keys
+        assert not [node for node in cluster.nodes if "needs a full sync" in node.log()]
+
+
+def test_a_datastore_that_refuses_flushdb_is_emptied_key_by_key():
+    with running_cluster({"dc1": {"r1": "o", "r2": "o"}}, replication="log", **PATIENT) as cluster:
+        cluster.wait_leading()
+        for node in cluster.nodes:
+            assert stored(node, "ACL", "SETUSER", "default", "-flushdb") == b"OK"
+        with cluster.nodes[0].connect(30) as client:
+            assert [client.call("MSET", *PAIRS), client.call("FLUSHDB"), client.call("DBSIZE")] == [b"OK", b"OK", 0]
