@@ -203,10 +203,10 @@ dyn_o_mite:
   # has no Netflix Dynomite nodes.
   #replicate_empty_tags: false
 
-  # How writes reach the other racks. fanout: the coordinator sends each write to every rack, and keeps hints for
-  # racks that miss it. log: each shard has an elected leader and one ordered log. All nodes must have the same
-  # value.
-  #replication: fanout
+  # How writes reach the other replicas. log: each shard has an elected leader and one ordered log. While the
+  # cluster has a node of Netflix Dynomite or of an earlier release, it uses fan-out, and it switches by itself
+  # afterwards. fanout: never switch, which keeps a rollback possible.
+  #replication: log
 
   # Keys whose writes all run in one datacenter, which makes queues and locks exact across datacenters. One
   # `DATACENTER database N`, `DATACENTER prefix TEXT` or `DATACENTER streams` per line; the first that fits applies.

@@ -30,8 +30,6 @@ LONG_FILES: dict[str, str] = {
     "dynomite_mp/cluster/log/replica.py": "one state machine: the roles of a replica and the changes between them",
     "dynomite_mp/config/reading.py": "one pass over a configuration, from text to checked values",
     "dynomite_mp/config/settings.py": "one table",
-    "dynomite_mp/ipc/messages.py": "one table",
-    "dynomite_mp/workers/io/worker.py": "one process: its life, and a short method for each message that it gets",
     "dynomite_mp/metrics/prometheus.py": "one table of metric names, and the collector that reads it",
     "dynomite_mp/workers/admin/routes.py": "one table, and a short handler for each of its rows",
     "dynomite_mp/workers/io/commands/sessions.py": "a session, and the table of the commands that it answers",

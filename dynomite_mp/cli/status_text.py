@@ -34,14 +34,14 @@ def node_text(status: NodeStatus, *, all_rings: bool = False) -> str:
         parts.append(f"  and {status.not_shown} more rows than shared memory has room for")
     if len(status.datacenters) > 1:
         parts.append(table(LAG_COLUMNS, [datacenter_cells(row) for row in status.datacenters]))
+    if status.fanout_reason:
+        parts.append(f"  replication: fan-out, because {status.fanout_reason}")
     if status.replicas:
         parts.append(table(REPLICA_COLUMNS, [replica_cells(row) for row in status.replicas]))
     parts += datacenter_lines(status)
     hints = [row for row in status.hints if row.records or row.dirty]
     if hints:
         parts.append(table(HINT_COLUMNS, [hint_cells(row) for row in hints]))
-    if status.doubtful_keys:
-        parts.append(doubt_line(status))
     parts += [repair_line(row) for row in status.repairs]
     rings = [row for row in status.rings if all_rings or row.depth_bytes or row.failed_offers or row.dropped]
     if rings:
@@ -173,16 +173,6 @@ def hint_cells(row: HintRow) -> tuple[str, ...]:
     oldest = duration(row.oldest_ms / 1000) if row.records else "-"
     note = f"DIRTY: {row.dirty}" if row.dirty else ""
     return row.name, str(row.records), size(row.size_bytes), oldest, str(row.lost), note
-
-
-def doubt_line(status: NodeStatus) -> str:
-    """How many keys may differ between replicas, and until when."""
-    when = (
-        "when missed writes have come"
-        if any(row.records for row in status.hints)
-        else (f"in about {duration(max(1, status.doubtful_seconds))}")
-    )
-    return f"  {status.doubtful_keys} keys may differ between replicas; they are compared and mended {when}"
 
 
 def repair_line(row: RepairRow) -> str:

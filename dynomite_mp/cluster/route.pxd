@@ -3,7 +3,6 @@ cimport cython
 from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
 
 from dynomite_mp.cluster.continuum cimport Continuum
-from dynomite_mp.cluster.leader cimport LeadOrder
 
 
 cpdef enum:
@@ -21,9 +20,8 @@ cpdef enum:
     PLAN_SAFE_QUORUM = 4            # every rack's owner; the majority's reply, else an error
     PLAN_EACH_SAFE_QUORUM = 5       # the same in every datacenter
 
-    PLAN_LEAD = 6                   # executed by the key's leader (cluster.leader), which replies
-    PLAN_EFFECT = 7                 # the effect that the leader sends to the other racks
-    PLAN_PROBE = 8                  # a read of the leader's own datastore, to work out the effect
+    PLAN_TO_PRIMARY = 6             # passed to the key's primary, which replies (io.path.primary)
+    PLAN_AT_PRIMARY = 7             # a write that this node executes as the primary
 
     NO_OWNER = -1
 
@@ -39,12 +37,9 @@ cdef class RouteTable:
     cdef readonly tuple addresses   # their peer addresses as bytes, host:port
     cdef readonly bint is_alone     # one node in this datacenter and no other datacenter
     cdef readonly bint has_remote   # there are other datacenters
-    cdef readonly bint is_first     # this datacenter's name sorts first, so it wins conflicts
+    cdef readonly bint has_replicas  # there are other racks or datacenters
     cdef readonly int remote_dcs
     cdef readonly uint32_t dc_mark   # 16-bit hash of this datacenter's name, never 0; marks its writes
-    cdef LeadOrder leads
-    cdef uint64_t* node_seeds       # by node
-    cdef readonly tuple sharing     # by rack: nodes that own keys which this one owns too
     cdef bint is_node_rack          # each rack has one node, whose index is the rack's
     cdef list continuums
     cdef void** circles             # borrowed Continuum, by rack
@@ -60,4 +55,3 @@ cdef class RouteTable:
     cdef int rack_of(self, int node) noexcept nogil
     cdef int plan(self, bint is_write, int level, bint rack_only) noexcept nogil
     cdef uint64_t signature(self, uint32_t token, bint everywhere) noexcept nogil
-    cdef uint32_t domain(self, uint32_t token) noexcept nogil

@@ -12,9 +12,8 @@ PLAN_ONE_WRITE: int
 PLAN_QUORUM: int
 PLAN_SAFE_QUORUM: int
 PLAN_EACH_SAFE_QUORUM: int
-PLAN_LEAD: int
-PLAN_EFFECT: int
-PLAN_PROBE: int
+PLAN_TO_PRIMARY: int
+PLAN_AT_PRIMARY: int
 NO_OWNER: int
 
 @final
@@ -44,13 +43,9 @@ class RouteTable:
     @property
     def has_remote(self) -> bool: ...
     @property
-    def is_first(self) -> bool:
-        """Whether this datacenter's name sorts first."""
+    def has_replicas(self) -> bool: ...
     @property
     def remote_dcs(self) -> int: ...
     @property
     def dc_mark(self) -> int: ...
-    @property
-    def sharing(self) -> tuple[tuple[int, ...], ...]:
-        """By rack the nodes that own keys which this one owns too."""
     def owner_of(self, rack: int, token: int) -> int: ...

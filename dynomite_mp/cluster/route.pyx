@@ -23,10 +23,8 @@ from libc.stdint cimport int32_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
 
 from dynomite_mp.cluster.continuum cimport Continuum
-from dynomite_mp.cluster.leader cimport seed_of
 
 from dynomite_mp.cluster.continuum import continuum_of
-from dynomite_mp.cluster.leader import LeadOrder
 
 
 cdef class RouteTable:
@@ -45,9 +43,8 @@ cdef class RouteTable:
         self.remote_dcs = len(topology.datacenters) - 1
         self.has_remote = self.remote_dcs > 0
         self.is_alone = self.nodes == 1 and not self.has_remote
-        self.is_first = local.name == min(dc.name for dc in topology.datacenters)
-        self.dc_mark = <uint32_t>(seed_of(local.name.encode()) & 0xFFFF) or 1
-        self.leads = LeadOrder([rack_.name for rack_ in local.racks])
+        self.has_replicas = self.racks > 1 or self.has_remote
+        self.dc_mark = mark_of(local.name.encode())
         self.continuums = [continuum_of(rack_) for rack_ in local.racks]
         self.circles = <void**>malloc(self.racks * sizeof(void*))
         self.node_at = <int32_t**>calloc(self.racks, sizeof(int32_t*))
@@ -55,11 +52,8 @@ cdef class RouteTable:
                                   for rack_ in dc.racks]
         self.remote_racks = len(self.remote_continuums)
         self.remote_circles = <void**>malloc((self.remote_racks + 1) * sizeof(void*))
-        self.node_seeds = <uint64_t*>malloc(self.nodes * sizeof(uint64_t))
-        if self.circles == NULL or self.node_at == NULL or self.remote_circles == NULL or self.node_seeds == NULL:
+        if self.circles == NULL or self.node_at == NULL or self.remote_circles == NULL:
             raise MemoryError
-        for place, node in enumerate(self.node_list):
-            self.node_seeds[place] = seed_of(f"{node.rack} {node.tokens}".encode())
         for rack in range(self.remote_racks):
             self.remote_circles[rack] = <void*>(<Continuum>self.remote_continuums[rack])
         first = 0
@@ -72,7 +66,6 @@ cdef class RouteTable:
                 self.node_at[rack][place] = first + place
             first += len(rack_.nodes)
         self.is_node_rack = all([len(one.nodes) == 1 and one.nodes[0].tokens for one in local.racks])
-        self.sharing = _sharing(self)
 
     def __dealloc__(self):
         cdef int rack
@@ -82,7 +75,6 @@ cdef class RouteTable:
         free(self.node_at)
         free(self.circles)
         free(self.remote_circles)
-        free(self.node_seeds)
 
     cdef int find_owner(self, int rack, uint32_t token) noexcept nogil:
         """Index of the node that owns the token in this rack, NO_OWNER in a rack without tokens."""
@@ -122,31 +114,18 @@ cdef class RouteTable:
                     (<Continuum>self.remote_circles[rack]).c_owner(token) + 1)
         return mixed
 
-    cdef uint32_t domain(self, uint32_t token) noexcept nogil:
-        """Return the hash that decides a token's leader.
-
-        It is equal for tokens with the same owner in every local rack, and the same at every node of the datacenter.
-        """
-        cdef uint64_t mixed = 0
-        cdef int rack, node
-        for rack in range(self.racks):
-            node = self.owner(rack, token)
-            if node != NO_OWNER:
-                mixed += self.node_seeds[node]
-        return <uint32_t>(mixed ^ (mixed >> 32))
-
     # ---- for tests and the command line
 
     def owner_of(self, rack, token):
         return self.owner(rack, token)
 
 
-def _sharing(RouteTable table):
-    """Return, by rack, the nodes that share keys with this node.
-
-    Every range of the token ring ends at some rack's token and has that token's owners, so checking the ends is enough.
-    """
-    ends = {token for circle in table.continuums for token, _ in circle.entries()}
-    own = [token for token in ends if table.owner(table.my_rack, token) == table.local_node]
-    return tuple([tuple(sorted({table.owner(rack, token) for token in own} - {NO_OWNER}))
-                  for rack in range(table.racks)])
+cdef uint32_t mark_of(bytes name) except 0:
+    """Hash a datacenter's name with FNV-1a and the finalizer of SplitMix64. Earlier releases must get the same."""
+    cdef uint64_t h = 0xCBF29CE484222325ULL
+    cdef unsigned char c
+    for c in name:
+        h = (h ^ c) * 0x100000001B3ULL
+    h = (h ^ (h >> 30)) * 0xBF58476D1CE4E5B9ULL
+    h = (h ^ (h >> 27)) * 0x94D049BB133111EBULL
+    return <uint32_t>((h ^ (h >> 31)) & 0xFFFF) or 1

@@ -303,10 +303,10 @@ class Config:
         " on the node that received it and has no replica, as in Netflix Dynomite. Set it on all nodes of a new"
         " cluster that has no Netflix Dynomite nodes.")
     replication: Replication = setting(
-        "consistency", read.choice(Replication), "fanout",
-        "How writes reach the other racks. fanout: the coordinator sends each write to every rack, and keeps hints"
-        " for racks that miss it. log: each shard has an elected leader and one ordered log. All nodes must have"
-        " the same value.")
+        "consistency", read.choice(Replication), "log",
+        "How writes reach the other replicas. log: each shard has an elected leader and one ordered log. While the"
+        " cluster has a node of Netflix Dynomite or of an earlier release, it uses fan-out, and it switches by itself"
+        " afterwards. fanout: never switch, which keeps a rollback possible.")
     homes: tuple[read.Home, ...] = setting(
         "consistency", read.read_home, None,
         "Keys whose writes all run in one datacenter, which makes queues and locks exact across datacenters. One"

@@ -190,6 +190,8 @@ class Bulletin:
     homes: tuple[HomeRow, ...] = ()
     conflict_counts: tuple[ConflictCount, ...] = ()
     conflicts: tuple[ConflictRow, ...] = ()
+    fanout: tuple[str, ...] = ()
+    """Why the node replicates by fan-out, if it does."""
 
     def peer(self, host: str, port: int) -> PeerRow | None:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
@@ -205,7 +207,7 @@ def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
     """Encode a bulletin in at most `limit_bytes`. Rows are dropped from the end of `keys`, so replicas first."""
     room = limit_bytes - _ENVELOPE_BYTES
     left_out = bulletin.left_out
-    keys = ("alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", *LOG_ROWS)
+    keys = ("fanout", "alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", *LOG_ROWS)
     document: dict[str, Any] = {key: [_plain(row) for row in getattr(bulletin, key)] for key in keys}
     packed: bytes = msgpack.packb(document | {"left_out": left_out})
     if len(packed) <= room:
@@ -237,6 +239,7 @@ def decode(value: bytes) -> Bulletin:
         _rows(RepairRow, document.get("repairs", ())),
         certificates=_rows(CertificateRow, document.get("certificates", ())),
         alerts=tuple(text for text, *_ in document.get("alerts", ())),
+        fanout=tuple(text for text, *_ in document.get("fanout", ())),
         **{key: _rows(kind, document.get(key, ())) for key, kind in LOG_ROWS.items()},
     )
 
@@ -295,6 +298,7 @@ def merged(bulletins: Sequence[Bulletin]) -> Bulletin:
         tuple(row for bulletin in bulletins for row in bulletin.hints),
         tuple(row for bulletin in bulletins for row in bulletin.repairs),
         certificates=tuple(dict.fromkeys(row for bulletin in bulletins for row in bulletin.certificates)),
+        fanout=tuple(text for bulletin in bulletins for text in bulletin.fanout),
         alerts=tuple(dict.fromkeys(text for bulletin in bulletins for text in bulletin.alerts)),
         **{key: tuple(row for bulletin in bulletins for row in getattr(bulletin, key)) for key in LOG_ROWS},
     )

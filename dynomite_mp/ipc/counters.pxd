@@ -19,7 +19,6 @@ cdef enum:
     HISTOGRAM_BUCKETS = 288
     HISTOGRAM_WORDS = 292         # buckets, then sum, count, max, one spare
     HEARTBEAT_WORD = 16           # in the process record's header
-    NEWEST_WORD = 17
     BULLETIN_BYTES = 16384
     BULLETIN_SIDE_WORDS = 2049    # size, then the bytes
 
@@ -28,7 +27,6 @@ cdef enum:
 cdef class SlabWriter:
     """Indices come from cell_index() and histogram_index(), taken once at import; nothing here checks them."""
     cdef uint64_t* header
-    cdef uint64_t* newest         # timestamp of the newest write the datastore may have; outlives the process
     cdef uint64_t* cells
     cdef uint64_t* commands
     cdef uint64_t* histograms

@@ -66,7 +66,6 @@ cdef class SlabWriter:
         if start < 0 or start % 8 or self.view.len < start + <Py_ssize_t>process_record_bytes():
             raise ValueError(f"no process record fits at {offset} of {self.view.len} bytes")
         self.header = <uint64_t*>(<char*>self.view.buf + start)
-        self.newest = self.header + NEWEST_WORD
         self.cells = self.header + HEADER_WORDS
         self.commands = self.cells + <int>layout.align(CELLS, 16)
         self.histograms = self.commands + COMMAND_CELLS
@@ -128,14 +127,6 @@ cdef class SlabWriter:
     def heartbeat_ns(self):
         return shared_load_relaxed(&self.header[HEARTBEAT_WORD])
 
-    @property
-    def newest_stamp(self):
-        return shared_load_relaxed(self.newest)
-
-    @newest_stamp.setter
-    def newest_stamp(self, uint64_t stamp):
-        shared_store_relaxed(self.newest, stamp)
-
     def set_header(self, str word, uint64_t value):
         """The supervisor's words: role index pid state boot_count started_at_ns last_exit."""
         shared_store_relaxed(&self.header[<int>SUPERVISOR_WORD[word]], value)
@@ -188,8 +179,8 @@ cdef bytes copy_bulletin(const uint64_t* board):
             return copy[:size]
 
 
-if (COMMAND_CELLS, HISTOGRAM_BUCKETS, HISTOGRAM_WORDS, HEARTBEAT_WORD, NEWEST_WORD, BULLETIN_BYTES,
+if (COMMAND_CELLS, HISTOGRAM_BUCKETS, HISTOGRAM_WORDS, HEARTBEAT_WORD, BULLETIN_BYTES,
         BULLETIN_SIDE_WORDS) != (
         layout.COMMAND_CELLS, layout.HISTOGRAM_BUCKETS, layout.HISTOGRAM_WORDS, layout.PROCESS_HEARTBEAT_WORD,
-        layout.PROCESS_NEWEST_WORD, layout.BULLETIN_BYTES, layout.BULLETIN_SIDE_WORDS):
+        layout.BULLETIN_BYTES, layout.BULLETIN_SIDE_WORDS):
     raise ImportError("slab layout: counters.pxd and layout.py differ")

@@ -10,7 +10,7 @@ the data area is `pos & (capacity_bytes - 1)`.
 
     ring segment
     +----------------------+-----------+-----------+----
-    | one line a doorbell  | ring 0    | ring 1    | ... two journals an io worker
+    | one line a doorbell  | ring 0    | ring 1    | ...
     +----------------------+-----------+-----------+----
 
     ring                                             record (starts at a multiple of 8)
@@ -77,7 +77,6 @@ SLAB_HEADER_BYTES = 256
 # the sample area.
 PROCESS_SUPERVISOR_WORDS = ("role", "index", "pid", "state", "boot_count", "started_at_ns", "last_exit")
 PROCESS_HEARTBEAT_WORD = 16
-PROCESS_NEWEST_WORD = 17  # timestamp of the newest write that the datastore may have
 PROCESS_HEADER_WORDS = 32
 COMMAND_CELLS = 512
 HISTOGRAM_BUCKETS = 288

@@ -3,14 +3,8 @@
 A client may have its answer while the record that brings its write to other datacenters is still in a ring. When all
 processes die at that moment, the shared memory outlives them, as the counters do, until the node is started again:
 
-    killed node    io[0] --REPLICATE, HINT, KEY_COPY--> ring, unread
+    killed node    io[0] --REPLICATE, HINT--> ring, unread
     next start     collect(), then new segments, then hand_on(): the new ring begins with what the old one still held
-
-The keys that they were writing, or wanted, come too, to be compared (key_journal). Not questions and reports: whoever
-asked is gone.
-
-A node that stops in order leaves no memory. Keys that it was still to copy or to compare go to a file in its data_dir,
-keep_keys(), from where the next start takes them, kept_keys().
 
 Invariants: the order of each ring is kept; a record comes at least once, as after the death of a replication process
 alone. A restart of the machine, or a container that is replaced, loses shared memory and this with it.
@@ -22,24 +16,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-import msgpack  # type: ignore[import-untyped]
-
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc import layout, messages
-from dynomite_mp.ipc.key_journal import JOURNAL_BYTES, KeyJournal
-from dynomite_mp.ipc.mapping import Mapping
 from dynomite_mp.ipc.proxies import Proxies
 from dynomite_mp.ipc.ring import RingCorrupt, SpscRing, footprint_bytes
-from dynomite_mp.ipc.segment import JOURNALS, Fabric, open_rings
+from dynomite_mp.ipc.segment import Fabric, open_rings
 from dynomite_mp.ipc.slab import Slab, SlabError
 from dynomite_mp.ipc.spill import SpillDirectory, SpillError
 from dynomite_mp.ipc.wiring import Endpoint
 
-LASTING: Final = frozenset({messages.REPLICATE, messages.HINT, messages.KEY_COPY})
-DOUBT: Final = (messages.KEY_COPY, 0)
+LASTING: Final = frozenset({messages.REPLICATE, messages.HINT})
 REPLICATION: Final = Endpoint(Role.REPLICATION, 0)
-KEYS_FILE: Final = "keys_in_doubt"
-KILLED: Final = "writes were on their way when the node was killed; they are sent now"
 
 log = logging.getLogger(__name__)
 
@@ -72,44 +59,7 @@ def collect(name: str, version: str) -> list[Leftover]:
         if (row.producer_role, row.consumer_role) == (Role.IO, Role.REPLICATION):
             found += _unread(SpscRing(memory, offset, row.capacity_bytes), row.producer_index, spill)
         offset += footprint_bytes(row.capacity_bytes)
-    return found + _doubtful(memory, offset)
-
-
-def _doubtful(memory: Mapping, offset: int) -> list[Leftover]:
-    """Keys that io workers were writing, or wanted, and those that the replication process had to care for. The last
-    ones come first: their writes are the likeliest to have been under way. Earlier releases of the same version left no
-    journals there."""
-    return [
-        _in_doubt(key, place // JOURNALS)
-        for place in range((len(memory) - offset) // JOURNAL_BYTES)
-        for key in reversed(KeyJournal(memory, offset + place * JOURNAL_BYTES).unsettled())
-    ]
-
-
-def _in_doubt(key: bytes, worker: int = 0) -> Leftover:
-    return Leftover(worker, messages.KEY_COPY, messages.encode(*DOUBT, key, messages.REASON_DOUBT))
-
-
-def keep_keys(fabric: Fabric, data_dir: Path) -> None:
-    """When all processes have ended in order."""
-    ports = [fabric.port(end.role, end.index) for end in fabric.processes if end.role in (Role.IO, Role.REPLICATION)]
-    keys = {key for port in ports for key in port.journals[-1].unsettled()}
-    if keys:
-        (data_dir / KEYS_FILE).write_bytes(msgpack.packb(sorted(keys)))
-
-
-def kept_keys(data_dir: Path) -> list[Leftover]:
-    """Those are not kept any longer."""
-    path = data_dir / KEYS_FILE
-    try:
-        keys = msgpack.unpackb(path.read_bytes())
-        path.unlink()
-    except FileNotFoundError:
-        return []
-    except (OSError, ValueError, msgpack.UnpackException) as problem:
-        log.error("%s cannot be read: %s; `dynomite-mp repair` finds which of its keys differ elsewhere", path, problem)
-        return []
-    return [_in_doubt(bytes(key)) for key in keys]
+    return found
 
 
 def _unread(ring: SpscRing, worker: int, spill: SpillDirectory) -> list[Leftover]:
@@ -127,7 +77,7 @@ def _unread(ring: SpscRing, worker: int, spill: SpillDirectory) -> list[Leftover
     return found
 
 
-def hand_on(left: Sequence[Leftover], fabric: Fabric, spill: SpillDirectory, what: str = KILLED) -> None:
+def hand_on(left: Sequence[Leftover], fabric: Fabric, spill: SpillDirectory) -> None:
     """Into the rings of a new node, before its first fork; of an io worker that is no more, into the last one's."""
     if not left:
         return
@@ -135,7 +85,7 @@ def hand_on(left: Sequence[Leftover], fabric: Fabric, spill: SpillDirectory, wha
     outboxes = {i: Proxies(fabric.port(Role.IO, i), spill).outboxes[REPLICATION] for i in workers}
     taken = sum(outboxes[min(one.worker, workers[-1])].send(one.message_id, one.payload) for one in left)
     lost = len(left) - taken + sum(outbox.waiting for outbox in outboxes.values())
-    log.info("%d %s", len(left) - lost, what)
+    log.info("%d writes were on their way when the node was killed; they are sent now", len(left) - lost)
     if lost:
         log.error("%d of them find no room, as replication_ring_bytes is smaller now; `dynomite-mp repair` mends what"
                   " they would have changed elsewhere", lost)  # fmt: skip

@@ -53,43 +53,18 @@ TOPOLOGY_ORDER: Final = 0x4B
 TOPOLOGY_ANSWER: Final = 0x4C
 REPLICATE: Final = 0x50
 HINT: Final = 0x51
-KEY_COPY: Final = 0x52
 PEER_CALL: Final = 0x53
-KEY_HELD: Final = 0x54
-KEY_APPLIED: Final = 0x55
-LEAD_READY: Final = 0x56
-LEADING_SEEN: Final = 0x57
 REPLICA_REPLY: Final = 0x58
 PEER_ANSWER: Final = 0x59
-KEY_HOLD: Final = 0x5A
-KEY_APPLY: Final = 0x5B
-KEY_RELEASE: Final = 0x5C
-LEADING: Final = 0x5D
-NODE_RETURN: Final = 0x5E
-NODE_EVENT: Final = 0x5F
 SHARD_REQUEST: Final = 0x60
 SHARD_REPLY: Final = 0x61
-SHARD_WRITE: Final = 0x62
 LANE_WATCH: Final = 0x65
 LANE_EMPTY: Final = 0x66
-FAR_C_NODES: Final = 0x67
-KEY_ASK: Final = 0x68
-KEY_SUM: Final = 0x69
 KEY_WANT: Final = 0x6A
 KEY_CAME: Final = 0x6B
-LEAD_DOUBT: Final = 0x6C
-STORE_GIVEN: Final = 0x6D
-KEY_COMPARED: Final = 0x6E
-KEY_SETTLED: Final = 0x6F
 PING_PROBE: Final = 0x70
 NEWS: Final = 0x71
 LOG_STATE: Final = 0x72
-
-NO_EPISODE: Final = 0
-REASON_DOUBT: Final = 8
-"""A KEY_COPY reason: a killed io worker may have written the key at some replicas only. Others: message_codec.pxd."""
-ANY_KEY: Final = b"\xffdyno:db*"
-"""Stands for such a key if only the reply, which the worker never saw, would have named it."""
 
 _ROWS = (
     Message(
@@ -234,15 +209,6 @@ _ROWS = (
         with_sender=True,
     ),
     Message(
-        KEY_COPY,
-        "key_copy",
-        "io > replication",
-        ("token", "key", "reason"),
-        1,
-        "this node's own copy of a key has to be mended from another replica",
-        with_sender=True,
-    ),
-    Message(
         REPLICA_REPLY,
         "replica_reply",
         "replication > io",
@@ -269,114 +235,12 @@ _ROWS = (
         "the answer to a PEER_CALL as RESP; one that nobody waits for any more is dropped",
     ),
     Message(
-        LEAD_READY,
-        "lead_ready",
-        "io > replication",
-        ("since_ns",),
-        1,
-        "since when this worker can execute commands that run at one place, 0: not now; at every change, and again",
-        with_sender=True,
-    ),
-    Message(
         LOG_STATE,
         "log_state",
         "io > replication",
-        ("is_in_sync",),
-        1,
-        "whether all replicas of the replication log at this node serve reads; at every change, and once a second",
-    ),
-    Message(
-        LEAD_DOUBT,
-        "lead_doubt",
-        "io > replication",
-        ("address",),
-        1,
-        "a node that leads is out of sight; LEADING says when no other node sees it either",
-    ),
-    Message(
-        LEADING,
-        "leading",
-        "replication > io",
-        ("nonce", "address", "is_leading"),
-        1,
-        "a node of another rack leads its share of the keys (an enums.Lead), or this one (what LEAD_READY said)",
-    ),
-    Message(
-        FAR_C_NODES,
-        "far_c_nodes",
-        "replication > io",
-        ("are_there", "reached_ms", "are_older", "lag_ms"),
+        ("has_log", "is_in_sync"),
         2,
-        "whether other datacenters have nodes of C Dynomite, which take the commands of C's own table only; what was"
-        " written before that time has reached the first datacenter; whether any node there knows no units; how far"
-        " those that answer lag behind",
-    ),
-    Message(
-        STORE_GIVEN,
-        "store_given",
-        "replication > io",
-        ("is_done", "contained_ms", "until_ms"),
-        1,
-        "the datastore gets the content of others and nothing else, or has it: with all writes older than the first,"
-        " and none newer than the second",
-    ),
-    Message(
-        LEADING_SEEN,
-        "leading_seen",
-        "io > replication",
-        ("nonce", "is_known"),
-        1,
-        "the worker goes by that LEADING, and what it had begun before is finished",
-    ),
-    Message(
-        KEY_HELD,
-        "key_held",
-        "io > replication",
-        ("copy_id", "rows"),
-        1,
-        "the keys of a KEY_HOLD that are held here, or those of a KEY_ASK; a row is [key, what is known of its writes]",
-        with_sender=True,
-    ),
-    Message(
-        KEY_APPLIED,
-        "key_applied",
-        "io > replication",
-        ("copy_id", "rows"),
-        1,
-        "keys that are as their copies were; a row is [key, the datastore's error or nothing]",
-    ),
-    Message(
-        KEY_HOLD,
-        "key_hold",
-        "replication > io",
-        ("copy_id", "keys"),
-        1,
-        "writes of these keys wait from now on; every io worker takes those of its shard",
-    ),
-    Message(
-        KEY_ASK,
-        "key_ask",
-        "replication > io",
-        ("copy_id", "keys", "most"),
-        1,
-        "what is known of these keys, of so many writes each, is told (KEY_HELD) and nothing waits; every io worker "
-        "tells those of its shard",
-    ),
-    Message(
-        KEY_SUM,
-        "key_sum",
-        "replication > io",
-        ("copy_id", "keys", "bounds"),
-        1,
-        "the same with sums of ids instead of ids, for each two neighbours of the bounds (stamps) of each key",
-    ),
-    Message(
-        KEY_APPLY,
-        "key_apply",
-        "replication > io",
-        ("copy_id", "rows"),
-        1,
-        "the copies; a row is [key, what the source's write table knows of it, commands for the datastore]",
+        "whether the node runs the replication log, and all its replicas serve reads; at a change, and once a second",
     ),
     Message(
         KEY_WANT,
@@ -384,7 +248,7 @@ _ROWS = (
         "replication > io",
         ("copy_id", "keys", "datacenter"),
         1,
-        "these keys are reloaded from their leaders, by the io worker of each; if named, from another datacenter's",
+        "the first io worker reloads these keys from their leaders; if one is named, from another datacenter's",
     ),
     Message(
         KEY_CAME,
@@ -392,49 +256,7 @@ _ROWS = (
         "io > replication",
         ("copy_id", "failed"),
         1,
-        "of the keys of a KEY_WANT that are of this worker's shard all have come but these",
-    ),
-    Message(
-        KEY_COMPARED,
-        "key_compared",
-        "replication > io",
-        ("keys",),
-        1,
-        "what this node has of these keys is right: their replicas were compared, or a copy was not needed",
-    ),
-    Message(
-        KEY_SETTLED,
-        "key_settled",
-        "replication > io",
-        ("keys",),
-        1,
-        "all replicas of these keys are as this node's: no write of a killed io worker is in doubt there",
-    ),
-    Message(
-        KEY_RELEASE,
-        "key_release",
-        "replication > io",
-        ("copy_id",),
-        1,
-        "what this copy still holds goes on without a copy",
-    ),
-    Message(
-        NODE_EVENT,
-        "node_event",
-        "io > replication",
-        ("what", "episode", "missing"),
-        1,
-        "why this node may lack something; the io worker serves no reads until it is told. episode: which of its",
-        with_sender=True,
-    ),
-    Message(
-        NODE_RETURN,
-        "node_return",
-        "replication > io",
-        ("missing", "episode"),
-        1,
-        "enums.Missing; that nothing is, is only meant for an io worker that has not had another episode since, and of "
-        "NO_EPISODE asks for its NODE_EVENT again",
+        "all keys of a KEY_WANT have come, except these",
     ),
     Message(
         LANE_WATCH,
@@ -451,7 +273,7 @@ _ROWS = (
         "replication > io",
         ("address", "number"),
         1,
-        "the replica has all writes that it was known to have missed when LANE_WATCH came",
+        "the replica has all hints that were stored for it when LANE_WATCH came",
     ),
     Message(
         SHARD_REQUEST,
@@ -467,20 +289,9 @@ _ROWS = (
         SHARD_REPLY,
         "shard_reply",
         "io > io",
-        ("req_id", "status", "stamp", "reply"),
-        2,
-        "answers a SHARD_REQUEST or SHARD_WRITE, with status and stamp for a peer; dropped if its req_id is unknown",
-        hot=True,
-        with_sender=True,
-    ),
-    Message(
-        SHARD_WRITE,
-        "shard_write",
-        "io > io",
-        ("req_id", "flags", "deadline_ms", "clock", "stamp", "origin_node", "origin_boot", "origin_worker", "sequence",
-         "marks", "conflict_class", "request"),
-        1,
-        "a SHARD_REQUEST of a peer, with what the extension of its frame said",
+        ("req_id", "status", "reply"),
+        3,
+        "answers a SHARD_REQUEST, with a status for a peer; dropped if its req_id is unknown",
         hot=True,
         with_sender=True,
     ),

@@ -217,12 +217,6 @@ class ReplicationProxy(WorkerProxy):
         fate = (conflict_class, token, dc_mask, need_ack, deadline_ms)
         return self._send(messages.REPLICATE, req_id, *origin, *fate, request)
 
-    def key_held(self, copy_id: int, rows: list[Any]) -> bool:
-        return self._send(messages.KEY_HELD, copy_id, rows)
-
-    def key_applied(self, copy_id: int, rows: list[Any]) -> bool:
-        return self._send(messages.KEY_APPLIED, copy_id, rows)
-
     def hint(
         self,
         *,
@@ -240,29 +234,14 @@ class ReplicationProxy(WorkerProxy):
         origin = (origin_node, origin_boot, origin_worker, sequence, stamp)
         return self._send(messages.HINT, kind, node, *origin, conflict_class, token, request)
 
-    def key_copy(self, token: int, key: bytes, reason: int) -> bool:
-        return self._send(messages.KEY_COPY, token, key, reason)
-
-    def node_event(self, what: str, episode: int, missing: int) -> bool:
-        return self._send(messages.NODE_EVENT, what, episode, missing)
-
     def lane_watch(self, address: str, number: int) -> bool:
         return self._send(messages.LANE_WATCH, address, number)
 
     def key_came(self, copy_id: int, failed: list[bytes]) -> bool:
         return self._send(messages.KEY_CAME, copy_id, failed)
 
-    def lead_ready(self, since_ns: int) -> bool:
-        return self._send(messages.LEAD_READY, since_ns)
-
-    def log_state(self, is_in_sync: bool) -> bool:
-        return self._send(messages.LOG_STATE, is_in_sync)
-
-    def lead_doubt(self, address: str) -> bool:
-        return self._send(messages.LEAD_DOUBT, address)
-
-    def leading_seen(self, nonce: int, is_known: bool) -> bool:
-        return self._send(messages.LEADING_SEEN, nonce, is_known)
+    def log_state(self, has_log: bool, is_in_sync: bool) -> bool:
+        return self._send(messages.LOG_STATE, has_log, is_in_sync)
 
     def peer_call(self, call_id: int, address: str, payload: bytes) -> bool:
         return self._send(messages.PEER_CALL, call_id, address, payload)
@@ -275,32 +254,8 @@ class IoProxy(WorkerProxy):
     def replica_reply(self, req_id: int, dc_index: int, status: int, reply: bytes) -> bool:
         return self._send(messages.REPLICA_REPLY, req_id, dc_index, status, reply)
 
-    def key_hold(self, copy_id: int, keys: list[bytes]) -> bool:
-        return self._send(messages.KEY_HOLD, copy_id, keys)
-
-    def key_ask(self, copy_id: int, keys: list[bytes], most: int) -> bool:
-        return self._send(messages.KEY_ASK, copy_id, keys, most)
-
-    def key_sum(self, copy_id: int, keys: list[bytes], bounds: list[list[int]]) -> bool:
-        return self._send(messages.KEY_SUM, copy_id, keys, bounds)
-
     def key_want(self, copy_id: int, keys: list[bytes], datacenter: str) -> bool:
         return self._send(messages.KEY_WANT, copy_id, keys, datacenter)
-
-    def key_compared(self, keys: list[bytes]) -> bool:
-        return self._send(messages.KEY_COMPARED, keys)
-
-    def key_settled(self, keys: list[bytes]) -> bool:
-        return self._send(messages.KEY_SETTLED, keys)
-
-    def key_apply(self, copy_id: int, rows: list[Any]) -> bool:
-        return self._send(messages.KEY_APPLY, copy_id, rows)
-
-    def key_release(self, copy_id: int) -> bool:
-        return self._send(messages.KEY_RELEASE, copy_id)
-
-    def node_return(self, missing: int, episode: int) -> bool:
-        return self._send(messages.NODE_RETURN, missing, episode)
 
     def lane_empty(self, address: str, number: int) -> bool:
         return self._send(messages.LANE_EMPTY, address, number)
@@ -308,26 +263,14 @@ class IoProxy(WorkerProxy):
     def peer_answer(self, call_id: int, reply: bytes) -> bool:
         return self._send(messages.PEER_ANSWER, call_id, reply)
 
-    def far_c_nodes(self, are_there: bool, reached_ms: int, are_older: bool, lag_ms: int) -> bool:
-        return self._send(messages.FAR_C_NODES, are_there, reached_ms, are_older, lag_ms)
-
     def news(self, number: int, news: bytes) -> bool:
         return self._send(messages.NEWS, number, news)
-
-    def store_given(self, is_done: bool, contained_ms: int, until_ms: int) -> bool:
-        return self._send(messages.STORE_GIVEN, is_done, contained_ms, until_ms)
-
-    def leading(self, nonce: int, address: str, is_leading: int) -> bool:
-        return self._send(messages.LEADING, nonce, address, is_leading)
 
     def shard_request(self, req_id: int, flags: int, deadline_ms: int, request: bytes) -> bool:
         return self._send(messages.SHARD_REQUEST, req_id, flags, deadline_ms, request)
 
-    def shard_reply(self, req_id: int, status: int, stamp: int, reply: bytes) -> bool:
-        return self._send(messages.SHARD_REPLY, req_id, status, stamp, reply)
-
-    def shard_write(self, req_id: int, flags: int, deadline_ms: int, *rest: Any) -> bool:
-        return self._send(messages.SHARD_WRITE, req_id, flags, deadline_ms, *rest)
+    def shard_reply(self, req_id: int, status: int, reply: bytes) -> bool:
+        return self._send(messages.SHARD_REPLY, req_id, status, reply)
 
 
 class Proxies:

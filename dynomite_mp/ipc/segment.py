@@ -30,14 +30,11 @@ from dynomite_mp.enums import Role
 from dynomite_mp.ipc import counter_table, layout, slab
 from dynomite_mp.ipc.counters import SlabWriter, process_record_bytes
 from dynomite_mp.ipc.doorbell import Doorbell
-from dynomite_mp.ipc.key_journal import JOURNAL_BYTES, KeyJournal
 from dynomite_mp.ipc.mapping import Mapping
 from dynomite_mp.ipc.ring import SpscRing, footprint_bytes
 from dynomite_mp.ipc.wiring import Endpoint, RingSpec
 
 MIB = 1024 * 1024
-JOURNALS = 2
-"""Journals per io worker. One journal of the replication process follows them in the segment."""
 
 
 class SegmentError(Exception):
@@ -72,19 +69,6 @@ def allocate(name: str, size_bytes: int, hint: str) -> Mapping:
         ) from problem
     finally:
         segment.close_fd()
-
-
-def unnamed(size_bytes: int) -> Mapping:
-    """Return anonymous memory that is shared with later forks, and freed when the last of them ends.
-
-    Only written pages take memory, and they do not count against /dev/shm.
-    """
-    fd = os.memfd_create("dynomite-mp")
-    try:
-        os.truncate(fd, size_bytes)
-        return Mapping(fd, size_bytes)
-    finally:
-        os.close(fd)
 
 
 def unlink(name: str) -> None:
@@ -141,11 +125,6 @@ class Port:
     doorbell: Doorbell
     doorbells: dict[Endpoint, Doorbell]
     slab: SlabWriter
-    journals: Sequence[KeyJournal] = ()
-    """An io worker has two: the keys that it is writing, and those that it needs from their leaders. The replication
-    process has one: the keys that it has to copy or compare."""
-    memory: Mapping | None = None
-    """An io worker's record of recent writes, which its successor inherits."""
 
     @property
     def fds(self) -> set[int]:
@@ -169,9 +148,7 @@ class Port:
 class Fabric:
     """The node's shared memory; made once, by the supervisor, before the first fork."""
 
-    def __init__(
-        self, name: str, rings: Sequence[RingSpec], memory: Mapping, counters: Mapping, io_memory_bytes: int = 0
-    ) -> None:
+    def __init__(self, name: str, rings: Sequence[RingSpec], memory: Mapping, counters: Mapping) -> None:
         self.name = name
         self.specs = tuple(rings)
         self.processes = _processes(rings)
@@ -191,15 +168,6 @@ class Fabric:
             offset += footprint_bytes(spec.capacity_bytes)
             self.rings.append(ring)
             self._doorbells[spec.consumer].watch(ring)
-        self._journals = {
-            endpoint: [KeyJournal(memory, offset + (JOURNALS * place + i) * JOURNAL_BYTES) for i in range(JOURNALS)]
-            for place, endpoint in enumerate(io_workers(self.processes))
-        }
-        offset += JOURNALS * len(self._journals) * JOURNAL_BYTES
-        self._journals[Endpoint(Role.REPLICATION, 0)] = [KeyJournal(memory, offset)]
-        self._memories = {
-            endpoint: unnamed(io_memory_bytes) for endpoint in io_workers(self.processes) if io_memory_bytes
-        }
 
     @classmethod
     def create(
@@ -209,7 +177,6 @@ class Fabric:
         *,
         identity: MappingType[str, Any],
         boot_id: int,
-        io_memory_bytes: int = 0,
     ) -> Self:
         """Make both segments and the eventfds. `name` is slab_name(data_dir); whoever calls holds data_dir's lock.
 
@@ -220,8 +187,7 @@ class Fabric:
         hint = size_hint(rings)
         ring_bytes = sum(footprint_bytes(spec.capacity_bytes) for spec in rings)
         forget(name)  # first, so that old and new need not both fit
-        journal_bytes = (len(io_workers(processes)) * JOURNALS + 1) * JOURNAL_BYTES
-        memory = allocate(_rings_name(name), len(processes) * layout.DOORBELL_BYTES + ring_bytes + journal_bytes, hint)
+        memory = allocate(_rings_name(name), len(processes) * layout.DOORBELL_BYTES + ring_bytes, hint)
         schema = {"cells": counter_table.cell_names(), "histograms": counter_table.histogram_names()}
         blobs = {"identity": msgpack.packb(dict(identity)), "schema": msgpack.packb(schema)}
         plan = _slab_plan(len(processes), len(rings), {key: len(blob) for key, blob in blobs.items()})
@@ -230,7 +196,7 @@ class Fabric:
         except SegmentError:
             unlink(_rings_name(name))
             raise
-        fabric = cls(name, rings, memory, counters, io_memory_bytes)
+        fabric = cls(name, rings, memory, counters)
         fabric._write_slab(plan, blobs, boot_id)
         return fabric
 
@@ -268,8 +234,6 @@ class Fabric:
             self._doorbells[endpoint],
             {consumer: self._doorbells[consumer] for consumer in outbound},
             self.process_slab(endpoint),
-            self._journals.get(endpoint, ()),
-            self._memories.get(endpoint),
         )
 
     def process_slab(self, endpoint: Endpoint) -> SlabWriter:
@@ -322,11 +286,6 @@ def _processes(rings: Sequence[RingSpec]) -> tuple[Endpoint, ...]:
     """Every process at an end of a ring, then the datastore, in slab order."""
     ends = {end for spec in rings for end in (spec.producer, spec.consumer)}
     return (*sorted(ends), Endpoint(Role.DATASTORE, 0))
-
-
-def io_workers(processes: Sequence[Endpoint]) -> list[Endpoint]:
-    """Return the io workers, in the order in which their journals follow the rings."""
-    return [endpoint for endpoint in processes if endpoint.role is Role.IO]
 
 
 def _slab_plan(processes: int, rings: int, blob_bytes: MappingType[str, int] | None = None) -> dict[str, int]:

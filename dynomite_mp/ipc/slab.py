@@ -104,7 +104,6 @@ class ProcessValues:
     last_exit: int
     heartbeat_ns: int
     counters: MappingType[str, int]
-    newest_stamp: int = 0
 
 
 class Slab:
@@ -184,8 +183,7 @@ class Slab:
         values = self._words[cells : cells + len(self._cell_names)].tolist()
         counters = dict(zip(self._cell_names, values, strict=True))
         heartbeat_ns = self._words[word + layout.PROCESS_HEARTBEAT_WORD]
-        newest = self._words[word + layout.PROCESS_NEWEST_WORD]
-        return ProcessValues(**head, heartbeat_ns=heartbeat_ns, counters=counters, newest_stamp=newest)
+        return ProcessValues(**head, heartbeat_ns=heartbeat_ns, counters=counters)
 
     def processes(self) -> list[ProcessValues]:
         return [self.process(i) for i in range(self.process_count)]

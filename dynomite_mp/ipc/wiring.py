@@ -82,21 +82,7 @@ _TOPOLOGY = (messages.TOPOLOGY, messages.PING_PROBE)
 _ORDERS = (messages.TOPOLOGY_ORDER, messages.PING_PROBE)
 _ANSWERS = (messages.TOPOLOGY_ANSWER, messages.PING_PROBE)
 _LINKS = (messages.LINK_STATE, messages.PING_PROBE)
-_LEAD = (messages.LEAD_READY, messages.LEADING_SEEN, messages.LEAD_DOUBT, messages.LOG_STATE)
-_KEYS = (
-    messages.KEY_HOLD,
-    messages.KEY_ASK,
-    messages.KEY_SUM,
-    messages.KEY_APPLY,
-    messages.KEY_RELEASE,
-    messages.KEY_WANT,
-    messages.KEY_COMPARED,
-    messages.KEY_SETTLED,
-    messages.NODE_RETURN,
-    messages.LANE_EMPTY,
-)
-_KEYS_BACK = (messages.KEY_HELD, messages.KEY_APPLIED, messages.KEY_CAME, messages.NODE_EVENT, messages.LANE_WATCH)
-_SHARD = (messages.SHARD_REQUEST, messages.SHARD_WRITE, messages.SHARD_REPLY, messages.PING_PROBE)
+_SHARD = (messages.SHARD_REQUEST, messages.SHARD_REPLY, messages.PING_PROBE)
 
 WIRING: Final[tuple[RingRow, ...]] = (
     RingRow(Role.SUPERVISOR, Role.GOSSIP, _CONTROL, 64 * KIB, FullPolicy.STALE, "orders"),
@@ -142,8 +128,8 @@ WIRING: Final[tuple[RingRow, ...]] = (
         Role.IO,
         Role.REPLICATION,
         (
-            *(messages.REPLICATE, messages.HINT, messages.KEY_COPY, messages.PEER_CALL),
-            *(*_KEYS_BACK, *_LEAD, messages.PING_PROBE),
+            *(messages.REPLICATE, messages.HINT, messages.PEER_CALL),
+            *(messages.KEY_CAME, messages.LANE_WATCH, messages.LOG_STATE, messages.PING_PROBE),
         ),
         "replication_ring_bytes",
         FullPolicy.OVERFLOW,
@@ -156,10 +142,8 @@ WIRING: Final[tuple[RingRow, ...]] = (
         (
             messages.REPLICA_REPLY,
             messages.PEER_ANSWER,
-            *_KEYS,
-            messages.LEADING,
-            messages.FAR_C_NODES,
-            messages.STORE_GIVEN,
+            messages.KEY_WANT,
+            messages.LANE_EMPTY,
             messages.NEWS,
             messages.PING_PROBE,
         ),

@@ -105,8 +105,8 @@ class NodeStatus:
     hints: tuple[HintRow, ...]  # hints that wait for replicas and datacenters
     repairs: tuple[RepairRow, ...]  # the running repair, or else the last one
     not_shown: int  # peers and members for which there was no room in shared memory
-    doubtful_keys: int = 0  # keys with a pending repair
-    doubtful_seconds: int = 0  # estimated time until those are repaired
+    doubtful_keys: int = 0  # always 0; earlier releases counted keys with a pending repair
+    doubtful_seconds: int = 0
     memcached_requests: Mapping[str, int] = field(default_factory=dict)  # by command, since the start
     peer_tls: str = "off"
     plain_links: int = 0  # to and from other nodes
@@ -116,6 +116,8 @@ class NodeStatus:
     homes: tuple[HomeRow, ...] = ()
     conflict_counts: tuple[ConflictCount, ...] = ()  # between datacenters, at the shards that this node leads
     conflicts: tuple[ConflictRow, ...] = ()  # the latest ones
+    replication: str = "none"  # log, fanout, or none in a cluster without replicas
+    fanout_reason: str = ""
 
 
 def find(config: Config) -> str | None:
@@ -183,8 +185,6 @@ def second_look(slab: Slab, first: "tuple[Usage, Mapping[str, int], float]", *, 
         hints=node.cluster.hints,
         repairs=node.cluster.repairs,
         not_shown=node.cluster.left_out,
-        doubtful_keys=totals.get("doubtful_keys", 0),
-        doubtful_seconds=totals.get("doubtful_keys_seconds", 0),
         memcached_requests=memcache_requests(node.commands),
         peer_tls=list(PeerTls)[totals.get("peer_tls_mode", 0)].value,
         plain_links=totals.get("peer_plain_links", 0),
@@ -194,6 +194,8 @@ def second_look(slab: Slab, first: "tuple[Usage, Mapping[str, int], float]", *, 
         homes=node.cluster.homes,
         conflict_counts=node.cluster.conflict_counts,
         conflicts=node.cluster.conflicts,
+        replication="fanout" if node.cluster.fanout else "log" if node.cluster.replicas else "none",
+        fanout_reason="".join(node.cluster.fanout),
     )
 
 

@@ -20,14 +20,15 @@ cdef enum:
     ROUTING_ALL_NODES = 4       # every node
     ROUTING_ANSWERED = 5        # answered here, by local_code; no datastore is asked
 
-    # CommandRow.conflict
+cpdef enum:                     # CommandRow.conflict
     CONFLICT_NONE = 0
     CONFLICT_OVERWRITE = 1
     CONFLICT_COMMUTE = 2
     CONFLICT_ORDERED = 3
     CONFLICT_LEAD = 4
-    CONFLICT_WHOLE = 5              # no row has it: a key resync (workers.io.path.publishing)
+    CONFLICT_WHOLE = 5              # no row has it: a key's whole value, from an earlier release
 
+cdef enum:
     # CommandRow.klass: access and conflict in one; also the label of the latency histograms
     CLASS_NONE = 0
     CLASS_READ = 1

@@ -1,5 +1,12 @@
 from typing import Any
 
+CONFLICT_NONE: int
+CONFLICT_OVERWRITE: int
+CONFLICT_COMMUTE: int
+CONFLICT_ORDERED: int
+CONFLICT_LEAD: int
+CONFLICT_WHOLE: int
+
 def lookup(name: bytes) -> int: ...
 def lookup_subcommand(container: int, name: bytes) -> int: ...
 def row_fields(id: int) -> dict[str, Any] | None: ...

@@ -12,7 +12,6 @@ cdef struct Protocol:
     int (*next_request)(const char* p, size_t n, RequestScan* s) noexcept nogil
     int (*next_reply)(const char* p, size_t n, ReplyScan* s) noexcept nogil
     size_t (*line)(const char* p, const RequestScan* s, Buf* out, RequestScan* whole) noexcept nogil
-    bint (*peek_key)(const char* p, size_t n, Span* key) noexcept nogil
 
     # For clients and datastores that use another format than nodes. next_of_client frames a client's request, which
     # `line` then converts. `note` appends its state to `notes`. for_client formats a reply by the oldest note.
@@ -33,15 +32,13 @@ cdef struct Protocol:
     int (*cut_share)(const char* asked, size_t asked_len, char* p, size_t n, ReplyScan* s) noexcept nogil
     size_t (*mend_share)(char* p, const ReplyScan* s) noexcept nogil
 
-    # For a complete request: its row (or NULL, with the error in `out`), the error code for unsupported arguments, its
-    # keys, and its conflict class
+    # For a complete request: its row (or NULL, with the error in `out`), the error code for unsupported arguments, and
+    # its keys
     CommandRow* (*row_of)(const char* p, const RequestScan* s, Buf* out) noexcept nogil
     uint16_t (*refusal)(const char* p, const RequestScan* s, const CommandRow* row) noexcept nogil
     int (*first_key)(const char* p, RequestScan* s, const CommandRow* row, Span* key) noexcept nogil
     int (*walk_keys)(KeyWalk* w, const char* p, RequestScan* s, const CommandRow* row) noexcept nogil
     bint (*walk_key)(KeyWalk* w, Span* key, int64_t* index) noexcept nogil
-    int (*conflict_of)(const CommandRow* row, const char* p, const RequestScan* s) noexcept nogil
-    int (*conflict_asked)(const CommandRow* row, const char* p, const RequestScan* s, bint is_exact) noexcept nogil
 
     # Sets this process's size limit; larger values are refused before they have arrived
     void (*limit_values)(int64_t size_bytes) noexcept nogil
@@ -63,28 +60,16 @@ cdef struct Protocol:
     # Appends a reply as clients get it with `distinct_errors`, if clients use the same format as nodes
     int (*append_distinct)(Buf* out, const char* p, size_t n) except -1
 
-    # Other replies: the digest for comparison, conversion from an older protocol version, and integer replies
+    # Other replies: the digest for comparison, and conversion from an older protocol version
     uint64_t (*digest_of)(const CommandRow* row, const char* p, size_t n) noexcept nogil
     object (*reshape)(uint16_t command, bytes request, bytes reply)
-    bint (*read_number)(const char* p, size_t n, int64_t* number) noexcept nogil
-    int (*append_number)(Buf* out, int64_t number) noexcept nogil
 
-    # Effects for the followers (EFFECT_*), and the probes that are needed to compute them
+    # For fan-out: a write with an absolute expiry, its conflict class, and its effect (EFFECT_*)
     int (*absolute_expiry)(const CommandRow* row, const char* p, const RequestScan* s, int64_t now_ms,
                            Buf* out) noexcept nogil
-    bint (*effect_is_same)(const CommandRow* row) noexcept nogil
     int (*effect_conflict)(const char* p, size_t n) noexcept nogil
-    int (*effect_probes)(const CommandRow* row, const char* p, RequestScan* s, Buf* out) except -2
     int (*effect_of)(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
                      Buf* out) except -2
-    int (*effect_of_probes)(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
-                            const char* probed, size_t probed_len, int64_t now_ms, Buf* out) except -2
-    int (*moves_apart)(const CommandRow* row, const char* p, const RequestScan* s, const char* reply, size_t n,
-                       Buf* out) noexcept nogil
-
-    # The synthesised reply to a skipped write, STAND_IN_*
-    uint8_t (*stand_in)(uint16_t command, const char* p, RequestScan* s, Buf* out) noexcept nogil
-    int (*stand_in_reply)(uint8_t kind, const char* p, size_t n, Buf* out) noexcept nogil
 
     # A success, the answer to PING, and the arguments of a request as a list of bytes
     const char* ok
@@ -105,8 +90,7 @@ cdef struct Protocol:
     int (*put_select)(Buf* out, int database) except -1
     # Whether a reply says that nothing was found
     bint (*is_nothing)(const char* p, size_t n) noexcept nogil
-    # Internal commands: resync a key, resync it only to the requesting node, and write a whole value
-    uint16_t publish
+    # Internal commands: ask an earlier release for a key's value, and write a whole value
     uint16_t publish_here
     uint16_t restore
     int (*put_key_request)(Buf* out, uint16_t command, const char* key, size_t n) noexcept nogil

@@ -18,14 +18,10 @@ from dynomite_mp.proto.memcache.joined_gets cimport cut_share, is_plain_get, joi
 from dynomite_mp.proto.memcache.replies cimport answer_digest, is_refusal, next_answer
 from dynomite_mp.proto.memcache.retrievals cimport Retrievals
 from dynomite_mp.proto.redis.databases cimport in_database, put_select, without_database
-from dynomite_mp.proto.redis.effects cimport (
-    conflict_asked, conflict_of, effect_conflict, effect_is_same, effect_of, effect_of_probes, effect_probes,
-)
+from dynomite_mp.proto.redis.effects cimport effect_conflict, effect_of
 from dynomite_mp.proto.redis.expiry cimport absolute_expiry
 from dynomite_mp.proto.redis.fragment cimport Fragments
 from dynomite_mp.proto.redis.framer cimport array_args
-from dynomite_mp.proto.redis.moves cimport moves_apart
-from dynomite_mp.proto.redis.peek cimport peek_key
 from dynomite_mp.proto.redis.plain_values cimport fit_value, has_larger, unfit_version
 from dynomite_mp.proto.redis.refusals cimport append_distinct, fate_of, is_error, quote_of, says
 from dynomite_mp.proto.redis.reply_digest cimport digest_of
@@ -34,7 +30,6 @@ from dynomite_mp.proto.redis.request_writer cimport put_key_request
 from dynomite_mp.proto.redis.resp cimport (
     inline_to_array, next_reply, next_request, request_key, request_refusal, set_max_bulk, walk_key, walk_keys,
 )
-from dynomite_mp.proto.redis.stand_in cimport append_number, read_number, stand_in, stand_in_reply
 from dynomite_mp.proto.redis.wire_errors cimport (
     append_error, append_protocol_error, append_unknown_command, error_closes, error_text, row_of,
 )
@@ -61,32 +56,20 @@ cdef object arguments_redis(const char* p, const RequestScan* s):
     return array_args(p, s)
 
 
-cdef int probes_redis(const CommandRow* row, const char* p, RequestScan* s, Buf* out) except -2:
-    return effect_probes(row, p, s, out)
-
-
 cdef int effect_redis(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
                       Buf* out) except -2:
     return effect_of(row, p, s, reply, reply_len, out)
-
-
-cdef int probed_redis(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
-                      const char* probed, size_t probed_len, int64_t now_ms, Buf* out) except -2:
-    return effect_of_probes(row, p, s, reply, reply_len, probed, probed_len, now_ms, out)
 
 
 cdef Protocol REDIS
 REDIS.next_request = REDIS.next_of_client = next_request
 REDIS.next_reply = next_reply
 REDIS.line = line_redis
-REDIS.peek_key = peek_key
 REDIS.row_of = row_of
 REDIS.refusal = request_refusal
 REDIS.first_key = request_key
 REDIS.walk_keys = walk_keys
 REDIS.walk_key = walk_key
-REDIS.conflict_of = conflict_of
-REDIS.conflict_asked = conflict_asked
 REDIS.limit_values = set_max_bulk
 REDIS.split = split_redis
 REDIS.append_error = append_error
@@ -101,17 +84,9 @@ REDIS.append_distinct = append_distinct
 REDIS.says = says
 REDIS.digest_of = digest_of
 REDIS.reshape = reshape_redis
-REDIS.read_number = read_number
-REDIS.append_number = append_number
 REDIS.absolute_expiry = absolute_expiry
-REDIS.effect_is_same = effect_is_same
 REDIS.effect_conflict = effect_conflict
-REDIS.effect_probes = probes_redis
 REDIS.effect_of = effect_redis
-REDIS.effect_of_probes = probed_redis
-REDIS.moves_apart = moves_apart
-REDIS.stand_in = stand_in
-REDIS.stand_in_reply = stand_in_reply
 REDIS.unfit_version = unfit_version
 REDIS.fit_value = fit_value
 REDIS.has_larger = has_larger
@@ -122,7 +97,6 @@ REDIS.is_nothing = is_nothing
 REDIS.ok, REDIS.ok_len = b"+OK\r\n", 5
 REDIS.pong, REDIS.pong_len = b"+PONG\r\n", 7
 REDIS.arguments = arguments_redis
-REDIS.publish = <uint16_t>command_lookup(b"exists", 6)
 REDIS.publish_here = <uint16_t>command_lookup(b"dump", 4)
 REDIS.restore = <uint16_t>command_lookup(b"restore", 7)
 REDIS.put_key_request = put_key_request
@@ -132,29 +106,15 @@ cdef object split_memcache():
     return Retrievals()
 
 
-cdef bint is_never_same(const CommandRow* row) noexcept nogil:
-    return False
-
-
 cdef int put_effect(bytes effect, Buf* out) except -2:
     if effect is None or buf_append(out, effect, len(effect)) < 0:
         return EFFECT_FAILED
     return EFFECT_WRITTEN if effect else EFFECT_NOTHING
 
 
-cdef int probes_memcache(const CommandRow* row, const char* p, RequestScan* s, Buf* out) except -2:
-    return 1 if put_effect(memcache_effects.probe_of(array_args(p, s)), out) == EFFECT_WRITTEN else -1
-
-
 cdef int effect_memcache(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
                          Buf* out) except -2:
     return put_effect(memcache_effects.effect_of(array_args(p, s), reply[:reply_len]), out)
-
-
-cdef int probed_memcache(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
-                         const char* probed, size_t probed_len, int64_t now_ms, Buf* out) except -2:
-    return put_effect(
-        memcache_effects.effect_of_probe(array_args(p, s), reply[:reply_len], probed[:probed_len], now_ms), out)
 
 
 cdef Protocol MEMCACHE = REDIS
@@ -173,12 +133,8 @@ MEMCACHE.split = split_memcache
 MEMCACHE.is_error = is_refusal
 MEMCACHE.digest_of = answer_digest
 MEMCACHE.absolute_expiry = with_absolute_expiry
-MEMCACHE.effect_is_same = is_never_same
 MEMCACHE.effect_conflict = conflict_of_effect
-MEMCACHE.effect_probes = probes_memcache
 MEMCACHE.effect_of = effect_memcache
-MEMCACHE.effect_of_probes = probed_memcache
-MEMCACHE.publish = id_of(b"mc:publish")
 MEMCACHE.publish_here = id_of(b"mc:publish.here")
 MEMCACHE.restore = id_of(b"mc:put")
 MEMCACHE.put_key_request = put_about_key

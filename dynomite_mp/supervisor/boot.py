@@ -34,7 +34,7 @@ from dynomite_mp.supervisor import checks
 from dynomite_mp.supervisor.listeners import Listeners
 from dynomite_mp.supervisor.notify import Notifier
 from dynomite_mp.supervisor.process import raise_file_limit
-from dynomite_mp.supervisor.undelivered import check_undelivered
+from dynomite_mp.workers import stored_phase
 
 _LEFTOVER_EXTRA_MS = 5_000
 _LEFTOVER_POLL_S = 0.05
@@ -125,11 +125,11 @@ def prepare(options: StartOptions) -> Boot:
         raise_file_limit()
         boot.paths.make()
         _take_locks(boot)
-        check_undelivered(config, boot.paths.data_dir)
+        stored_phase.prepare(boot.paths.data_dir, is_pinned=not config.has_log)
         boot.identity = NodeIdentity.next(boot.paths.data_dir)
         users_in_force.begin(config, inherits_password=boot.identity.inherits_password)
         sweep_slabs()
-        boot.listeners.bind(config.stats_listen, config.io_workers, 1 if config.has_log else None)
+        boot.listeners.bind(config.stats_listen, config.io_workers, peer_workers=1)
         if config.datastore is None:
             boot.store = _choose_store(boot)
     except Held as error:

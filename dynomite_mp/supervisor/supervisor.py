@@ -42,7 +42,7 @@ from dynomite_mp.supervisor.boot import Boot, BootError, StartOptions
 from dynomite_mp.supervisor.credential_watch import CredentialWatch
 from dynomite_mp.supervisor.listeners import ListenFailed
 from dynomite_mp.supervisor.restart_policy import Child, Exit, Shutdown
-from dynomite_mp.supervisor.shared_memory import keep_for_next_start, make_memory
+from dynomite_mp.supervisor.shared_memory import make_memory
 from dynomite_mp.supervisor.spawner import Spawner
 
 ROUND_MS = 1_000
@@ -108,7 +108,6 @@ class Supervisor:
             self._last_round_ms = now_ms()
             while not self._round():
                 self._wait()
-            keep_for_next_start(self.parts, self.fabric)
             logger.info("stopped")
         finally:
             self.parts.close()

@@ -37,7 +37,7 @@ from dynomite_mp.proto.dnode.header import (
 from tests.fuzz.fuzz_proto import mutated
 from tests.unit.workers.io.peer_batches import written
 from tests.unit.workers.io.replica_stage import ReplicaStage
-from tests.unit.workers.io.test_stamps import extension, now
+from tests.unit.workers.io.stamped_writes import extension, now
 
 ASKED = (("GET", "a"), ("MGET", "a", "b"), ("EXISTS", "c"), ("PING",), ("DYNO", "KEY", "a"), ("HGET", "h", "f"))
 WRITES = (("SET", "a", "1"), ("INCR", "b"), ("APPEND", "c", "x" * 40), ("DEL", "a"), ("HSET", "h", "f", "v"))

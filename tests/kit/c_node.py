@@ -34,6 +34,8 @@ def c_binary() -> str | None:
 class CNode(Node):
     """One C Dynomite and its datastore."""
 
+    is_c = True
+
     def __init__(self, host: str, directory: Path, *, environ: Mapping[str, str] | None = None, **conf: Any) -> None:
         self.datastore: BareStore | None = None
         kept = {key: value for key, value in conf.items() if key not in OUR_KEYS}

@@ -81,11 +81,7 @@ def is_in_sync(node: Node) -> bool:
 
 
 def leads(node: Node) -> bool:
-    """Whether it leads now. On a busy machine a datastore may have paused before, and its node does not for a while."""
-    if node.has_log:
-        return "leader" in roles(node)
-    log = node.log()
-    return log.rfind("this node leads its share of the keys") > log.rfind("this node leads no keys")
+    return "leader" in roles(node)
 
 
 class Cluster:
@@ -123,10 +119,10 @@ class Cluster:
                 self._wait_peers(node, group, timeout_s)
 
     def wait_leading(self) -> None:
-        """Until every node of a datacenter with several racks leads its share: that is a moment after the start."""
+        """Until all replicas in datacenters with several racks are in sync: that is a moment after the start."""
         datacenters = [datacenter for datacenter, _ in self.racks]
         nodes = [node for node in self.ours if datacenters.count(rack_of(node)[0]) > 1]
-        wait_for(lambda: all(is_in_sync(one) if one.has_log else leads(one) for one in nodes), 30, "the leaders")
+        wait_for(lambda: all(is_in_sync(one) if one.has_log else is_normal(one) for one in nodes), 30, "the leaders")
 
     def _wait_peers(self, node: Node, group: Sequence[Node], timeout_s: float) -> None:
         """Every io worker connects to the nodes of its datacenter, the replication process to all others."""

@@ -182,6 +182,8 @@ class Resp:
 class Node:
     """One dynomite-mp with all its processes, in a directory of its own."""
 
+    is_c = False
+
     def __init__(
         self,
         host: str,
@@ -210,6 +212,7 @@ class Node:
         self.log_path = directory / "node.log"
         self.conf_path = directory / "node.yml"
         self.process: subprocess.Popen[bytes] | Adopted | None = None
+        self.has_c_peers = False
         self.outside_store: Any = None  # a tests.kit.tls.TlsStore, in place of the managed datastore
         directory.mkdir(parents=True, exist_ok=True)
 
@@ -306,7 +309,7 @@ class Node:
 
     @property
     def has_log(self) -> bool:
-        return self.conf.get("replication") == "log"
+        return self.conf.get("replication", "log") == "log" and not self.has_c_peers
 
     @property
     def lock_path(self) -> Path:
@@ -458,11 +461,9 @@ class Nodes:
                 for place, factory in enumerate(classes):
                     token = str(2**32 // len(classes) * place)
                     made.append(self.make(factory=factory, datacenter=datacenter, rack=rack, tokens=token, **conf))
-        can_run_log = all("replication" in node.conf for node in made)
         for node in made:
             node.conf["dyn_seeds"] = [seed_line(other) for other in made if other is not node]
-            if not can_run_log and "replication" not in conf:
-                node.conf.pop("replication", None)
+            node.has_c_peers = any(other.is_c for other in made)
             if node.has_log and len(layout) > 1:
                 node.conf.setdefault("debug_dc_delay_ms", DC_DELAY_MS)
         return made

@@ -1,10 +1,8 @@
-"""Runs of the simulator from the command line.
+"""Runs the simulator of gossip from the command line. That of the replication log is in log/runs.py.
 
-    python -m tests.sim --seeds 1000                 of gossip all scenarios but `large`, of nodes one a seed in turn
-    python -m tests.sim --only nodes --seeds 1000
+    python -m tests.sim --seeds 1000                 all scenarios but `large`
     python -m tests.sim --scenario large --seeds 20
     python -m tests.sim --scenario turmoil --seed 17 one run again, with its history
-    python -m tests.sim --text FILE --seeds 20       scenarios of your own, as in nodes/scenarios.txt
     python -m tests.sim --mutant NAME --seeds 100    with a defect built in; --list names them
 
 A line per failed run, and at the end how long views took to converge. Exit code 1 if any run failed.
@@ -17,12 +15,12 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import nullcontext
 
-from .catalogue import OF_NODES, SCENARIOS, read_file
 from .mutants import MUTANTS
 from .report import Report
+from .scenarios import SCENARIOS
 
 HISTORY_LINES = 200
-OF_GOSSIP = [name for name in SCENARIOS if name not in OF_NODES and name != "large"]
+OF_GOSSIP = [name for name in SCENARIOS if name != "large"]
 
 Job = tuple[str, int, int, str]
 
@@ -37,7 +35,6 @@ def run_light(job: Job) -> Report:
     """For another process: without the cluster and the history, which would have to travel."""
     report = run_one(job)
     report.cluster = None
-    report.lines.clear()
     return report
 
 
@@ -58,8 +55,6 @@ def spread(values: Iterable[int]) -> str:
 
 
 def print_history(report: Report) -> None:
-    for line in report.lines:
-        print(line)
     if report.cluster is None:
         return
     for at_ms, observer, event in report.cluster.history[-HISTORY_LINES:]:
@@ -69,23 +64,10 @@ def print_history(report: Report) -> None:
 def jobs_of(options: argparse.Namespace) -> list[Job]:
     """(scenario, seed, nodes, mutant) of each run."""
     seeds = [options.seed] if options.seed is not None else range(options.first, options.first + options.seeds)
-    if options.scenario:
-        return [(name, seed, options.nodes, options.mutant) for seed in seeds for name in options.scenario]
-    of_nodes = list(OF_NODES)
-    jobs = []
-    for seed in seeds:
-        names = [] if options.only == "nodes" else list(OF_GOSSIP)
-        names += [] if options.only == "gossip" else [of_nodes[seed % len(of_nodes)]]
-        jobs += [(name, seed, options.nodes, options.mutant) for name in names]
-    return jobs
+    return [(name, seed, options.nodes, options.mutant) for seed in seeds for name in options.scenario or OF_GOSSIP]
 
 
 def print_sums(name: str, reports: list[Report]) -> None:
-    if name in OF_NODES:
-        asked, answered = (sum(getattr(one, what) for one in reports) for what in ("requests", "answered"))
-        simulated_s = sum(one.simulated_s for one in reports)
-        print(f"{name:15s} {len(reports)} runs, {simulated_s:.0f} s in their time, {asked} asked, {answered} answered")
-        return
     print(f"{name:15s} converged: {spread(ms for one in reports for ms in one.converge_ms)}")
     if any(one.detect_ms for one in reports):
         print(f"{name:15s} death known to all: {spread(ms for one in reports for ms in one.detect_ms)}")
@@ -93,7 +75,7 @@ def print_sums(name: str, reports: list[Report]) -> None:
 
 def print_list() -> None:
     for name, scenario in SCENARIOS.items():
-        print(f"scenario {name:15s} {'of nodes' if name in OF_NODES else (scenario.__doc__ or '').strip()}")
+        print(f"scenario {name:15s} {(scenario.__doc__ or '').strip()}")
     for mutant in MUTANTS.values():
         print(f"mutant   {mutant.name:24s} {mutant.what}")
 
@@ -106,16 +88,11 @@ def parsed(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--first", type=int, default=0, help="the first of them")
     parser.add_argument("--seed", type=int, help="this one only, and show its history")
     parser.add_argument("--scenario", action="append", help="default: all but large")
-    parser.add_argument("--only", choices=("gossip", "nodes"), help="one kind of clusters")
-    parser.add_argument("--text", help="a file of further scenarios of nodes; default: all of these")
-    parser.add_argument("--nodes", type=int, default=0, help="of gossip; default: drawn from the seed")
+    parser.add_argument("--nodes", type=int, default=0, help="default: drawn from the seed")
     parser.add_argument("--mutant", choices=MUTANTS, default="", help="build a defect in")
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--list", action="store_true", help="list scenarios and mutants")
     options = parser.parse_args(arguments)
-    if options.text:
-        of_file = read_file(options.text)
-        options.scenario = options.scenario or of_file
     if unknown := set(options.scenario or ()) - SCENARIOS.keys():
         parser.error(f"no such scenario: {', '.join(sorted(unknown))}; --list names them")
     return options
@@ -135,7 +112,6 @@ def main(arguments: list[str]) -> int:
         if options.seed is not None:
             print_history(report)
         report.cluster = None
-        report.lines.clear()
     everything = [report for some in reports.values() for report in some]
     failed = sum(bool(report.complaints) for report in everything)
     cpu = f", {time.process_time() - used_s:.0f} s CPU" if options.jobs == 1 else ""

@@ -22,14 +22,7 @@ class Report:
     detect_ms: list[int] = field(default_factory=list)
     """From a death until the last one knew."""
     datagrams: int = 0
-    requests: int = 0
-    answered: int = 0
-    """Requests that got something else than an error."""
-    simulated_s: float = 0.0
-    """Of requests: how long the run was in its own time."""
     cluster: Cluster | None = None
-    lines: list[str] = field(default_factory=list)
-    """The history of a run of requests."""
 
     def __str__(self) -> str:
         head = f"{self.scenario} seed {self.seed} ({self.nodes} nodes): "

@@ -152,6 +152,8 @@ class Follower:
 
     def _match(self, outline: Outline) -> Job[None] | None:
         copy = self._copy
+        if copy.contents is Contents.UNKNOWN and self._around.limits.is_founder:
+            copy.promise(is_founder=True)
         if copy.contents is Contents.UNKNOWN and not copy.ballot.is_founder:
             self.trouble = HAS_FOREIGN_KEYS
             return None

@@ -46,6 +46,7 @@ class DirtyReason(IntEnum):
     MACHINE = 7
     MOVED = 8
     SCRIPT = 9
+    EMPTY = 10
 
 
 DIRTY_TEXTS: dict[DirtyReason, str] = {
@@ -58,6 +59,7 @@ DIRTY_TEXTS: dict[DirtyReason, str] = {
     DirtyReason.OVERFLOW: "the ring to the replication process overflowed",
     DirtyReason.SCRIPT: "a process was killed while a script ran, which may have written keys that it did not name",
     DirtyReason.MACHINE: "the machine failed, and the datastore lacks what was not on its disk",
+    DirtyReason.EMPTY: "the datastore is new or was restarted, and may be missing any key",
     DirtyReason.MOVED: "the node has another address, and what was kept for it may have gone elsewhere",
 }
 

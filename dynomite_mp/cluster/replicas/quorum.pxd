@@ -48,6 +48,5 @@ cdef int reply_set_bad(ReplySet* replies, int rack, bint answered) noexcept nogi
 cdef bint reply_set_again(ReplySet* replies, int rack) noexcept nogil
 cdef void reply_set_keep(ReplySet* replies, int rack, const char* p, size_t n) noexcept nogil
 cdef const char* reply_set_kept(ReplySet* replies, int rack, size_t* n) noexcept nogil
-cdef int reply_set_answer(ReplySet* replies, int first, const uint64_t[3] lacking) noexcept nogil
-cdef int reply_set_best(ReplySet* replies, int like, int first, uint64_t doubtful) noexcept nogil
+cdef int reply_set_answer(ReplySet* replies, int first) noexcept nogil
 cdef int reply_set_differing(ReplySet* replies) noexcept nogil

@@ -9,7 +9,7 @@ C Dynomite's, without its limit of three racks:
     otherwise                                           WAIT
 
 Agreement takes quorum equal replies. C is content with any two, which for its at most three racks is the same number.
-Of those that agree this rack's own reply is the answer, unless its replica may lack writes (reply_set_answer).
+Of those that agree this rack's own reply is the answer (reply_set_answer).
 
 What it is not: it does not send, keep time or know levels; what DIFFER means (the first reply, or an error) is the
 plan's.
@@ -149,28 +149,11 @@ cdef int verdict(ReplySet* replies) noexcept nogil:
     return QUORUM_WAIT
 
 
-cdef int reply_set_answer(ReplySet* replies, int first, const uint64_t[3] lacking) noexcept nogil:
-    """The rack whose reply is the answer, once there is a verdict: this rack's (`first`), or else the next one's, of
-    those that agree; where none agree, the first that came. `lacking`: racks that may lack everything, more than the
-    writes of a moment, any write; none of them, if another one has the same reply."""
-    cdef int i
+cdef int reply_set_answer(ReplySet* replies, int first) noexcept nogil:
+    """Return the rack whose reply is the answer, once there is a verdict. That is rack `first` if it agrees."""
     cdef int rack = replies.chosen if replies.chosen >= 0 else replies.first_good
-    for i in range(3):
-        rack = reply_set_best(replies, rack, first, lacking[i])
-    return rack
-
-
-cdef int reply_set_best(ReplySet* replies, int like, int first, uint64_t doubtful) noexcept nogil:
-    """The first rack, beginning with `first`, that agrees with rack `like` and is not among the doubtful (a bit each);
-    `like` when there is none."""
-    cdef int i, rack
-    cdef uint64_t digest = replies.replicas[like].digest
-    for i in range(replies.racks):
-        rack = (first + i) % replies.racks
-        if (replies.replicas[rack].outcome == REPLICA_GOOD and replies.replicas[rack].digest == digest
-                and (rack >= 64 or not doubtful >> rack & 1)):
-            return rack
-    return like
+    cdef ReplicaReply* own = &replies.replicas[first]
+    return first if own.outcome == REPLICA_GOOD and own.digest == replies.replicas[rack].digest else rack
 
 
 cdef int reply_set_differing(ReplySet* replies) noexcept nogil:

@@ -1,15 +1,12 @@
 """The internal requests that dynomite-mp nodes send each other: DYNO, a subcommand and an argument.
 
-    call, hear, about_key, _place, _state ----> a request; it starts with OURS_ONLY
+    call, hear, about_mode, _place, _state ---> a request; it starts with OURS_ONLY
     the answer  <--call_answered, answer_of-- the reply to a call
-                <--key_answered-------------- the reply about a key
 
 These requests are always RESP, even in a memcached cluster.
 """
 
-from typing import Any, Final
-
-import hiredis
+from typing import Final
 
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.proto.redis.requests import request
@@ -57,18 +54,9 @@ def about_state() -> bytes:
     return request(b"DYNO", b"STATE", b"?")
 
 
-def about_key(key: bytes) -> bytes:
-    """Build the request for what a node knows about a key."""
-    return request(b"DYNO", b"KEY", key)
-
-
-def key_answered(reply: bytes) -> Any:
-    """Parse the reply to `about_key` into Python values. Return None for an error."""
-    if reply[:1] != b"*":
-        return None
-    reader = hiredis.Reader()
-    reader.feed(reply)
-    return reader.gets()
+def about_mode(report: bytes) -> bytes:
+    """Build the request that exchanges two nodes' cluster.switch.Report. The reply is like that to `call`."""
+    return request(b"DYNO", b"MODE", report)
 
 
 def move_request(frame: bytes, part_bytes: int) -> bytes:

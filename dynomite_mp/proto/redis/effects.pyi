@@ -4,8 +4,5 @@ def conflict(request: bytes) -> int:
 def conflict_of_effect(request: bytes) -> int:
     """Return the class of an effect, which is never lead."""
 
-def probes(request: bytes) -> bytes:
-    """Return the concatenated probes that must follow this request."""
-
-def effect(request: bytes, reply: bytes, probed: bytes = b"", now_ms: int = 0) -> bytes:
+def effect(request: bytes, reply: bytes) -> bytes:
     """The requests that the other replicas are sent, joined; empty when nothing has changed."""

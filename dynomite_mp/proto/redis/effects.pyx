@@ -16,8 +16,7 @@ member on each replica. So only the leader pops, and the followers are told what
     XADD k * f v        $.. 17-0           XADD k 17-0 f v
     XCLAIM k g c ..     *1 17-0 ..         XCLAIM k g c 0 17-0 FORCE, and the removals from the pending list
     EVAL ..             anything           the same, if its writes were not recorded (transactions.py)
-    SUNIONSTORE d a b   :2                 RESTORE d 0 <bytes> REPLACE ABSTTL, from probes sent after it:
-                                           DUMP d, PTTL d
+    SUNIONSTORE d a b   :2                 the same, because its reply does not tell the result
 
 This module sends nothing. Relative expiries must already be absolute (expiry.pyx).
 
@@ -31,18 +30,14 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memset
 
 from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_COMMUTE, CONFLICT_LEAD, CONFLICT_ORDERED, EFFECT_KEYS, ROWS, CommandRow,
-)
-from dynomite_mp.proto.redis.request_writer cimport put_arg, put_array, put_bulk, put_integer, put_word
-from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, KeyWalk, RequestScan, Span, arg_is, request_scan_reset
+from dynomite_mp.proto.command_lookup cimport CONFLICT_LEAD, CONFLICT_ORDERED, EFFECT_KEYS, ROWS, CommandRow
+from dynomite_mp.proto.redis.request_writer cimport put_arg, put_array, put_integer, put_word
+from dynomite_mp.proto.frames cimport FRAME_OK, ArgWalk, RequestScan, Span, arg_is, request_scan_reset
 from dynomite_mp.proto.key_names cimport NO_DATABASE, database_named
 from dynomite_mp.proto.redis.databases cimport put_key
 from dynomite_mp.proto.redis.expiry cimport skip_fields
 from dynomite_mp.proto.redis.reply_leaves cimport count_leaves, next_leaf
-from dynomite_mp.proto.redis.resp cimport (
-    arg_integer, has_word, next_request, nth_arg, walk_args, walk_key, walk_keys, walk_next,
-)
+from dynomite_mp.proto.redis.resp cimport arg_integer, has_word, next_request, nth_arg, walk_args, walk_next
 from dynomite_mp.proto.redis.stream_effects cimport claimed, with_id
 from dynomite_mp.proto.redis.wire_errors cimport row_of
 from dynomite_mp.proto.verdicts cimport EFFECT_FAILED, EFFECT_NOTHING, EFFECT_SAME, EFFECT_WRITTEN
@@ -205,17 +200,6 @@ cdef int conflict_of(const CommandRow* row, const char* p, const RequestScan* s)
     if row.lead_words == NULL or (s.argc <= row.lead_at and not row.lead_unless):
         return row.conflict
     return CONFLICT_LEAD if decides(row, p, s) != row.lead_unless else row.conflict
-
-
-cdef int conflict_asked(const CommandRow* row, const char* p, const RequestScan* s, bint is_exact) noexcept nogil:
-    cdef int conflict = conflict_of(row, p, s)
-    if conflict == CONFLICT_ORDERED or (conflict == CONFLICT_COMMUTE and is_exact and RULE[row.id].form != NO_EFFECT):
-        return CONFLICT_LEAD
-    return conflict
-
-
-cdef bint effect_is_same(const CommandRow* row) noexcept nogil:
-    return RULE[row.id].form == FORM_SAME
 
 
 cdef int effect_conflict(const char* p, size_t n) noexcept nogil:
@@ -480,79 +464,8 @@ cdef int effect_of(const CommandRow* row, const char* p, RequestScan* s, const c
     return claimed(row, p, s, reply, reply_len, out)
 
 
-# ---------------------------------------------------------------------------------------------------- written keys
+# ---------------------------------------------------------------------------------------------------- for Python
 
-
-cdef int written_keys(const CommandRow* row, const char* p, RequestScan* s, Span* keys) noexcept nogil:
-    """The keys that a command with FORM_DUMP writes, at most two."""
-    cdef const Rule* rule = &RULE[row.id]
-    cdef KeyWalk w
-    cdef int64_t index
-    cdef int64_t at
-    cdef int count = 0
-    if rule.form != FORM_DUMP:
-        return 0
-    if rule.first == 0:                             # the last key, if it is not the first as well
-        if walk_keys(&w, p, s, row) != 1:
-            return 0
-        while walk_key(&w, &keys[0], &index):
-            count += 1
-        return 1 if count > 1 else 0
-    for at in range(rule.first, rule.last + 1):
-        if not nth_arg(p, s, at, &keys[count]):
-            return 0
-        count += 1
-    return count
-
-
-cdef bint has_expiretime = True                     # the datastore says when a key expires; Redis 6 does not
-
-
-cdef int effect_probes(const CommandRow* row, const char* p, RequestScan* s, Buf* out) noexcept nogil:
-    cdef Span[2] keys
-    cdef int i, count = written_keys(row, p, s, keys)
-    cdef const char* expiry = b"PEXPIRETIME" if has_expiretime and row.access != ACCESS_WRITE else b"PTTL"
-    for i in range(count):
-        if (put_array(out, 2) < 0 or put_word(out, b"DUMP") < 0 or put_arg(out, p, &keys[i]) < 0
-                or put_array(out, 2) < 0 or put_word(out, expiry) < 0 or put_arg(out, p, &keys[i]) < 0):
-            return -1
-    return 2 * count
-
-
-cdef int effect_of_probes(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
-                          const char* probed, size_t probed_len, int64_t now_ms, Buf* out) noexcept nogil:
-    cdef Span[2] keys
-    cdef Span dump, ttl
-    cdef int i, count = written_keys(row, p, s, keys)
-    cdef size_t pos = 0
-    cdef bint is_absent, is_null
-    cdef int64_t ttl_ms = 0
-    global has_expiretime
-    if not has_happened(&RULE[row.id], p, s, reply, reply_len):
-        return EFFECT_NOTHING
-    for i in range(count):
-        if not next_leaf(probed, probed_len, &pos, &dump, &is_absent) or not next_leaf(
-                probed, probed_len, &pos, &ttl, &is_null):
-            return EFFECT_FAILED
-        if probed[dump.off - 1] == c"-" or probed[ttl.off - 1] == c"-":
-            has_expiretime = has_expiretime and not is_line(probed + ttl.off, ttl.len, b"ERR unknown command", 19)
-            return EFFECT_FAILED                    # the next probe uses PTTL if PEXPIRETIME is unknown
-        if is_absent or (arg_integer(probed, &ttl, &ttl_ms) and ttl_ms == GONE_MS):     # it expired in between
-            if put_array(out, 2) < 0 or put_word(out, b"DEL") < 0 or put_arg(out, p, &keys[i]) < 0:
-                return EFFECT_FAILED
-            continue
-        if ttl_ms < 0:
-            ttl_ms = 0
-        elif row.access == ACCESS_WRITE or not has_expiretime:
-            ttl_ms += now_ms
-        if (put_array(out, 6) < 0 or put_word(out, b"RESTORE") < 0 or put_arg(out, p, &keys[i]) < 0
-                or put_integer(out, ttl_ms) < 0 or put_bulk(out, probed + dump.off, dump.len) < 0
-                or put_word(out, b"REPLACE") < 0 or put_word(out, b"ABSTTL") < 0):
-            return EFFECT_FAILED
-    return EFFECT_WRITTEN if count else EFFECT_NOTHING
-
-
-# ---- for tests
 
 cdef const CommandRow* framed(bytes request, RequestScan* s) except NULL:
     cdef const CommandRow* row
@@ -576,25 +489,13 @@ def conflict_of_effect(bytes request):
     return effect_conflict(request, len(request))
 
 
-def probes(bytes request):
-    """Return the concatenated probes that must follow this request."""
-    cdef RequestScan s
-    cdef const CommandRow* row = framed(request, &s)
-    cdef ByteBuffer out = ByteBuffer()
-    effect_probes(row, request, &s, &out.buf)
-    return buf_ptr(&out.buf)[:buf_len(&out.buf)]
-
-
-def effect(bytes request, bytes reply, bytes probed=b"", int64_t now_ms=0):
+def effect(bytes request, bytes reply):
     """The requests that the other replicas are sent, joined; empty when nothing has changed."""
     cdef RequestScan s
     cdef const CommandRow* row = framed(request, &s)
     cdef ByteBuffer out = ByteBuffer()
-    cdef int made
-    if row.effect == EFFECT_KEYS:
-        made = effect_of_probes(row, request, &s, reply, len(reply), probed, len(probed), now_ms, &out.buf)
-    else:
-        made = effect_of(row, request, &s, reply, len(reply), &out.buf)
+    cdef int made = EFFECT_SAME if row.effect == EFFECT_KEYS else effect_of(
+        row, request, &s, reply, len(reply), &out.buf)
     if made == EFFECT_FAILED:
         raise MemoryError
     if made == EFFECT_SAME:

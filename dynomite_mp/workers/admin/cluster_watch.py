@@ -20,6 +20,7 @@ from dynomite_mp.metrics.documents import restored
 from dynomite_mp.metrics.report import KeyLists, NodeReport, node_id, with_own_shards_only, with_traffic
 from dynomite_mp.metrics.survey import Response, Survey
 from dynomite_mp.node import last_backup
+from dynomite_mp.workers import stored_phase
 from dynomite_mp.workers.admin.backup_service import BackupService
 from dynomite_mp.workers.admin.datastore_watch import LISTED, DatastoreWatch, Shared
 from dynomite_mp.workers.admin.node_source import SlabSource
@@ -44,7 +45,7 @@ class ClusterWatch:
 
     @property
     def has_log(self) -> bool:
-        return self._context.config.has_log and has_replicas(self._source.view.topology)
+        return has_replicas(self._source.view.topology) and not stored_phase.read(self._context.data_dir).fans_out
 
     async def own_report(self, *, with_keys: bool = False) -> NodeReport:
         usage, error = await self.datastore.usage.get()

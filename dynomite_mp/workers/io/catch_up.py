@@ -1,92 +1,156 @@
-"""The io worker's part of the way back (catch_up.catch_up): what this node may lack, and reads go elsewhere meanwhile.
+"""Keeps reads away from this node's datastore under fan-out, while it may be missing writes.
 
-    it started, stood still, or was cut  --begin--> no reads here --NODE_EVENT---> replication process
-    off; its datastore was away or silent              told <------NODE_RETURN---- what is missing yet
+    a start, a new datastore connection, a hint ... --> declines reads, unless no other replica answers
+    the replication process finds nothing missing, and all reloads have come --> serves reads again
 
-Invariants: an end that was meant for the time before the last `begin` ends nothing; a replication process that takes
-another's place, and says so, hears again what is still going on.
+An earlier release sends hints and new writes at the same time, so they arrive out of order. Each key that gets a hint
+from such a node is therefore reloaded: its leader sends the whole value, in order with later writes.
 """
 
 import asyncio
+import itertools
 import logging
-from collections.abc import Callable
-from typing import Final
+import math
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
 
-from dynomite_mp.enums import Missing
-from dynomite_mp.ipc.counters import SlabWriter
-from dynomite_mp.ipc.messages import NO_EPISODE
+import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.cluster.replicas.recent_writes import RecentWrites
 from dynomite_mp.ipc.proxies import ReplicationProxy
+from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.io.broadcasts import Broadcasts
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
 log = logging.getLogger("dynomite_mp.io")
 
-MOMENT_MS: Final = 1000
 POLL_S: Final = 0.05
-KEYS_S: Final = 15.0  # for keys that their leads publish; one that a datastore refuses would never come
+ANSWER_S: Final = 5.0
+ASK_AGAIN_S: Final = 2.0
+RELOADS_MOST: Final = 1000  # in flight
+FETCH_S: Final = 5.0
 
 
-class WayBack:
-    """One an io worker; `on_end` is called when nothing is missing."""
-
+class CatchUp:
     def __init__(
-        self, path: RequestPath, slab: SlabWriter, replication: ReplicationProxy, on_end: Callable[[], object]
+        self,
+        path: RequestPath,
+        context: WorkerContext,
+        broadcasts: Broadcasts,
+        replication: ReplicationProxy,
+        on_change: Callable[[], None],
     ) -> None:
-        self._path = path
-        self._slab = slab
-        self._replication = replication
-        self._on_end = on_end
-        self._episode = 0  # how many times this node may have missed writes, in the life of this process
-        self._what = ""
-        self.has_others = False  # nodes that may have what this one lacks
-        self.missing = Missing.NOTHING
+        self._on_change = on_change
+        self._path, self._context, self._broadcasts = path, context, broadcasts
+        self._loop = asyncio.get_running_loop()
+        self._task: asyncio.Task[None] | None = None
+        self._checks = 0
+        self._wanted: dict[bytes, None] = {}  # keys to reload
+        self._asked: dict[bytes, float] = {}  # when each was asked for
+        self._came_s = 0.0
+        self.earlier: set[bytes] = set()
+        """The addresses of this datacenter's nodes that run an earlier release."""
+        self.is_complete = False
+        self.since_ms = time.time_ns() // 1_000_000
+        path.missed.on_behind = replication.lane_watch
+        path.questions.on_behind = self.doubt
 
-    def begin(self, what: str, missing: Missing) -> None:
-        """No reads until the replication process says that nothing is missing."""
-        if not self.has_others:
-            return
-        self._episode += 1
-        self._what = what
-        self._set(max(missing, self.missing))
-        self._replication.node_event(what, self._episode, missing)
+    def begin(self, peers: Iterable[str]) -> None:
+        """Fan-out begins. Hints from an earlier run may be waiting, for this node and for these peers."""
+        self._path.stamps.recent = RecentWrites(self._on_doubt, self._on_value)
+        for address in peers:
+            self._path.missed.watch(address.encode())
+        self.doubt()
 
-    def on_stall(self, still_ms: int) -> None:
-        log.warning("this process stood still for %d ms; catching up", still_ms)
-        self.begin("the process stood still", Missing.MOMENT if still_ms <= MOMENT_MS else Missing.WRITES)
+    def end(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+        self._task = self._path.stamps.recent = None
+        self._path.owners.is_catching_up = False
+        self._path.missed.forget()
 
-    def on_store_back(self, was_silent: bool) -> None:
-        """It paused; for so long that it was given no writes, if it counted as silent."""
-        self.begin("the datastore was silent", Missing.WRITES if was_silent else Missing.MOMENT)
+    def doubt(self) -> None:
+        """Decline reads until a check has found nothing missing."""
+        if self._path.stamps.recent is not None:
+            self._set_complete(False)
+            self.check()
 
-    def on_told_behind(self) -> None:
-        """By each io worker of each peer, and more than once."""
-        if self.missing < Missing.WRITES:
-            self.begin("this node was out of sight of others", Missing.WRITES)
+    def check(self) -> None:
+        """Find out whether writes are missing."""
+        self._checks += 1
+        if self._task is None and self._path.stamps.recent is not None:
+            self._task = self._loop.create_task(self._run())
 
-    def on_own_missed(self) -> None:
-        if self.missing < Missing.WRITES:
-            self.begin("the datastore refuses writes", Missing.WRITES)
+    async def ask_replication(self, *question: Any) -> Any:
+        """Call this node's replication process. Return None if it does not answer."""
+        answer: asyncio.Future[bytes] = self._loop.create_future()
+        self._broadcasts.call(question, ANSWER_S, lambda packed: None if answer.done() else answer.set_result(packed))
+        packed = await answer
+        return msgpack.unpackb(packed) if packed else None
 
-    def told(self, missing: Missing, episode: int, waited_s: float = 0.0) -> None:
-        if missing > Missing.NOTHING:
-            self._set(missing)
-        elif episode >= self._episode:
-            waits = not missing and self._path.unsure.lacks_keys() and waited_s < KEYS_S
-            if waits:
-                asyncio.get_running_loop().call_later(POLL_S, self.told, missing, episode, waited_s + POLL_S)
-            self._set(Missing.KEYS if waits else missing)
-        elif self.missing and episode == NO_EPISODE:
-            self._replication.node_event(self._what, self._episode, self.missing)
+    async def fetch(self, keys: Sequence[bytes]) -> list[bytes]:
+        """Reload keys from the leaders of an earlier release. Return the keys that have not come."""
+        if not self.earlier:
+            return list(keys)
+        self._wanted.update(dict.fromkeys(keys))
+        self._came_s = self._loop.time()
+        self.check()
+        while any(key in self._wanted for key in keys) and self._loop.time() < self._came_s + FETCH_S:
+            await asyncio.sleep(POLL_S)
+        return [key for key in keys if key in self._wanted or not self.earlier]
 
-    def store_given(self, is_done: bool, contained_ms: int, until_ms: int) -> None:
-        """What other nodes' datastores have is copied into this one's."""
-        if is_done:
-            self._path.staleness.open_store(contained_ms, until_ms)
-        else:
-            self._path.staleness.close_store()
+    async def _run(self) -> None:
+        self._came_s = self._loop.time()
+        while True:
+            checks = self._checks
+            self._reload()
+            recent = self._path.stamps.recent
+            assert recent is not None
+            needs_repair, recent.has_unknown_outcome = recent.has_unknown_outcome, False
+            answer = await self.ask_replication("is_missing_writes", needs_repair)
+            recent.has_unknown_outcome |= needs_repair and answer is None
+            is_missing = answer is not False
+            if not (is_missing or self._wanted) and checks == self._checks:
+                break
+            if is_missing:
+                self._set_complete(False)
+            await asyncio.sleep(POLL_S)
+        self._task = None
+        self._set_complete(True)
 
-    def _set(self, missing: Missing) -> None:
-        self.missing = missing
-        self._path.staleness.set_catching_up(missing)
-        self._slab.set_gauge("catching_up", bool(missing))
-        if not missing:
-            self._on_end()
+    def _set_complete(self, is_complete: bool) -> None:
+        if is_complete != self.is_complete:
+            self.is_complete, self.since_ms = is_complete, time.time_ns() // 1_000_000
+            log.info("this node %s", "has caught up" if is_complete else "may be missing writes, and catches up")
+            self._on_change()
+        self._path.owners.is_catching_up = not is_complete
+        self._context.port.slab.set_gauge("catching_up", not is_complete)
+
+    def _on_doubt(self, keys: Sequence[bytes], is_hint: bool) -> None:
+        if self.earlier:
+            self._wanted.update(dict.fromkeys(keys))
+            for key in keys:
+                self._asked.pop(key, None)  # a value that is on its way may be older than this write
+        if is_hint and self.is_complete:
+            self.doubt()
+        elif self.earlier:
+            self.check()
+
+    def _on_value(self, keys: Sequence[bytes]) -> None:
+        for key in keys:
+            if self._asked.pop(key, None) is not None:
+                del self._wanted[key]
+                self._came_s = self._loop.time()
+
+    def _reload(self) -> None:
+        now_s = self._loop.time()
+        if self._wanted and now_s > self._came_s + self._context.config.catch_up_max_ms / 1000:
+            log.error("%d keys cannot be reloaded, and may differ; run `dynomite-mp repair`", len(self._wanted))
+            self._wanted, self._asked = {}, {}
+        for key in list(itertools.islice(self._wanted, RELOADS_MOST)):
+            if now_s < self._asked.get(key, -math.inf) + ASK_AGAIN_S:
+                continue
+            self._asked[key] = now_s
+            if not self._path.primary.ask_for_value(key, self.earlier):
+                del self._wanted[key], self._asked[key]

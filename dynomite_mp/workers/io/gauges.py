@@ -36,7 +36,6 @@ class IoGauges:
     def refresh(self, links: list[DatastoreLink]) -> None:
         for name, value in self._path.budgets.figures().items():
             self._slab.set_gauge(name, value)
-        self._slab.set_gauge("doubtful_keys", self._path.unsure.wanted_keys())
         for group, name in GROUP_NAMES.items():
             up = sum(link.is_up for link in links if link.group == group)
             self._slab.set_gauge(f"server_connections:{name}", up)

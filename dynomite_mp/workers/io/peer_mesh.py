@@ -3,7 +3,7 @@
 `PeerMesh.swap(topology)` keeps the links to nodes that stay, opens links to new nodes, and closes those to nodes that
 left. It gives the data path its new route table in the same step.
 
-The mesh handles no requests. The replication process connects to remote datacenters.
+The mesh handles no requests. log.remote_mesh connects to remote datacenters.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ class PeerMesh:
         self._links: dict[tuple[str, int, int], PeerLink] = {}
         self._orders = PeerOrders()
         self.topology: Topology | None = None
-        self.has_leads = True  # links open a second connection, for requests to a leader
+        self._has_primary_links = False
         self.on_ended: Callable[[PeerLink], None] = lambda _link: None
 
     @property
@@ -88,8 +88,17 @@ class PeerMesh:
             key=self._key if self._is_secured(local, node) else None,
             on_change=self._on_change,
         )
-        link.has_lead, link.on_ended = self.has_leads, self.on_ended
+        link.on_ended = self.on_ended
+        link.keep_second(self._has_primary_links)
         return link
+
+    def set_primary_links(self, are_wanted: bool) -> None:
+        """Set whether each link has a second connection, for requests to a primary."""
+        if are_wanted != self._has_primary_links and self.topology is not None:
+            self._has_primary_links = are_wanted
+            for link in self.links:
+                link.keep_second(are_wanted)
+            self.swap(self.topology)
 
     def take_order(self, key: str, value: str) -> bool:
         """Apply a setting for a single peer. Return False if `key` is not such a setting."""
@@ -106,7 +115,7 @@ class PeerMesh:
             await asyncio.sleep(SETTLE_POLL_S)
 
     def all_up(self) -> bool:
-        return all(link.is_up and (link.lead is None or link.lead.is_up) for link in self._links.values())
+        return all(link.is_up and (link.second is None or link.second.is_up) for link in self._links.values())
 
     def close(self) -> None:
         for link in self._links.values():

@@ -33,15 +33,12 @@ cdef class PollSet:
     cdef size_t dirty_count
     cdef size_t dirty_room
     cdef list ready                 # connections with whole requests left in their buffer
-    cdef list postponed             # connections whose output waits for the next turn
     cdef list graveyard             # closed in this turn, freed at its end
     cdef object urgent_handshakes   # deque of connections whose TLS handshake can do a step: peers and datastores
     cdef object handshakes          # the same for clients
     cdef bint has_handshakes
     cdef dict conns                 # fd -> Conn: the one strong reference
     cdef uint64_t now_ns            # CLOCK_MONOTONIC, read once a turn
-    cdef uint64_t chores_ns         # when the orchestrator next has background work; 0: at once
-    cdef uint64_t stalled_ns        # when a pause of this process or of its datastore was last detected
     cdef uint64_t awake_ns          # when this process last resumed; deadlines count from then at the earliest
     cdef uint64_t turns
     cdef uint64_t receives          # the number of successful receives
@@ -52,8 +49,6 @@ cdef class PollSet:
     cdef bint lingers               # see linger()
     cdef SocketCalls calls          # None: each recv and send is a system call
     cdef bint must_leave            # the event loop has work to do
-    cdef uint64_t beat_ns           # when beat() was called last
-    cdef uint64_t stall_ns          # a turn this long after a beat means that the process was paused; 0: off
 
     cdef uint64_t window            # when the current counting window began
     cdef uint64_t sources           # connections that sent requests in this window
@@ -64,15 +59,12 @@ cdef class PollSet:
     cdef uint64_t rest_ns           # sleep before a lingering turn; 0: none
     cdef bint may_await             # wait for that datastore's reply instead: no pipelined request went to peers
     cdef uint64_t crowd             # the sources of the last window
-    cdef uint64_t all_wait_until_ns  # until then nearly all sources await one reply, so a rest would gain nothing
 
     cdef int add(self, Conn conn, uint32_t events) except -1
     cdef void mark_dirty(self, Conn conn) noexcept
     cdef int mark_ready(self, Conn conn) except -1
-    cdef int postpone(self, Conn conn) except -1
     cdef int end_turn(self) except -1
     cdef uint64_t read_clock(self) noexcept nogil
-    cdef int stalled(self, uint64_t since_ns) except -1
     cpdef int turn(self) except -1
     cdef bint awaits_events(self) noexcept
     cdef int awaited_fd(self) noexcept

@@ -6,7 +6,7 @@ or peer. A source is a connection that sends requests, and a rest is a short sle
 
     uvloop -- add_reader(PollSet.fd) --> turn(), repeated while replies are awaited, for up to LINGER_NS:
         rest            if many sources each send few requests; or until the reply that all of them wait for
-        epoll_wait      timeout 0 in the first turn and while output is postponed, otherwise no timeout
+        epoll_wait      timeout 0 in the first turn, otherwise no timeout
         ready           feed() of connections that stopped at the request limit
         readable        recv <= 64 KB into inbuf -> feed() (<= 512 requests)
         writable        flush()
@@ -19,8 +19,8 @@ Invariants:
 - a turn calls `epoll_wait` once or twice, with one `recv` and one `send` per connection for each call;
 - after share_calls(), one system call reads or writes several clients, so a client may have been read before its event
   is served;
-- a connection with pending output is on the dirty list, is postponed, or has EPOLLOUT armed; outside a turn,
-  `mark_dirty` schedules one;
+- a connection with pending output is on the dirty list or has EPOLLOUT armed; outside a turn, `mark_dirty` schedules
+  one;
 - an edge-triggered connection (a client) is read again without a new event if a read filled its buffer, or if the end
   of the input came with the data: see look_once_more();
 - a Conn pointer held by epoll or by the dirty list stays valid until the end of the turn, because closed connections
@@ -128,7 +128,6 @@ cdef class PollSet:
         if self.events == NULL or self.dirty == NULL:
             raise MemoryError
         self.ready = []
-        self.postponed = []
         self.graveyard = []
         self.urgent_handshakes, self.handshakes = deque(), deque()
         self.conns = {}
@@ -147,7 +146,7 @@ cdef class PollSet:
         cdef uint64_t before = self.now_ns
         self.now_ns = monotonic_ns()
         if self.now_ns - before > STALL_NS:
-            self.stalled_ns = self.awake_ns = self.now_ns
+            self.awake_ns = self.now_ns
         return self.now_ns
 
     cdef int add(self, Conn conn, uint32_t events) except -1:
@@ -185,10 +184,6 @@ cdef class PollSet:
             if not self.in_turn:
                 self.want_turn()
 
-    cdef int postpone(self, Conn conn) except -1:
-        """Defer the connection's flush() to the next turn, which follows a rest even without events."""
-        self.postponed.append(conn)
-
     def want_turn(self):
         """Run a turn soon although epoll may not fire."""
         if not self.turn_scheduled:
@@ -205,13 +200,9 @@ cdef class PollSet:
         until = self.now_ns + LINGER_NS
         while self.awaits_events() and self.lingers and not self.turn_scheduled and not self.must_leave and (
                 self.now_ns < until):
-            if self.postponed:
-                rest(min(2 * self.rest_ns, <uint64_t>(2 * REST_NS)))
-            elif self.rest_ns and self.now_ns >= self.all_wait_until_ns:
+            if self.rest_ns:
                 rest_for(self.awaited_fd() if self.may_await else -1, self.rest_ns)
-            self.one_turn(0 if self.postponed else -1)
-        if self.postponed:
-            self.want_turn()
+            self.one_turn(-1)
 
     cdef bint awaits_events(self) noexcept:
         """Hook: return whether an event is expected soon. If so, a timer in this set must bound the wait."""
@@ -263,8 +254,6 @@ cdef class PollSet:
             if started - self.window >= PAUSE_NS:
                 self.put_first(count)
             self.end_window()
-        if self.stall_ns and started > self.beat_ns + self.stall_ns:
-            self.stalled(self.beat_ns)
         if self.ready:
             self.serve_ready()
         if count > 0:
@@ -273,10 +262,6 @@ cdef class PollSet:
             self.serve_handshakes()
         if count > 1 and self.dirty_count > 1:
             self.look_again()
-        if self.postponed:
-            for conn in self.postponed:
-                self.mark_dirty(<Conn>conn)
-            self.postponed = []
         try:
             self.before_flush()
             self.end_turn()
@@ -371,17 +356,6 @@ cdef class PollSet:
             if conn.fd >= 0:
                 conn.after_send(self.calls.results[i], sizes[i])
         return count
-
-    cdef int stalled(self, uint64_t since_ns) except -1:
-        """Hook: the process was paused, and nothing has been handled since."""
-        return 0
-
-    def beat(self):
-        """Detect a pause. Call it repeatedly, well within stall_ns: after a pause a timer may run before any turn."""
-        cdef uint64_t before = self.beat_ns
-        self.beat_ns = self.read_clock()
-        if self.stall_ns and self.beat_ns > before + self.stall_ns:
-            self.stalled(before)
 
     cdef void put_first(self, int count) noexcept:
         """After a pause, move the connections with `goes_first` to the front of the events.
@@ -520,7 +494,6 @@ cdef class PollSet:
         self.dirty_count = 0
         self.graveyard = []
         self.ready = []
-        self.postponed = []
 
 
 cpdef uint64_t rest_after(uint64_t window_ns, uint64_t sources, uint64_t reads, uint64_t requests,

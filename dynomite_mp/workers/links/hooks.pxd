@@ -31,20 +31,17 @@ cpdef enum:
 cdef class DataPath(PollSet):
     cdef readonly SlabWriter slab
     cdef IoCells cells
-    cdef bint foresees              # whether calling foresee() is worthwhile
     cdef const Protocol* protocol   # what clients and the datastore speak
     cdef object sessions            # answers HELLO, CLIENT, COMMAND ...
     cdef object schedule_tick
     cdef list lingering             # ClientConn that have sent their last reply and wait for the other side's EOF
-    cdef uint64_t pause_ns          # a datastore that owes a reply and sends nothing for this long has paused
     cdef uint64_t in_flight         # slots that owe a reply
     cdef readonly uint64_t clients  # open now
     cdef bint ticking
     cdef bint holds_writes          # nothing is sent to the datastore for now: state WRITES_ONLY
     cdef uint64_t timeout_ns
     cdef uint64_t silence_ns
-    cdef size_t gather_bytes        # up to this much is batched while a datastore's or a leader's reply is awaited
-    cdef uint64_t remote_wait_ns    # how long a write may wait for other datacenters
+    cdef size_t gather_bytes        # up to this much is batched while a datastore's reply is awaited
     cdef size_t client_soft_bytes
     cdef size_t client_hard_bytes
     cdef bint has_distinct_errors
@@ -57,11 +54,9 @@ cdef class DataPath(PollSet):
     cdef int protocol_error(self, Conn source, uint16_t code) except -1
     cdef void stop_waiting(self, Conn source) noexcept
     cdef int target_reply(self, Conn target, Slot* slot, const char* p, size_t n, bint is_error) except -1
-    cdef int target_later(self, Conn target, Slot* slot, bytes data, const char* p, size_t n) except -1
     cdef int target_expired(self, Conn target, Slot* slot, const char* p, size_t n) except -1
     cdef int target_lost(self, Conn target, Slot* slot, const char* p, size_t n) except -1
     cdef int target_changed(self, Conn target) except -1
-    cdef int store_back(self, bint was_silent) except -1
     cdef void target_sent(self, Conn target, uint64_t waited_ns) noexcept
     cdef void target_mismatch(self, Conn target) noexcept
     cdef int handle_peer(self, Conn source, const char* p, RequestScan* scan, bint is_forward,
@@ -69,7 +64,6 @@ cdef class DataPath(PollSet):
     cdef int peer_gossip(self, Conn source, const char* p, size_t n) except -1
     cdef int heard_clock(self, Conn conn, uint64_t clock) except -1
     cdef size_t describe_reply(self, Request* request, char* data) noexcept
-    cdef void foresee(self, const char* p, size_t n) noexcept
     cdef size_t describe_run(self, uint64_t run, char* data) noexcept
     cdef size_t describe_write(self, Request* request, const char** data) noexcept
     cdef void peer_opened(self, Conn source, int change) noexcept

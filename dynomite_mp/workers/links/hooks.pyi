@@ -26,8 +26,6 @@ class DataPath(PollSet):
         sessions: object,
         data_store: int = 0,
     ) -> None: ...
-    def node_ended(self, address: bytes) -> None:
-        """Note that an unreachable node's process has exited, so the cause was not a network partition."""
     @property
     def slab(self) -> SlabWriter: ...
     @property

@@ -55,10 +55,6 @@ cdef class DataPath(PollSet):
         """Handle the reply for the oldest slot, which has left the queue."""
         raise NotImplementedError
 
-    cdef int target_later(self, Conn target, Slot* slot, bytes data, const char* p, size_t n) except -1:
-        """Handle an out-of-order reply. `data` is the request, and n == 0 means that no reply will come."""
-        raise NotImplementedError
-
     cdef int target_expired(self, Conn target, Slot* slot, const char* p, size_t n) except -1:
         """Detach the request p[:n] from its slot, because its deadline has passed. The slot stays in the queue."""
         raise NotImplementedError
@@ -70,13 +66,6 @@ cdef class DataPath(PollSet):
     cdef int target_changed(self, Conn target) except -1:
         """Note that the connection has gone up or down (is_up)."""
         raise NotImplementedError
-
-    def node_ended(self, bytes address):
-        """Note that an unreachable node's process has exited, so the cause was not a network partition."""
-
-    cdef int store_back(self, bint was_silent) except -1:
-        """Note that the datastore responds again after a pause."""
-        return 0
 
     cdef void target_sent(self, Conn target, uint64_t waited_ns) noexcept:
         """Note that all queued requests have been sent. The oldest waited for `waited_ns`."""
@@ -101,9 +90,6 @@ cdef class DataPath(PollSet):
         """Write the data field of a reply to a dynomite-mp node, and return its length."""
         data[0] = c"d"
         return 1
-
-    cdef void foresee(self, const char* p, size_t n) noexcept:
-        """Look ahead at the next request, which may be incomplete."""
 
     cdef size_t describe_run(self, uint64_t run, char* data) noexcept:
         """Write the data field of one reply to `run` consecutive requests, and return its length."""

@@ -21,6 +21,7 @@ import errno
 import logging
 import os
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
@@ -86,10 +87,9 @@ class PeerLink:
         self._is_opening = False
         self._asked_s = 0.0
         self._is_answered = False  # the TCP connection is established, but the node may be busy
-        self._was_heard = False  # the node was responsive until the connection was lost
         self._is_closed = False
         self.is_resting = False
-        self._same_dc = same_dc
+        self.same_dc = same_dc
         self.node = node
         self.index = index
         self.place = place
@@ -105,9 +105,10 @@ class PeerLink:
         self.has_ended = False  # the node's machine refuses connections, so the node is not running
         self.on_ended: Callable[[PeerLink], None] = lambda _link: None  # hears when `has_ended` changes
         self.is_quiet = False  # another link to the node logs its state
-        self.has_lead = False  # whether it opens a second connection, for requests to the node as a leader
-        self.is_for_leads = False
-        self.lead: PeerLink | None = None
+        self._has_second = False
+        self.is_for_primary = False
+        self.second: PeerLink | None = None  # for requests to the node as a primary
+        self._awaited: deque[Callable[[bytes], None]] = deque()  # they get the replies to `ask`
         self._is_upgrading = False  # the node takes TLS: the next connection uses it
         self._hello: tuple[bytes, bytes] | None = None  # challenge and nonce, while DYNO HELLO is unanswered
         self._identity = SECURITY.identity  # as presented on this connection
@@ -132,12 +133,12 @@ class PeerLink:
         self.place = place
         if self.conn is not None:
             self.conn.node = place
-        if self.lead is not None:
-            self.lead.move(place)
+        if self.second is not None:
+            self.second.move(place)
 
     def close(self) -> None:
-        if self.lead is not None:
-            self.lead.close()
+        if self.second is not None:
+            self.second.close()
         self._is_closed = True
         if self._timer is not None:
             self._timer.cancel()
@@ -149,8 +150,8 @@ class PeerLink:
         """Take the link out of service at the operator's request. It stays closed until wake()."""
         self.is_resting = True
         self.last_error = ""
-        if self.lead is not None:
-            self.lead.rest()
+        if self.second is not None:
+            self.second.rest()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -161,13 +162,13 @@ class PeerLink:
         if self.is_resting:
             self.is_resting = False
             self.start()
-            if self.lead is not None:
-                self.lead.wake()
+            if self.second is not None:
+                self.second.wake()
 
     def reset(self) -> None:
         """Close the connection, and reconnect with the shortest delay."""
-        if self.lead is not None:
-            self.lead.reset()
+        if self.second is not None:
+            self.second.reset()
         self._backoff_ms = BACKOFF_FIRST_MS
         if self.conn is not None:
             self._is_answered &= self.is_up
@@ -186,7 +187,7 @@ class PeerLink:
     async def _connect(self) -> None:
         try:
             sock = await dialling.dial(self._loop, Address(self.node.host, self.node.port), self._bind_host)
-            sock = sock if self._same_dc else await DISTANCE.apply(sock)
+            sock = sock if self.same_dc else await DISTANCE.apply(sock)
         except OSError as failure:
             self._is_opening = False
             self._retry(failure.strerror or str(failure))
@@ -199,12 +200,12 @@ class PeerLink:
         self._is_upgrading, self._hello, self._refusal = False, None, None
         self._identity, self._generation = SECURITY.identity, SECURITY.generation
         cipher = self._key.new_link() if self._key is not None and not uses_tls else None
-        self.conn = PeerOutConn(self._path, self, self.place, self.index, self._same_dc, cipher)
-        self.conn.is_for_leads = self.is_for_leads
+        self.conn = PeerOutConn(self._path, self, self.place, self.index, self.same_dc, cipher)
+        self.conn.is_for_primary = self.is_for_primary
         self._asked_s = self._loop.time()
         self._is_answered = False
         self.conn.open(sock, SECURITY.to_peer() if uses_tls else None)
-        if self._same_dc:
+        if self.same_dc:
             self._loop.call_later(ANSWER_S, self._ask_anew, self.conn)
 
     def _ask_anew(self, conn: PeerOutConn) -> None:
@@ -241,7 +242,7 @@ class PeerLink:
     def on_handshake(self, conn: PeerOutConn, reply: bytes) -> None:
         """Handle a handshake reply. Any reply shows that the node is up; Netflix Dynomite's is its datastore's."""
         if self.is_up:
-            self._hear_place(reply)
+            self._awaited.popleft()(reply)
             return
         try:
             if self._hello is not None:
@@ -277,7 +278,7 @@ class PeerLink:
         self.knows_places = conn.version_seen >= DNODE_VERSION_PLACES
         self.is_older = conn.version_seen < DNODE_VERSION_UNITS
         conn.takes_batches = conn.version_seen >= DNODE_VERSION_BATCHES
-        conn.orders_writes = conn.version_seen >= DNODE_VERSION_ORDERS
+        conn.takes_origins = conn.version_seen >= DNODE_VERSION_ORDERS
         self._backoff_ms = BACKOFF_FIRST_MS
         self.is_up, self.has_ended = True, False
         self.times_up += 1
@@ -286,11 +287,21 @@ class PeerLink:
         how = ("dynomite-mp" if self.is_ours else "C") + (", TLS" if conn.tls else "")
         (log.debug if self.is_quiet else log.info)("peer %s is connected (%s)", self.node.address, how)
         conn.go_up()
-        if self.knows_places and not self.is_for_leads:
-            conn.ask_more(about_place())
-        if self.has_lead and self.is_ours and self.lead is None:
-            self._open_lead()
+        if self.knows_places and not self.is_for_primary:
+            self.ask(about_place(), self._hear_place)
+        self.keep_second(self._has_second)
         self._on_change(self)
+
+    def ask(self, question: bytes, on_reply: Callable[[bytes], None]) -> None:
+        """Send a request for the node itself. The link must be up. If it is lost, no reply comes."""
+        assert self.is_up and self.conn is not None
+        self._awaited.append(on_reply)
+        self.conn.ask_more(question)
+
+    @property
+    def takes_errands(self) -> bool:
+        """Whether the node can be passed a request as a primary. Dynomite's cipher leaves no room for the flag."""
+        return self.knows_places and self._key is None
 
     def _hear_place(self, reply: bytes) -> None:
         with contextlib.suppress(ProtocolError):  # the node does not report its place
@@ -302,38 +313,42 @@ class PeerLink:
 
     @property
     def conns(self) -> list[PeerOutConn]:
-        """The link's connections, including the one for requests to a leader."""
-        return [link.conn for link in (self, self.lead) if link is not None and link.conn is not None]
+        """The link's connections, including the one for requests to a primary."""
+        return [link.conn for link in (self, self.second) if link is not None and link.conn is not None]
 
-    def _open_lead(self) -> None:
-        """Open the connection for requests to a leader.
+    def keep_second(self, is_wanted: bool) -> None:
+        """Open or close the connection for requests to a primary.
 
-        Replies come in order, so two nodes that lead for each other would deadlock on a single connection.
+        Replies come in order, so two nodes that are primaries for each other would deadlock on a single connection.
         """
-        self.lead = PeerLink(
+        self._has_second = is_wanted
+        if self.second is not None and not is_wanted:
+            self.second.close()
+            self.second = None
+        if self.second is not None or not (is_wanted and self.is_up and self.is_ours):
+            return
+        self.second = PeerLink(
             self._path,
             self._loop,
             self.node,
             self.index,
             place=self.place,
-            same_dc=self._same_dc,
+            same_dc=self.same_dc,
             bind_host=self._bind_host,
             key=self._key,
             on_change=self._on_change,
         )
-        self.lead.is_for_leads = True
-        self.lead.start()
+        self.second.is_for_primary = self.second.is_quiet = True
+        self.second.start()
 
     def on_lost(self, conn: PeerOutConn, error: int) -> None:
         was_up, self.is_up = self.is_up, False
         self.conn = None
+        self._awaited.clear()
         self._end_renewal()
         if self._is_upgrading:
             self.start()
             return
-        if error == errno.ECONNREFUSED and self._was_heard:
-            self._path.node_ended(self.node.address.encode())
-        self._was_heard = was_up and not conn.is_silent
         self.lost_by_error = bool(error)
         if self._is_closed:
             return
@@ -405,7 +420,7 @@ class PeerLink:
 
     def _on_still_busy(self, renewal: "Renewal") -> None:
         if self._renewal is renewal:
-            self._hold_s = min(2 * self._hold_s, HOLD_MAX_S[self._same_dc])
+            self._hold_s = min(2 * self._hold_s, HOLD_MAX_S[self.same_dc])
             self._end_renewal(again_s=0.0)
 
     def _on_renewal_failed(self, why: str) -> None:
@@ -430,7 +445,7 @@ class Renewal(PeerLink):
 
     def __init__(self, link: PeerLink) -> None:
         super().__init__(
-            link._path, link._loop, link.node, link.index, place=-1, same_dc=link._same_dc, bind_host=link._bind_host,
+            link._path, link._loop, link.node, link.index, place=-1, same_dc=link.same_dc, bind_host=link._bind_host,
             key=link._key, on_change=lambda _link: None,
         )  # fmt: skip
         self._link = link

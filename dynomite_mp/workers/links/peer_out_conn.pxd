@@ -2,18 +2,11 @@
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from dynomite_mp.cluster.replicas.write_table cimport WriteId
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.dnode.header cimport DnodeScan
 from dynomite_mp.proto.frames cimport ReplyScan
-from dynomite_mp.workers.links.request cimport Request, Slot
+from dynomite_mp.workers.links.request cimport Request, Slot, WriteId
 from dynomite_mp.workers.links.target_conn cimport TargetConn
-
-
-@cython.final
-cdef class LaterReply:
-    cdef Slot slot
-    cdef bytes data
 
 
 @cython.final
@@ -22,19 +15,15 @@ cdef class PeerOutConn(TargetConn):
     cdef readonly int index
     cdef public bint is_ours        # a dynomite-mp node: it answered the first frame with version 2 or later
     cdef public bint takes_batches  # it accepts several writes behind one header; older releases do not
-    cdef public bint orders_writes  # as a leader, it executes every write whose order or reply matters
-    cdef public bint is_for_leads   # carries requests to it as a leader, whose replies may wait for other nodes
+    cdef public bint takes_origins  # the writes of a batch may have different origins
+    cdef public bint is_for_primary  # carries requests to it as a primary, whose replies may wait for other nodes
     cdef bint is_behind             # it has missed writes from this node, so reads go to other replicas
-    cdef uint64_t behind_ns         # since when it is behind
-    cdef public bint is_leading     # it has announced that it is the leader; cluster.leader relies on that
-    cdef bint is_asking             # it will become leader if all nodes agree
     cdef readonly bint same_dc
     cdef readonly int version_seen  # of the last frame
     cdef DnodeScan head
     cdef bint has_head              # the header of the frame at the head of inbuf is read
     cdef ReplyScan scan
     cdef uint32_t reply_marks       # EXTENSION_* of the last reply
-    cdef uint64_t reply_stamp       # the timestamp in that reply, if it rejects a write as stale
     cdef uint64_t reply_run         # how many requests in a row it answers
     cdef size_t batch_bytes         # size of the open batch, from its header to the tail; 0: none is open
     cdef size_t batch_head_len
@@ -42,17 +31,11 @@ cdef class PeerOutConn(TargetConn):
     cdef uint64_t batch_stamp
     cdef uint8_t batch_group        # the group and marks that all writes of the batch share
     cdef uint8_t batch_marks
-    cdef size_t company             # requests sent to or queued for the leader when it last replied
-    cdef uint64_t company_until_ns  # until then, output waits for about as many requests again
-    cdef size_t company_seen        # 1 + the requests queued at the last flush(); 0: no flush yet
     cdef object cipher              # peer_cipher.LinkCipher, None on a plain link
     cdef bint key_sent
     cdef Buf wire                   # encrypted bytes on their way; outbuf keeps the plain ones
     cdef PeerOutConn successor      # this connection takes its socket once no reply is awaited; or None
-    cdef dict later                 # id: LaterReply, in the order in which they were asked
 
-    cdef int tell_behind(self) except -1
-    cdef int ask(self, bytes asked) except -1
     cdef Slot* enqueue_frame(self, char* head, int type, const char* data, size_t data_len,
                              const char* p, size_t n) noexcept
     cdef Slot* enqueue_write(self, Request* request, const char* p, size_t n) noexcept
@@ -62,13 +45,7 @@ cdef class PeerOutConn(TargetConn):
     cdef bint may_join(self, Request* request, size_t n) noexcept
     cdef void seal(self) noexcept
     cdef bint changes_socket(self) except -1
-    cdef bint gathers(self) noexcept
-    cdef bint awaits_company(self) noexcept
-    cdef void lead_replied(self, size_t asked) noexcept
     cdef Slot* enqueue_secret(self, int type, const char* data, size_t data_len, const char* p, size_t n)
     cdef int read_extension(self) except -1
     cdef int match(self, const char* p, size_t n) except -1
     cdef int match_one(self, uint64_t id, const char* p, size_t n) except -1
-    cdef int keep_later(self, Slot* slot, uint64_t id) except -1
-    cdef int match_later(self, uint64_t id, const char* p, size_t n) except -1
-    cdef int give_up_later(self, uint64_t asked_before_ns) except -1

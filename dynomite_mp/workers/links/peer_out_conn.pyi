@@ -18,11 +18,10 @@ class PeerOutConn(TargetConn):
     """The peer is a dynomite-mp node. This is known once it has answered."""
     takes_batches: bool
     """The peer accepts several writes behind one header."""
-    orders_writes: bool
+    takes_origins: bool
     """As a leader, the peer executes every write whose order or reply matters."""
-    is_for_leads: bool
+    is_for_primary: bool
     """The connection carries only requests to the node as a leader."""
-    is_leading: bool
     """The peer has announced that it is the leader."""
 
     def __init__(

@@ -11,8 +11,6 @@ target_conn handles deadlines, unresponsive peers and lost connections. This mod
 Invariants:
 - a request's id is the position of its slot in the queue. A reply with a smaller id than the oldest slot's is stale and
   is dropped. A larger id means that the earlier requests will get no reply;
-- a dynomite-mp peer may release a slot first (flag LATER), and reply later with the same id. The request then waits in
-  `later` and delays no other request;
 - one reply may answer a run of requests, and then carries the id of the last;
 - a batch stays open until something else is queued or anything is sent. Its header is in the slot of its first write.
 """
@@ -26,38 +24,26 @@ from dynomite_mp.proto.buffer cimport (
 )
 from dynomite_mp.proto.dnode.header cimport (
     BATCH_ORIGIN, BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_REQ, DNODE_RES, DNODE_VERSION_C, DNODE_VERSION_NEWEST,
-    DNODE_VERSION_OURS, EXTENSION_LATER, EXTENSION_MOST, EXTENSION_RUN, EXTENSION_RUN_MOST,
+    DNODE_VERSION_OURS, EXTENSION_MOST, EXTENSION_RUN, EXTENSION_RUN_MOST,
     STEP_HAS_ORIGIN, Extension, decode_extension, dnode_payload_is_exact, dnode_scan_reset, encode_dnode, next_dnode,
     put_batch_length, put_origin, put_step,
 )
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
 from dynomite_mp.workers.links.conn cimport KEEP_BYTES
 from dynomite_mp.workers.links.hooks cimport DataPath
-from dynomite_mp.workers.links.request cimport (
-    SLOT_HANDSHAKE, SLOT_PROBE, SLOT_REQUEST, Request, Slot, slots_at, slots_len,
-)
+from dynomite_mp.workers.links.request cimport SLOT_HANDSHAKE, SLOT_PROBE, SLOT_REQUEST, Request, Slot, slots_len
 from dynomite_mp.workers.links.target_conn cimport TargetConn
-from dynomite_mp.workers.links.value_writes cimport TOLD_ROOM
 
 log = logging.getLogger("dynomite_mp.io")
 
 cdef enum:
-    HEAD_ROOM = 512 + TOLD_ROOM
-    AWAY_NS = 1000000000            # a leader would have to step down after a shorter absence
-    GATHER_NS = 3000000             # if a leader's reply takes longer, requests are no longer batched
-    COMPANY_NS = 800000             # the longest wait for the next requests of clients that a leader has answered
-    COMPANY_LEAST = 16              # with fewer requests, that wait is not worthwhile
+    HEAD_ROOM = 512
     BATCH_MOST = 262144             # bytes of a batch
     BATCHED_MOST = 16384            # bytes of a write in a batch; beside a larger one, a header costs nothing
     SEVEN_DIGITS = 9999999          # placeholder for a payload length that is not known yet
 
 
 cdef bytes PING = b"*1\r\n$4\r\nPING\r\n"
-cdef bytes TELL_BEHIND = b"*3\r\n$4\r\nDYNO\r\n$4\r\nTELL\r\n$6\r\nbehind\r\n"
-
-
-cdef class LaterReply:
-    """A request that is answered out of order: a copy of its slot, and its bytes."""
 
 
 cdef class PeerOutConn(TargetConn):
@@ -70,7 +56,6 @@ cdef class PeerOutConn(TargetConn):
         self.same_dc = same_dc
         self.cipher = cipher
         buf_init(&self.wire)
-        self.later = {}
         if cipher is not None:
             self.sendbuf = &self.wire
         dnode_scan_reset(&self.head)
@@ -98,20 +83,9 @@ cdef class PeerOutConn(TargetConn):
             slot.kind = SLOT_HANDSHAKE
 
     cdef int probe(self) except -1:
-        """Probe an unresponsive peer. It drops frames that it cannot read, so an awaited reply may never come.
-
-        A peer that was unreachable for long may not know it. The probe tells it, before it serves stale values.
-        """
-        cdef bint is_away = self.is_behind and self.poll.now_ns > self.behind_ns + AWAY_NS
-        return self.ask(TELL_BEHIND if is_away and self.is_ours else PING)
-
-    cdef int tell_behind(self) except -1:
-        """Tell the peer that it is missing writes. It cannot know that, because it was not down."""
-        return self.ask(TELL_BEHIND) if self.is_ours else 0
-
-    cdef int ask(self, bytes asked) except -1:
+        """Probe an unresponsive peer. It drops frames that it cannot read, so an awaited reply may never come."""
         cdef char[HEAD_ROOM] head
-        cdef Slot* slot = self.enqueue_frame(head, DNODE_REQ, b"d", 1, asked, len(asked))
+        cdef Slot* slot = self.enqueue_frame(head, DNODE_REQ, b"d", 1, PING, len(PING))
         if slot != NULL:
             slot.kind = SLOT_PROBE
         return 0
@@ -152,10 +126,10 @@ cdef class PeerOutConn(TargetConn):
         return self.enqueue_step(request, head, self.batch_head_len, request.stamp, p, n)
 
     cdef bint may_join(self, Request* request, size_t n) noexcept:
-        return (request.probed == NULL and request.group == self.batch_group and request.marks == self.batch_marks
+        return (request.group == self.batch_group and request.marks == self.batch_marks
                 and request.stamp >= self.batch_stamp and request.stamp - self.batch_stamp <= <uint32_t>-1
                 and n <= BATCHED_MOST and self.batch_bytes + n < BATCH_MOST
-                and (self.orders_writes or self.is_next(request)))
+                and (self.takes_origins or self.is_next(request)))
 
     cdef bint is_next(self, Request* request) noexcept:
         """Return whether the write's id can be encoded as a one-byte step from the id of the last write."""
@@ -202,7 +176,7 @@ cdef class PeerOutConn(TargetConn):
         cdef PeerOutConn successor = self.successor
         if successor.fd < 0 or self.send_blocked:   # a request that is half sent must be finished
             return False
-        if self.kept or self.later or buf_len(&self.inbuf):
+        if self.kept or buf_len(&self.inbuf):
             return True
         self.successor = None
         self.swap_socket(successor)
@@ -214,45 +188,8 @@ cdef class PeerOutConn(TargetConn):
     cdef int flush(self) except -1:
         if self.successor is not None and self.changes_socket():
             return 0
-        if self.is_for_leads:
-            if self.gathers():
-                return 0
-            if self.awaits_company():
-                return self.poll.postpone(self)
-            if self.kept == 0 and self.poll.rest_ns and 4 * slots_len(&self.slots) >= 3 * self.poll.crowd:
-                self.poll.all_wait_until_ns = self.poll.now_ns + GATHER_NS
         self.seal()
         TargetConn.flush(self)
-
-    cdef bint gathers(self) noexcept:
-        """Return whether queued requests should wait for the leader's next reply, which precedes theirs anyway.
-
-        They wait only with many clients and a fast leader. Otherwise the wait would add noticeable latency.
-        """
-        return (self.poll.rest_ns > 0 and self.kept > 0 and self.cipher is None and not self.send_blocked
-                and buf_len(&self.outbuf) - self.kept < self.path.gather_bytes
-                and self.poll.now_ns < slots_at(&self.slots, self.slots.head).queued_ns + GATHER_NS)
-
-    cdef bint awaits_company(self) noexcept:
-        """Return whether the batch should wait one more turn for the next requests of the clients just answered.
-
-        Otherwise the clients split into two halves, each of which waits while the other is in flight.
-        """
-        cdef size_t queued = slots_len(&self.slots)
-        if (self.poll.now_ns < self.company_until_ns and self.poll.rest_ns and self.kept == 0
-                and self.company_seen <= queued and 8 * queued < 7 * self.company
-                and buf_len(&self.outbuf) < self.path.gather_bytes):
-            self.company_seen = queued + 1
-            return True
-        self.company_until_ns = 0
-        return False
-
-    cdef void lead_replied(self, size_t asked) noexcept:
-        self.poll.all_wait_until_ns = 0
-        if asked >= COMPANY_LEAST and self.poll.lingers and self.cipher is None:
-            self.company, self.company_seen, self.company_until_ns = asked, 0, self.poll.now_ns + COMPANY_NS
-        if buf_len(&self.outbuf) > self.kept:
-            self.poll.mark_dirty(self)          # send the requests that were batched meanwhile
 
     # ---- encrypted links
 
@@ -279,7 +216,6 @@ cdef class PeerOutConn(TargetConn):
         cdef const char* p
         cdef size_t n
         cdef int framed
-        cdef size_t asked = slots_len(&self.slots)
         self.heard()
         while buf_len(&self.inbuf):
             if not self.has_head:
@@ -314,8 +250,6 @@ cdef class PeerOutConn(TargetConn):
             dnode_scan_reset(&self.head)
             reply_scan_reset(&self.scan)
             self.has_head = False
-        if self.is_for_leads:
-            self.lead_replied(asked)
         if self.successor is not None:
             self.poll.mark_dirty(self)
         if self.inbuf.cap > KEEP_BYTES:
@@ -328,7 +262,6 @@ cdef class PeerOutConn(TargetConn):
         if not decode_extension(buf_ptr(&self.inbuf) + self.head.data_off, self.head.data_len, &extension):
             return 0
         self.reply_marks = extension.flags
-        self.reply_stamp = extension.stamp
         if extension.fields & EXTENSION_RUN:
             self.reply_run = extension.run
         return self.path.heard_clock(self, max(extension.clock, extension.stamp))
@@ -368,59 +301,13 @@ cdef class PeerOutConn(TargetConn):
                 self.path.target_lost(self, &slot, buf_ptr(&self.outbuf), slot.size)
             self.let_go(&slot)
         if slots_len(&self.slots) == 0 or id < self.slots.head + 1:
-            return self.match_later(id, p, n)
+            self.path.target_mismatch(self)
+            return 0
         if self.take(&slot):
             return 0
         if slot.kind == SLOT_HANDSHAKE:
             self.handshake_reply(p, n)
-        elif self.reply_marks & EXTENSION_LATER:
-            self.keep_later(&slot, id)
         elif slot.kind == SLOT_REQUEST:
             self.path.target_reply(self, &slot, p, n, self.path.protocol.is_error(p, n))
         self.let_go(&slot)
         return 0
-
-    # ---- replies out of order
-
-    cdef int keep_later(self, Slot* slot, uint64_t id) except -1:
-        """Move a request to `later`. Its bytes are copied, because its reply or its loss will need them."""
-        cdef LaterReply later
-        if slot.asked == NULL:                    # expired, so its reply will be ignored
-            return 0
-        later = LaterReply.__new__(LaterReply)
-        later.slot = slot[0]
-        later.data = buf_ptr(&self.outbuf)[slot.head_len:slot.size]
-        self.later[id] = later
-        self.path.in_flight += 1
-        return 0
-
-    cdef int match_later(self, uint64_t id, const char* p, size_t n) except -1:
-        """Handle a reply that belongs to no slot: an out-of-order reply, or a stale one."""
-        cdef LaterReply later = self.later.pop(id, None)
-        if later is None:
-            self.path.target_mismatch(self)
-            return 0
-        self.path.in_flight -= 1
-        return self.path.target_later(self, &later.slot, later.data, p, n)
-
-    cdef int give_up_later(self, uint64_t asked_before_ns) except -1:
-        """Give up the out-of-order requests that were sent before this time, oldest first."""
-        cdef LaterReply later
-        for id in list(self.later):
-            later = self.later[id]
-            if later.slot.queued_ns >= asked_before_ns:
-                break
-            del self.later[id]
-            self.path.in_flight -= 1
-            self.path.target_later(self, &later.slot, later.data, NULL, 0)
-        return 0
-
-    cdef int expire(self, uint64_t timeout_ns) except -1:
-        TargetConn.expire(self, timeout_ns)
-        if self.later and self.poll.now_ns > timeout_ns + self.path.remote_wait_ns:
-            self.give_up_later(self.poll.now_ns - timeout_ns - self.path.remote_wait_ns)
-        return 0
-
-    cdef int on_closed(self, int error) except -1:
-        TargetConn.on_closed(self, error)
-        self.give_up_later(<uint64_t>0 - 1)

@@ -18,7 +18,6 @@ from libc.stdint cimport uint64_t
 from posix.stdlib cimport posix_memalign
 
 from dynomite_mp.cluster.replicas.quorum cimport reply_set_free
-from dynomite_mp.proto.buffer cimport buf_free
 
 cdef extern from "<sys/mman.h>" nogil:
     int madvise(void* start, size_t size, int advice)
@@ -29,7 +28,7 @@ cdef enum:
     LINE_BYTES = 64
     HUGE_BYTES = 2097152            # a huge page, where the system has them
 
-assert sizeof(Request) == 4 * LINE_BYTES, "a request that does not fill its cache lines costs one more"
+assert sizeof(Request) == 3 * LINE_BYTES, "a request that does not fill its cache lines costs one more"
 
 cdef Request* free_list = NULL
 cdef Request* unused = NULL         # the first request in the newest page that was never used
@@ -74,12 +73,6 @@ cdef void request_free(Request* request) noexcept:
         free(request.reply)
     if request.replies != NULL:
         reply_set_free(request.replies)
-    if request.probed != NULL:
-        buf_free(&request.probed.request)
-        buf_free(&request.probed.reply)
-        buf_free(&request.probed.replies)
-        buf_free(&request.probed.told)
-        free(request.probed)
     if request.fragments != NULL:
         Py_DECREF(<object>request.fragments)
     if request.parent != NULL:

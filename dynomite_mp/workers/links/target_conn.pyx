@@ -33,22 +33,6 @@ from dynomite_mp.workers.links.request cimport (
     slots_push,
 )
 
-cdef extern from "<sys/ioctl.h>" nogil:
-    int ioctl(int fd, unsigned long request, int* value)
-
-cdef extern from "<linux/sockios.h>" nogil:
-    enum:
-        SIOCOUTQ                    # bytes that the other machine has not acknowledged
-
-cdef extern from "<sys/socket.h>" nogil:
-    struct linger:
-        int l_onoff
-        int l_linger
-    enum:
-        SOL_SOCKET
-        SO_LINGER
-    int setsockopt(int fd, int level, int name, const void* value, unsigned int size)
-
 log = logging.getLogger("dynomite_mp.io")
 
 
@@ -258,19 +242,6 @@ cdef class TargetConn(Conn):
         since = max(slots_at(&self.slots, self.slots.head).queued_ns, self.last_activity_ns)
         since = max(since, self.poll.awake_ns)
         return self.poll.now_ns > since + pause_ns + self.bulk_ns
-
-    cdef int take_back(self) except -1:
-        """Reset the connection if it has unacknowledged data, which discards that data.
-
-        Otherwise abandoned requests would reach an unreachable node when the network partition ends.
-        """
-        cdef int unconfirmed = 0
-        cdef linger at_once
-        if self.fd < 0 or ioctl(self.fd, SIOCOUTQ, &unconfirmed) < 0 or (unconfirmed == 0 and self.unsent() == 0):
-            return 0                                # the target may only be slow, and its later replies still count
-        at_once.l_onoff, at_once.l_linger = 1, 0
-        setsockopt(self.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof(linger))
-        return self.close_now(0)
 
     cdef int on_closed(self, int error) except -1:
         """Hand each unanswered request back to the path. Whether one that was sent was executed is unknown."""

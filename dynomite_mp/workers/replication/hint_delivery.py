@@ -9,17 +9,15 @@ hint_lane.
 
 What it is not: it does not decide that a write was missed (the io workers do).
 
-A replica whose datastore was filled as a whole needs nothing of what was written before that began: `store_copy` has
-the place in each log noted, and afterwards says that it was reached.
-
 A node that has another address now gets there what was kept for it at the old one (moved_nodes).
 """
 
 import asyncio
 import logging
+import math
 import os
 import shutil
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, unquote
@@ -59,13 +57,11 @@ class HintLanes:
         self._data_store = data_store
         self._lanes: dict[str, HintLane] = {}
         self._queue_logs: dict[str, HintLog] = {}
-        self._watchers: dict[tuple[str, int], int] = {}  # (replica, io worker): the number it asked with
-        self.tell_empty: Callable[[int, str, int], object] = lambda _worker, _address, _number: None
+        self._watchers: dict[str, tuple[int, int]] = {}  # by replica: the io worker's number, and the log's end then
+        self.tell_empty: Callable[[str, int], object] = lambda _address, _number: None
         self._syncing: asyncio.Future[None] | None = None
-        calls.handlers["hints"] = self._on_hints
+        calls.handlers["hints"] = self.on_hints
         calls.handlers["queued"] = self._on_queued
-        calls.handlers["hints_place"] = self._on_place
-        calls.handlers["hints_reached"] = self._on_reached
 
     def start(self) -> None:
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -86,7 +82,7 @@ class HintLanes:
             found = self._lanes[address] = HintLane(
                 address, made, self._calls, self._bounds, self._rate, self._data_store
             )
-            found.on_empty = self._on_empty
+            found.on_progress = self._on_progress
         return found
 
     def swap(self, topology: Topology) -> None:
@@ -146,18 +142,37 @@ class HintLanes:
         for node in nodes:
             self.lane(node.decode()).wake()
 
-    def watch(self, worker: int, address: str, number: int) -> None:
-        """An io worker wants to know when the replica has what it missed; all hints before this are in the log."""
-        self._watchers[address, worker] = number
-        self._on_empty(address)
-
-    def _on_empty(self, address: str) -> None:
-        """It may be; a lane that has given up some records is not before a comparison has mended the replica."""
+    def watch(self, address: str, number: int) -> None:
+        """The io worker wants to know when the replica has the hints that are in its log now."""
         lane = self._lanes.get(address)
-        if lane is not None and (lane.log.records or lane.log.dirty_reason):
-            return
-        for name, worker in [one for one in self._watchers if one[0] == address]:
-            self.tell_empty(worker, name, self._watchers.pop((name, worker)))
+        if self._watchers.get(address, (None,))[0] != number:
+            self._watchers[address] = number, lane.log.end if lane is not None else 0
+        self._on_progress(address)
+
+    def _on_progress(self, address: str) -> None:
+        """A replica whose log is DIRTY is behind until a repair has ended."""
+        lane, watch = self._lanes.get(address), self._watchers.get(address)
+        if watch is not None and (lane is None or (lane.log.acked >= watch[1] and not lane.log.dirty_reason)):
+            self.tell_empty(address, self._watchers.pop(address)[0])
+
+    def backlog_ms(self, names: Container[str]) -> float:
+        """The age of the oldest record for these replicas and datacenters; 0 if there is none."""
+        logs = [one for name, one in self.logs().items() if name in names]
+        if any(one.dirty_reason for one in logs):
+            return math.inf
+        return max((max(1, now_ms() - one.oldest_ms()) for one in logs if one.records), default=0)
+
+    def set_aside(self) -> None:
+        """Fan-out has ended. Hints that remain cannot be delivered any more, but their files are kept."""
+        for lane in self._lanes.values():
+            records = lane.log.records
+            lane.close()
+            if records:
+                kept = lane.log.path.rename(self._folder / f"undelivered.{now_ms()}.{lane.log.path.name}")
+                log.error("%d hints for %s were not delivered before the switch: see %s", records, lane.address, kept)
+            else:
+                shutil.rmtree(lane.log.path, ignore_errors=True)
+        self._lanes.clear()
 
     def overflowed(self, addresses: Iterable[str]) -> None:
         """An io worker had to drop records, and nobody knows whose: any replica may have missed some."""
@@ -174,8 +189,8 @@ class HintLanes:
         for one in self.logs().values():
             one.settle(now_ms())
             one.save()
-        for address in {name for name, _worker in self._watchers}:
-            self._on_empty(address)
+        for address in list(self._watchers):
+            self._on_progress(address)
 
     async def sync(self) -> None:
         """All that is written is on the disk; of what the disk has lost nobody knows how much."""
@@ -194,15 +209,11 @@ class HintLanes:
         queues = [(f"datacenter {name}", one) for name, one in sorted(self._queue_logs.items())]
         return tuple(_row(name, one, now_ms()) for name, one in (*lanes, *queues))
 
-    def pending(self, address: str) -> int:
-        lane = self._lanes.get(address)
-        return lane.log.records if lane is not None else 0
-
     def is_bringing(self) -> bool:
         """Whether a replica is getting what it missed."""
         return any(lane.log.records and not lane.is_away for lane in self._lanes.values())
 
-    async def _on_hints(self, address: str) -> list[Any]:
+    async def on_hints(self, address: str) -> list[Any]:
         """What another node asks of its own writes: how many wait for it here, and whether some were given up."""
         lane = self._lanes.get(address)
         if lane is None:
@@ -216,15 +227,6 @@ class HintLanes:
         queue = self._queue_logs.get(datacenter)
         oldest_ms = queue.oldest_ms() if queue is not None and queue.records else 0
         return max(1, now_ms() - oldest_ms) if oldest_ms else 0
-
-    async def _on_place(self, address: str) -> int:
-        """Another node's datastore is about to be filled."""
-        return self.lane(address).note_place()
-
-    async def _on_reached(self, address: str, place: int) -> bool:
-        """It has what was written before."""
-        self.lane(address).reached(place)
-        return True
 
 
 def _row(name: str, hints: HintLog, now: int) -> HintRow:

@@ -1,8 +1,8 @@
 """One replica's missed writes: what is re-sent, what becomes a key copy, and when the replica has it.
 
 A lane reads its log from the acknowledged position on, a batch at a time, and goes on when the replica has all of the
-batch. What it is not: it does not copy a key (the replica does, workers.replication.key_copies.copies), and knows of no
-other replica (hint_delivery does).
+batch. What it is not: it does not copy a key (the replica does, see catch_up), and knows of no other
+replica (hint_delivery does).
 
 Invariants: a batch is acknowledged when the replica has said of every record that it has it or a newer one, or that the
 copy is in its hands; so records come at least once. A replica that cannot be reached costs one question a second.
@@ -31,7 +31,6 @@ READ_BYTES: Final = 1024 * 1024
 BATCH_RECORDS: Final = 5000  # a batch takes as long as the slowest of its keys, which may wait for a copy
 TURN_RECORDS: Final = 500  # opened in one go: others have their turn in between
 SETTLE_MS: Final = 100
-AWAY_MS: Final = 1000
 BACKOFF_FIRST_S, BACKOFF_MAX_S = 0.05, 1.0
 ANSWER_MS: Final = 10_000
 COPY_MS: Final = 30_000
@@ -46,11 +45,9 @@ class Batch:
     """What is left of some records: writes to send again, of overwrites of the same keys the newest only, and keys to
     be copied."""
 
-    since_ms: int = 0  # when the oldest was logged
     records: int = 0
     start: int = 0  # in the log
     end: int = 0
-    is_announced: bool = False
     writes: dict[bytes, MissedWrite] = field(default_factory=dict)
     copies: dict[bytes, int] = field(default_factory=dict)  # key: when the newest of its records was logged
     unmendable: int = 0
@@ -96,9 +93,7 @@ class HintLane:
         self._wake = asyncio.Event()
         self._is_back = asyncio.Event()
         self._trouble = ""
-        self._done = 0  # records, since this process began
-        self._noted = (0, 0)  # a place in the log, and how many records there had been before it
-        self.on_empty: Callable[[str], None] = lambda _address: None
+        self.on_progress: Callable[[str], None] = lambda _address: None
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     def wake(self) -> None:
@@ -114,24 +109,6 @@ class HintLane:
         self._task.cancel()
         self.log.close()
 
-    def note_place(self) -> int:
-        """The end of the log; reached() may be told of it later."""
-        self._noted = (self.log.end, self._done + self.log.records)
-        return self.log.end
-
-    def reached(self, place: int) -> None:
-        """The replica has got everything before a noted place in another way."""
-        if place != self._noted[0] or place <= self.log.acked:
-            return
-        self._ack(place, max(0, self._noted[1] - self._done))
-        self._task.cancel()  # it may be bringing some of these
-        self._task = asyncio.get_running_loop().create_task(self._run())
-
-    def _ack(self, position: int, records: int) -> None:
-        before = self.log.records
-        self.log.ack(position, records)
-        self._done += before - self.log.records
-
     def expire(self) -> None:
         """Records past their age are given up."""
         oldest_ms = self.log.oldest_ms()
@@ -144,7 +121,7 @@ class HintLane:
             if not old:
                 break
             position = old[-1]
-            self._ack(position, len(old))
+            self.log.ack(position, len(old))
         if self.log.mark_dirty(DirtyReason.OLD, now_ms()):
             log.warning("%s: %s", self.address, DIRTY_TEXTS[DirtyReason.OLD])
 
@@ -154,8 +131,8 @@ class HintLane:
             batch = ahead if ahead.records and ahead.start == self.log.acked else await self._open(self.log.acked)
             if not batch.records:
                 if batch.end > self.log.acked:
-                    self._ack(batch.end, 0)
-                self.on_empty(self.address)
+                    self.log.ack(batch.end, 0)
+                self.on_progress(self.address)
                 self._wake.clear()
                 await self._wake.wait()
                 continue
@@ -163,14 +140,15 @@ class HintLane:
             async with asyncio.TaskGroup() as both:  # the replica has something to do while the next is opened
                 both.create_task(self._deliver(batch))
                 ahead = await self._open(batch.end)
-            self._ack(batch.end, batch.records)
+            self.log.ack(batch.end, batch.records)
+            self.on_progress(self.address)
 
     async def _open(self, start: int) -> Batch:
         """The records from there on; none at the end of the log."""
         records, end = self.log.read(start, READ_BYTES, BATCH_RECORDS)
         if not records:
             return Batch(start=start, end=end)
-        batch = Batch(records[0][2], len(records), start, records[-1][1])
+        batch = Batch(len(records), start, records[-1][1])
         for place, (_, _, at_ms, payload) in enumerate(records):
             batch.add(MissedWrite(payload, at_ms, self._data_store))
             if place % TURN_RECORDS == TURN_RECORDS - 1:
@@ -188,11 +166,7 @@ class HintLane:
         backoff_s = BACKOFF_FIRST_S
         while True:
             try:
-                announcing = asyncio.get_running_loop().create_task(self._announce(batch))
-                try:
-                    await self._send_writes(batch)
-                finally:
-                    announcing.cancel()  # the replica has these writes, or is told again
+                await self._send_writes(batch)
                 await self._ask_copies(batch)
                 self.is_away = False
             except CNodeError:  # it gets again what overwrites, as any other datacenter's C node does, and no more
@@ -214,14 +188,6 @@ class HintLane:
                 async with asyncio.timeout(backoff_s):
                     await self._is_back.wait()
             backoff_s = min(2 * backoff_s, BACKOFF_MAX_S)
-
-    async def _announce(self, batch: Batch) -> None:
-        """A replica that was away serves no reads before it has what it missed; it may not know that it was away."""
-        if batch.is_announced or now_ms() - batch.since_ms < AWAY_MS:
-            return
-        with contextlib.suppress(CallError):  # then the writes find out as well
-            await self._calls.call(self.address, "resume", timeout_ms=ANSWER_MS, is_hasty=True)
-            batch.is_announced = True
 
     def _say(self, trouble: str) -> None:
         if trouble != self._trouble:

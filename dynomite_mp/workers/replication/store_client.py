@@ -3,7 +3,7 @@
     count = await store.ask(store.dialect.count())
 
 A dialect (store.dialect) builds the requests; this module knows no commands. It sends them on an asyncio stream, and
-reconnects after a loss. Work that must be ordered with client writes goes through the io workers instead (key_holds).
+reconnects after a loss. Work that must be ordered with client writes goes through the io workers instead.
 
 Invariant: a lost connection fails the request that meets it. A caller that does not share its client, and stops at the
 first failure, has therefore talked to only one datastore process.

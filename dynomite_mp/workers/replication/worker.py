@@ -13,57 +13,38 @@ What it is not: no io worker waits for it, except for DC_EACH_SAFE_QUORUM.
 
 import asyncio
 import gc
+import itertools
 import logging
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import Awaitable, Collection, Sequence
 from functools import partial
-from itertools import chain
 from typing import Any
 
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.cluster.log.shards import shard_counts
 from dynomite_mp.cluster.replicas.hints import Bounds, DirtyReason
-from dynomite_mp.cluster.replicas.key_sources import Sources
 from dynomite_mp.cluster.topology import Topology
-from dynomite_mp.config.values import DatastorePersistence
-from dynomite_mp.enums import Missing, Role
+from dynomite_mp.enums import Role
 from dynomite_mp.ipc import messages
 from dynomite_mp.ipc.bulletin import Bulletin, encode
-from dynomite_mp.ipc.message_codec import (
-    COPY_DISORDERED,
-    COPY_FORGOTTEN,
-    COPY_LACKING,
-    COPY_READ,
-    COPY_SKIPPED,
-    COPY_UNHEARD,
-)
 from dynomite_mp.ipc.ring import SpscRing
 from dynomite_mp.ipc.wiring import Endpoint
+from dynomite_mp.workers import stored_phase
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, token_of
 from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, count_peer_change, lag_rows, peer_rows
 from dynomite_mp.workers.replication.calls import CallWays, PeerCalls
-from dynomite_mp.workers.replication.catch_up.catch_up import Returning
-from dynomite_mp.workers.replication.catch_up.keys_from_leads import KeysFromLeads
-from dynomite_mp.workers.replication.catch_up.known_to_peers import KnownPlace
-from dynomite_mp.workers.replication.catch_up.store_copy import StoreCopy
-from dynomite_mp.workers.replication.catch_up.store_lending import StoreLending
-from dynomite_mp.workers.replication.catch_up.warm_up import KEEPS_NOTHING, NEW, WarmUp
+from dynomite_mp.workers.replication.catch_up import CatchUp
 from dynomite_mp.workers.replication.cluster_scan import ClusterScan
-from dynomite_mp.workers.replication.cut_links import CutLinks
-from dynomite_mp.workers.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.workers.replication.datacenters.mesh import WanMesh
 from dynomite_mp.workers.replication.datacenters.path import WanPath
 from dynomite_mp.workers.replication.file_sync import FileSync, file_sync_of
 from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.hint_lane import now_ms
-from dynomite_mp.workers.replication.key_copies.copies import KeyCopies
-from dynomite_mp.workers.replication.leader_handover import Leadership
 from dynomite_mp.workers.replication.peer_poll import PeerPoll
 from dynomite_mp.workers.replication.relay import Relay
 from dynomite_mp.workers.replication.repair.repairs import Repairs
-from dynomite_mp.workers.replication.repair.unfinished_keys import UnfinishedKeys
 from dynomite_mp.workers.replication.report_relay import ReportRelay
 from dynomite_mp.workers.replication.store_client import StoreClient
 
@@ -73,7 +54,7 @@ TICK_S = 0.010
 DRAIN_POLL_S = 0.010
 ORPHAN_S = 1.5
 LAG_MS = 500
-SETTLED_MS = 1000  # a value that was published just before a write came may be on its way as long as that
+RELOAD_S = 30.0
 SYNC_MIN_S = 0.050
 COLLECT_EVERY = 50_000  # objects: a batch of missed writes has as many for a moment, and no cycles
 
@@ -112,43 +93,44 @@ class ReplicationWorker(Worker):
             on_change=self._on_peer_change,
         )
         self.calls = PeerCalls(self._loop, context.port.slab, ways)
-        self._leadership = self._leading()
         self.hints = self._missed_writes()
-        self._cut_links = CutLinks(self.calls, self.hints.pending, lambda: self._leadership.is_leading, self._on_kept)
         self._syncs: list[asyncio.Task[None]] = []
         self._file_sync = file_sync_of(context)
         self._dropped: dict[Endpoint, int] = {}  # records that io workers gave up, as far as it was told to the lanes
         self._replicas: list[str] = []  # of this datacenter
         self._views = ClusterViews(config, context.data_dir)
-        self.copies = KeyCopies(
-            self.calls, self.proxies.io, config.io_workers, self._sources(self._views.view.topology), context.dialect
-        )
-        self.copies.offers.owed = self.hints.pending
-        self._from_leads = KeysFromLeads(self.proxies.io, config.io_workers)
-        self._rack_nodes = 1
-        self._arrivals = Arrivals(self.calls, self._reached_ms)
-        self._far_c: set[str] = set()  # addresses of C nodes of other datacenters, since they were connected last
-        self._store = StoreClient(context.datastore, context.dialect)
+        self._topology = self._views.view.topology
+        self._fans_out = False
         self._is_in_sync = False  # the replicas of the replication log, as the io worker says
+        self._reloads: dict[int, asyncio.Future[Sequence[bytes]]] = {}
+        self._reload_ids = itertools.count(1)
         self._open_cluster_scan()
-        self._place = KnownPlace(self.calls, has_gossip=config.enable_gossip, most_ms=config.catch_up_max_ms)
-        self.returning = self._way_back()
-        self.repairs = Repairs(context, self.calls, self.copies, self.hints, self._is_whole, self._lagging)
-        if config.has_log:
-            self.repairs.repair_by(self._from_leads.fetch)
-        journals = context.port.journals
-        self._unfinished = UnfinishedKeys(journals, lambda: chain(self.copies.left(), self.repairs.doubted))
+        self.repairs = Repairs(context, self.calls, self.hints, self._copy, self._is_whole, self._lagging)
+        self._catch_up = CatchUp(context, self.calls, self.hints, self.repairs.repair_keys)
+        self._is_catching_up = False
         self._answers: set[asyncio.Task[None]] = set()
 
     @property
     def _is_out_of_sync(self) -> bool:
-        return bool(self._cluster_scan.positions) and not self._is_in_sync
+        return self._is_catching_up if self._fans_out else bool(self._cluster_scan.positions) and not self._is_in_sync
 
     def _is_whole(self, identity: bytes) -> bool:
-        return not self._is_out_of_sync if self.config.has_log else self.warm_up.is_whole(identity)
+        return self._catch_up.is_checked(identity) if self._fans_out else not self._is_out_of_sync
 
-    def on_log_state(self, is_in_sync: bool) -> None:
+    def on_log_state(self, has_log: bool, is_in_sync: bool) -> None:
         self._is_in_sync = is_in_sync
+        if has_log == self._fans_out:
+            self._set_fan_out(not has_log)
+
+    def _set_fan_out(self, fans_out: bool) -> None:
+        self._fans_out = fans_out
+        self.repairs.rounds.has_writes = self._catch_up.has_hints if fans_out else lambda: asyncio.sleep(0, True)
+        if fans_out:
+            self.hints.start()
+        else:
+            self._path.forget_hint_logs()
+            self.hints.set_aside()
+        self._swap(self._topology)
 
     def _open_cluster_scan(self) -> None:
         self._peer_poll = PeerPoll(self.calls)
@@ -158,89 +140,25 @@ class ReplicationWorker(Worker):
         self._cluster_scan = ClusterScan(
             self.calls,
             lambda: StoreClient(self.context.datastore, self.context.dialect),
-            lambda: self.returning.is_returning or self._is_out_of_sync,
+            lambda: self._is_out_of_sync,
         )
 
     def _missed_writes(self) -> HintLanes:
         config = self.config
         bounds = Bounds(config.hint_log_bytes_max, config.hint_age_ms_max)
         hints = HintLanes(self.context.data_dir / "hints", self.calls, bounds, config.hint_rate, config.data_store)
-        hints.tell_empty = lambda worker, address, number: self.proxies.io(worker).lane_empty(address, number)
+        hints.tell_empty = self.proxies.io(0).lane_empty
         self._path.set_logs(hints.queue_log, hints.log_of, hints.wrote, config.hint_age_ms_max)
         return hints
 
-    def _leading(self) -> Leadership:
-        return Leadership(
-            self.calls,
-            self.config.io_workers,
-            lambda worker, nonce, address, is_leading: self.proxies.io(worker).leading(nonce, address, is_leading),
-            lambda: self.returning.is_lacking,
-            lambda address: self.hints.pending(address),
-            lambda: self._cut_links.yields,
-        )
-
-    def _way_back(self) -> Returning:
-        config, slab, store = self.config, self.context.port.slab, self.context.datastore
-        self._store_copy: StoreCopy | None = None
-        self._lending: StoreLending | None = None
-        if replication := self.context.dialect.replication:
-            follower = None if config.is_on_disk or config.datastore_tls else store
-            self._store_copy = StoreCopy(self.calls, follower, self._store, replication, self._tell_given)
-            self._lending = StoreLending(
-                self.calls, store, self._store, replication, lambda: not self.returning.is_returning
-            )
-        returning = Returning(self.calls, self.copies, self._tell_return, config.io_workers, config.catch_up_max_ms)
-        returning.is_kept_at = self._cut_links.keeps_writes
-        self.warm_up = WarmUp(
-            self.calls,
-            self.copies,
-            self._from_leads,
-            self._store_copy,
-            self._store,
-            slab,
-            mode=config.warm_up,
-            state_file=self.context.data_dir / "warm_up",
-            own_rack_nodes=lambda: self._rack_nodes,
-            missed=returning.missed,
-            untold_ms=self._untold_ms,
-            takes_over=self.context.boot > 1,
-            knows_across_starts=config.is_on_disk or not self.context.dialect.log_files,
-        )
-        if store is not None and store.managed and self.context.boot == 1:  # else only this process is new
-            if self.context.node_boot == 1:
-                self.warm_up.mark_empty(NEW)
-            elif config.datastore_persistence is DatastorePersistence.NONE or not self.context.dialect.log_files:
-                self.warm_up.mark_empty(KEEPS_NOTHING)
-        returning.steps += [self._place.step, self.warm_up.step]
-        return returning
-
     async def start(self) -> None:
-        self.repairs.tell_compared = self._tell_compared
-        self.repairs.tell_settled = self._tell_settled
-        self.repairs.rounds.on_unproven = self._doubt
-        self.repairs.doubted.is_early = self._is_behind
-        self.repairs.rounds.has_writes = self.returning.has_writes
         self._loop.add_reader(self._path.fd, self._path.turn)
         self.calls.start()
-        self._swap(self._views.view.topology)
-        if self.config.has_log:
-            files = FileSync(self.context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
-            self._syncs.append(self._loop.create_task(files.run()))
-        else:
-            if self.context.boot > 1:
-                self.returning.take_over()
-                self.repairs.doubted.want_all(self._unfinished.take_over())
-            self._leadership.start()
-            self.hints.start()
-            self._syncs.append(self._loop.create_task(self._sync_hints()))
+        self._set_fan_out(stored_phase.read(self.context.data_dir).fans_out)
+        files = FileSync(self.context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
+        self._syncs += [self._loop.create_task(files.run()), self._loop.create_task(self._sync_hints())]
         if self._file_sync is not None:
             self._syncs.append(self._loop.create_task(self._file_sync.run()))
-        self._doubt_datastore()
-
-    def _doubt_datastore(self) -> None:
-        """After a failure of the machine, once there are replicas to compare it with."""
-        if self._file_sync is not None and self._replicas and not self.config.has_log and self._file_sync.begin():
-            self.hints.lane(self.calls.local_address).log.mark_dirty(DirtyReason.MACHINE, now_ms())
 
     @property
     def _sync_pause_s(self) -> float:
@@ -259,16 +177,9 @@ class ReplicationWorker(Worker):
         last = min(end, self._loop.time() + ORPHAN_S) if self.is_orphan else 0.0
         while (self._path.owes() and self._loop.time() < end) or self._loop.time() < last:
             await asyncio.sleep(DRAIN_POLL_S)
-        self._unfinished.forget_done()
-        self.returning.close()
-        if self._lending is not None:
-            self._lending.close()
-        self._store.close()
+        self._catch_up.close()
         self._cluster_scan.close()
         self._peer_poll.close()
-        self._leadership.close()
-        self._cut_links.close()
-        self._arrivals.close()
         for sync in self._syncs:
             sync.cancel()
         if self._file_sync is not None:
@@ -283,14 +194,10 @@ class ReplicationWorker(Worker):
     def tick(self) -> None:
         self._path.shrink_idle()
         self.calls.path.shrink_idle()
-        self.copies.count(self.slab)
-        self._unfinished.forget_done()
         self._watch_overflow()
         self.hints.tick()
         self._path.tick_queues(now_ms())
-        lags = {} if self.config.has_log else self._path.lags()  # the io worker reports those of the log
-        if lags or self._far_c:
-            self._tell_far_c()
+        lags = self._path.lags() if self._fans_out else {}  # the io worker reports those of the log
         for name, value in self._path.figures().items():
             self.slab.set_gauge(name, value)
         self.repairs.tick()
@@ -302,7 +209,7 @@ class ReplicationWorker(Worker):
     def _watch_overflow(self) -> None:
         """What an io worker dropped before this process began counts too: it may have been dropped for its absence."""
         for sender, ring in self.port.inbound:
-            if sender.role is Role.IO and ring.dropped > self._dropped.get(sender, 0):
+            if self._fans_out and sender.role is Role.IO and ring.dropped > self._dropped.get(sender, 0):
                 self._dropped[sender] = ring.dropped
                 self.hints.overflowed(self._replicas)
 
@@ -319,88 +226,42 @@ class ReplicationWorker(Worker):
         """The same of a hint."""
         self._path.hint_payload(messages.encode(messages.HINT, *fields), now_ms())
 
-    def on_key_copy(self, _sender: Endpoint, _token: int, key: bytes, reason: int) -> None:
-        if reason == COPY_READ:
-            self.repairs.reads.want(key)
-            return
-        if reason == COPY_UNHEARD:
-            self.repairs.unheard.want(key)
-            return
-        if key == messages.ANY_KEY and reason == COPY_FORGOTTEN:
-            self.warm_up.forget_identity()
-            return
-        if key == messages.ANY_KEY:
-            self.hints.lane(self.calls.local_address).log.mark_dirty(DirtyReason.SCRIPT, now_ms())
-            return
-        if reason == messages.REASON_DOUBT:
-            self._doubt((key,))
-            return
-        self._unfinished.note(key)
-        self.slab.count("key_copies_received")
-        if reason in (COPY_FORGOTTEN, COPY_LACKING):
-            self.copies.want_lacking((key,), is_again=reason == COPY_LACKING)
-            return
-        self.copies.want((key,), is_order=reason in (COPY_DISORDERED, COPY_SKIPPED))
-
-    def _doubt(self, keys: Iterable[bytes]) -> None:
-        for key in keys:
-            self._unfinished.note(key)
-            self.repairs.doubted.want(key)
-
     def on_control_set(self, setting: tuple[str, Any]) -> None:
         super().on_control_set(setting)
         self._mesh.take_order(setting[0], str(setting[1]))
         self.repairs.take_order(setting[0], str(setting[1]))
 
-    def on_node_event(self, sender: Endpoint, what: str, episode: int, missing: int) -> None:
-        self.returning.on_event(sender.index, what, episode, Missing(missing))
-
-    def on_lane_watch(self, sender: Endpoint, address: str, number: int) -> None:
-        self.hints.watch(sender.index, address, number)
-        self._cut_links.note_missed(address)
-
-    def _on_kept(self) -> None:
-        self.returning.note_kept()
-        self._leadership.note_kept()
-
-    def _tell_return(self, worker: int, missing: Missing, episode: int) -> None:
-        self.proxies.io(worker).node_return(missing, episode)
-
-    def _is_behind(self) -> bool:
-        """Whether writes are on their way that would look like differences: to this node, from it to a replica, or to
-        another datacenter, if these are there."""
-        return self.returning.is_returning or self.hints.is_bringing() or self._far_lag_ms() > 0
-
-    def _far_lag_ms(self) -> int:
-        """How old the oldest write is that waits for a datacenter which answers; 0: no more than is usual."""
-        reached = {link.node.dc for link in self._mesh.links if link.is_up}
-        oldest_ms = max((lag[2] for dc, lag in self._path.lags().items() if dc in reached), default=0)
-        return oldest_ms if oldest_ms > LAG_MS else 0
+    def on_lane_watch(self, _sender: Endpoint, address: str, number: int) -> None:
+        self.hints.watch(address, number)
 
     def _lagging(self) -> list[str]:
         """The datacenters for which a write has waited for longer than is usual, whether they answer or not."""
         return [dc for dc, lag in self._path.lags().items() if lag[2] > LAG_MS]
 
-    def _tell_compared(self, keys: list[bytes]) -> None:
-        for worker in range(self.config.io_workers):
-            self.proxies.io(worker).key_compared(keys)
+    async def _copy(self, keys: Sequence[bytes], sources: Sequence[str]) -> Collection[bytes]:
+        """Replace this node's values by those of the `sources`. Return the keys for which that has failed.
 
-    def _tell_settled(self, keys: list[bytes]) -> None:
-        for worker in range(self.config.io_workers):
-            self.proxies.io(worker).key_settled(keys)
+        The io worker reloads them in order with other writes. Under fan-out it can do so only from an earlier release.
+        """
+        far = {node.address: node.dc for node in self._topology.nodes() if node.dc != self._topology.local.dc}
+        datacenter = min((far.get(source, "") for source in sources), default="")
+        failed = keys if self._fans_out and datacenter else await self._reload(keys, datacenter)
+        return await self._catch_up.copy(failed, sources) if self._fans_out and failed else failed
 
-    def _tell_given(self, is_done: bool, contained_ms: int, until_ms: int) -> None:
-        for worker in range(self.config.io_workers):
-            self.proxies.io(worker).store_given(is_done, contained_ms, until_ms)
+    async def _reload(self, keys: Sequence[bytes], datacenter: str) -> Sequence[bytes]:
+        reload_id = next(self._reload_ids)
+        self._reloads[reload_id] = self._loop.create_future()
+        self.proxies.io(0).key_want(reload_id, list(keys), datacenter)
+        try:
+            return await asyncio.wait_for(self._reloads[reload_id], RELOAD_S)
+        except TimeoutError:  # the io worker has been restarted
+            return keys
+        finally:
+            del self._reloads[reload_id]
 
-    def on_key_held(self, sender: Endpoint, copy_id: int, rows: Sequence[tuple[bytes, Any]]) -> None:
-        self.copies.on_held(sender.index, copy_id, rows)
-
-    def on_key_came(self, copy_id: int, failed: Sequence[bytes]) -> None:
-        self._from_leads.on_came(copy_id, failed)
-
-    def on_key_applied(self, copy_id: int, rows: Sequence[tuple[bytes, bytes]]) -> None:
-        self.copies.on_applied(copy_id, rows)
+    def on_key_came(self, reload_id: int, failed: Sequence[bytes]) -> None:
+        if reload_id in self._reloads and not self._reloads[reload_id].done():
+            self._reloads[reload_id].set_result(failed)
 
     def on_peer_call(self, sender: Endpoint, call_id: int, address: str, payload: bytes) -> None:
         """Another node's replication process asks, or the io worker itself; the answer goes back the same way."""
@@ -415,48 +276,40 @@ class ReplicationWorker(Worker):
         if word == "heard":
             self._relay.heard(*args)
             return b""
+        if word == "is_missing_writes":  # the argument says that the outcome of a write is unknown
+            if args[0] and self._fans_out:
+                self._catch_up.mark(DirtyReason.UNSENDABLE)
+            self._is_catching_up = self._fans_out and await self._catch_up.is_missing_writes()
+            return bytes(msgpack.packb(self._is_catching_up or not self._fans_out))
+        if word == "backlog_ms":  # the argument names the replicas that take no more hints
+            names = {node.address for node in self._topology.nodes()} | {dc.name for dc in self._topology.datacenters}
+            self._path.tick_queues(now_ms())
+            return bytes(msgpack.packb(self.hints.backlog_ms(names.difference(args[0]))))
         return await self._cluster_scan.answer(word, *args)
-
-    def on_lead_ready(self, sender: Endpoint, since_ns: int) -> None:
-        self._leadership.note_ready(sender.index, since_ns)
-
-    def on_lead_doubt(self, address: str) -> None:
-        self._leadership.note_doubt(address)
-
-    def on_leading_seen(self, nonce: int, is_known: bool) -> None:
-        self._leadership.note_seen(nonce, is_known)
 
     async def _answer(self, worker: int, call_id: int, answer: Awaitable[bytes]) -> None:
         self.proxies.io(worker).peer_answer(call_id, await answer)
 
     def _swap(self, topology: Topology) -> None:
+        self._topology = topology
         self._cluster_scan.swap(topology)
         self._cluster_scan.token_of = partial(token_of, self.config)
-        self._cluster_scan.positions = shard_counts(topology) if self.config.has_log else {}
+        self._cluster_scan.positions = {} if self._fans_out else shard_counts(topology)
         self._peer_poll.swap(topology)
         self._relay.swap(topology)
         self._mesh.swap(topology)
         self.calls.swap(topology)
-        self.hints.swap(topology)
-        self._leadership.swap(topology)
-        self._cut_links.swap(topology)
         racks = topology.local_dc.racks
         self._replicas = [node.address for rack in racks for node in rack.nodes] if len(racks) > 1 else []
-        self.copies.offers.sources = self._sources(topology)
         self.repairs.swap(topology)
-        self.returning.swap(topology)
-        self._place.swap(topology)
-        self._arrivals.swap(topology)
-        if self._store_copy is not None:
-            self._store_copy.swap(topology)
-        self._rack_nodes = len(topology.local_rack.nodes)
-
-    def _sources(self, topology: Topology) -> Sources:
-        return Sources(topology, hash_name=self.config.hash, hash_tag=self.config.hash_tag)
+        self._catch_up.swap(topology)
+        if self._fans_out:
+            self.hints.swap(topology)
+            if self._file_sync is not None and self._replicas and self._file_sync.begin():
+                self._catch_up.mark(DirtyReason.MACHINE)
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:
         self._swap(self._views.take(blob).topology)
-        self._doubt_datastore()
         if topology_version != self.slab.get("topology_version"):
             self.slab.set_gauge("topology_version", topology_version)
             self.slab.count("topology_swaps")
@@ -471,24 +324,3 @@ class ReplicationWorker(Worker):
     def _on_peer_change(self, link: PeerLink) -> None:
         count_peer_change(self.slab, link, self._mesh.links)
         self.proxies.gossip.link_state(link.node.address, link.is_up)
-        if link.is_up:
-            self._far_c -= {link.node.address}
-            self._far_c |= set() if link.is_ours else {link.node.address}
-            self._tell_far_c()
-
-    def _tell_far_c(self) -> None:
-        """To all io workers, and now and then again: what is known of other datacenters."""
-        present = {link.node.address for link in self._mesh.links}
-        reached_ms = self._arrivals.reached_ms()
-        are_older = any(link.is_older for link in self._mesh.links)
-        for worker in range(self.config.io_workers):
-            self.proxies.io(worker).far_c_nodes(bool(self._far_c & present), reached_ms, are_older, self._far_lag_ms())
-
-    def _untold_ms(self) -> int:
-        """How old the oldest write is that another datacenter is still to get, and no other rack here has."""
-        return 0 if self._replicas else max((lag[2] for lag in self._path.lags(now_ms()).values()), default=0)
-
-    def _reached_ms(self) -> int:
-        lags = self._path.lags()
-        oldest_ms = lags[min(lags)][2] if lags else 0
-        return now_ms() - oldest_ms - SETTLED_MS

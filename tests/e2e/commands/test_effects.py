@@ -176,9 +176,8 @@ def run(lead: Store, replica: Store, words: list[bytes]) -> bytes:
     """As the lead does it; its reply."""
     now_ms = int(time.time() * 1000)
     request = absolute(request_of(words), now_ms)
-    probes = effects.probes(request)
-    reply, *probed = lead.raw(request + probes)
-    effect = effects.effect(request, reply, b"".join(probed), now_ms)
+    (reply,) = lead.raw(request)
+    effect = effects.effect(request, reply)
     if effect:
         for frame in frame_requests(effect)[0]:
             assert CONFLICTS[effects.conflict_of_effect(frame.raw)] != "lead"

@@ -8,6 +8,7 @@ from dynomite_mp.proto.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, is_error, stored, wait_role
 from tests.kit.cluster import Cluster, is_normal, many
 from tests.kit.nodes import seed_line, wait_for
+from tests.kit.scenarios.rolling_upgrade import SETTINGS, upgrade
 
 GOSSIP = {"replication": "log", "enable_gossip": True, "datacenter": "dc1", "tokens": "0", **PATIENT}
 
@@ -93,9 +94,22 @@ def test_a_cluster_that_forms_by_gossip_from_one_seed_has_one_log_for_each_shard
     assert [node.call("DBSIZE") for node in cluster.nodes] == [6] * 6
 
 
-def test_a_node_without_the_log_is_named_in_the_status_of_those_with_it(nodes):
-    first, second, other = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="log")
+def test_a_pinned_node_keeps_new_nodes_on_fan_out_and_is_named_in_their_status(nodes):
+    first, second, other = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}})
     other.conf["replication"] = "fanout"
     for node in (first, second, other):
         node.start()
-    wait_for(lambda: any(other.host in text and "replication: log" in text for text in first.status()["problems"]), 20)
+        if node is first:  # alone, it has begun with the log
+            wait_for(lambda: first.status()["replication"] == "log")
+            second.conf["replication"] = "fanout"
+    wait_for(lambda: "r2/0@dc1 has `replication: fanout`" in first.status()["fanout_reason"], 30)
+    assert "replication: fan-out, because r2" in first.command("status", "--conf", str(first.conf_path)).stdout
+    assert first.call("INCR", "n") == 1
+    Cluster([first, second, other]).wait_equal()
+
+
+def test_a_cluster_switches_to_the_log_while_clients_write(nodes):
+    cluster = Cluster(nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="fanout", **SETTINGS, **PATIENT))
+    cluster.start()
+    _, problems = upgrade(cluster, lambda node: node.conf.pop("replication"), rounds=20)
+    assert not problems

@@ -14,7 +14,7 @@ from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.proto.redis.transaction_commands import words_in
 from tests.kit.operations import Error, Transaction
 from tests.models import merge_model
-from tests.sim.nodes.store_commands import Stream
+from tests.sim.log.store_commands import Stream
 
 from .datacenters import REMOTE_FAULTS, datacenters, remote_differences, replied, settle_all
 from .scripts import stored

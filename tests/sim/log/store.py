@@ -11,7 +11,7 @@ import msgpack
 
 from dynomite_mp.proto.redis import script_notes
 from tests.kit.operations import RELEASE
-from tests.sim.nodes.store_commands import OK, Keys, Unsupported, array, bulk, number
+from tests.sim.log.store_commands import OK, Keys, Unsupported, array, bulk, number
 
 NOTED_RELEASE = script_notes.probing([b"EVAL", RELEASE], is_wary=False)[1]
 PAGE_KEYS = 7

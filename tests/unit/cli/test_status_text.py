@@ -149,15 +149,6 @@ def test_writes_to_come_are_shown_while_there_are_any_or_some_were_not_kept() ->
     assert lines[place + 1] == "      DIRTY: the log could not be written"
 
 
-@pytest.mark.parametrize(
-    ("hints", "when"),
-    [((), "in about 3 s"), ((HintRow("10.0.0.2:8101", 5),), "when missed writes have come")],
-)
-def test_keys_in_doubt(hints, when):
-    lines = status_text.node_text(node(doubtful_keys=7, doubtful_seconds=3, hints=hints)).splitlines()
-    assert f"  7 keys may differ between replicas; they are compared and mended {when}" in lines
-
-
 def test_a_comparison_is_one_line() -> None:
     row = RepairRow("r", "round", "running", keys_read=7, keys_differing=2, keys_mended=1, text="a left out: dead")
     lines = status_text.node_text(node(repairs=(row,))).splitlines()

@@ -9,9 +9,8 @@ import pytest
 
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc import leftovers, messages, wiring
-from dynomite_mp.ipc.key_journal import JOURNAL_BYTES
 from dynomite_mp.ipc.proxies import Proxies
-from dynomite_mp.ipc.segment import JOURNALS, Fabric, forget, slab_name
+from dynomite_mp.ipc.segment import Fabric, forget, slab_name
 from dynomite_mp.ipc.spill import SpillDirectory
 
 SIZES = {"io_ring_bytes": 4096, "replication_ring_bytes": 4096, "lane_overflow_bytes": 2000}
@@ -68,46 +67,6 @@ def test_writes_that_nobody_had_taken_come_first(node: Node) -> None:
     node.send(again, 0, b"four")
     assert node.received(again) == [b"one", b"x" * 3000, b"three", b"four"]
     assert node.received(node.start()) == [b"one", b"x" * 3000, b"three", b"four"]
-
-
-def test_keys_that_were_being_written_are_to_be_compared(node: Node) -> None:
-    killed = node.start(io_workers=2)
-    for worker in range(2):
-        for kind, journal in enumerate(killed.port(Role.IO, worker).journals):
-            journal.note_key(b"older%d.%d" % (worker, kind))
-            journal.note_key(b"key%d.%d" % (worker, kind))
-    left = leftovers.collect(node.name, VERSION)
-    assert [(one.worker, messages.decode(one.message_id, one.payload)) for one in left] == [
-        (worker, (0, b"%s%d.%d" % (key, worker, kind), messages.REASON_DOUBT))
-        for worker in range(2)
-        for kind in range(2)
-        for key in (b"key", b"older")
-    ]
-
-
-def test_keys_in_doubt_outlive_a_stop_in_order(node: Node, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    stopped = node.start()
-    writing, wanted = stopped.port(Role.IO, 0).journals
-    (unfinished,) = stopped.port(Role.REPLICATION).journals
-    for journal, key in ((writing, b"answered"), (wanted, b"wanted"), (unfinished, b"\xff")):
-        journal.note_key(key)
-    leftovers.keep_keys(stopped, tmp_path)
-    stopped.close()
-    kept = [messages.decode(one.message_id, one.payload) for one in leftovers.kept_keys(tmp_path)]
-    assert kept == [(0, key, messages.REASON_DOUBT) for key in (b"wanted", b"\xff")]
-    assert leftovers.kept_keys(tmp_path) == [] and not caplog.text
-
-
-def test_a_damaged_file_of_keys_does_not_stop_the_start(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    (tmp_path / leftovers.KEYS_FILE).write_bytes(b"\x93")
-    assert leftovers.kept_keys(tmp_path) == [] and "dynomite-mp repair" in caplog.text
-
-
-def test_a_release_without_journals_was_killed(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    node.send(node.start(), 0, b"one")
-    whole = leftovers.open_rings(node.name)
-    monkeypatch.setattr(leftovers, "open_rings", lambda _name: memoryview(whole)[: -(JOURNALS + 1) * JOURNAL_BYTES])
-    assert node.received(node.start()) == [b"one"]
 
 
 def test_questions_are_not_asked_again(node: Node) -> None:

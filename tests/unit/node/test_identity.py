@@ -25,10 +25,3 @@ def test_a_spoilt_file_makes_a_new_node(tmp_path: Path, text: str) -> None:
 def test_two_nodes_are_two(tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
     assert NodeIdentity.next(tmp_path).node_id != NodeIdentity.next(tmp_path / "other").node_id
-
-
-def test_the_newest_write_is_known_after_an_ordered_stop_and_only_then(tmp_path: Path) -> None:
-    first = NodeIdentity.next(tmp_path)
-    replace(first, newest_stamp=2**62 + 1).write(tmp_path)
-    assert NodeIdentity.next(tmp_path) == replace(first, boot=2, newest_stamp=2**62 + 1)
-    assert NodeIdentity.next(tmp_path) == replace(first, boot=3)

@@ -92,7 +92,7 @@ class CommandContext:
         self._topology = topology
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.broadcasts.place = place_of(topology.local)
-        self.positions = shard_counts(topology).get(topology.local, 0) if self.config.has_log else 0
+        self.positions = shard_counts(topology).get(topology.local, 0) if self.conversations.is_logged else 0
 
     def whom_to_tell(self, session: Session | None) -> str:
         """Address a broadcast for this client to all nodes. At a local level only this datacenter answers."""
@@ -110,7 +110,7 @@ class CommandContext:
 
     def _is_local(self, level: Consistency | None) -> bool:
         """With `fanout`, these replies cover all datacenters at every level, as in earlier releases."""
-        return self.config.has_log and level is not Consistency.DC_EACH_SAFE_QUORUM
+        return self.conversations.is_logged and level is not Consistency.DC_EACH_SAFE_QUORUM
 
     def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
         """Send a request with the session's protocol and consistency levels, and return a future for the reply."""

@@ -1,4 +1,4 @@
-"""The first io worker's connections to the nodes of other datacenters. They carry only frames of the log.
+"""The first io worker's connections to the nodes of other datacenters. They carry the log and DYNO MODE.
 
 A lost packet halves the speed of one TCP connection, so there are several to each node.
 """

@@ -62,8 +62,14 @@ class LogService:
     """`on_readable(bool)` hears whether this node's datastore serves the reads of all its shards."""
 
     def __init__(
-        self, context: WorkerContext, path: RequestPath, topology: Topology, on_readable: Callable[[bool], None]
+        self,
+        context: WorkerContext,
+        path: RequestPath,
+        topology: Topology,
+        limits: Limits,
+        on_readable: Callable[[bool], None],
     ) -> None:
+        self._limits = limits
         self._context = context
         self._path = path
         self._log_path = path.log
@@ -101,8 +107,7 @@ class LogService:
         self._indexes = {shard.name: index for index, shard in enumerate(shards)}
         self._me = member_of(topology.local)
         self._has_one_shard = sum(self._me in shard.members for shard in shards) == 1
-        limits = limits_of(self._context.config)
-        self.node = LogNode(self._me, shards, self, limits, self._mark.has_crashed, _remote_shards(topology))
+        self.node = LogNode(self._me, shards, self, self._limits, self._mark.has_crashed, _remote_shards(topology))
         self._mark.begin()
         self._log_path.connect(self, self._map.ends, self._map.indexes, self.node.coordinators, self.node.outboxes)
         self._readable = dict.fromkeys(self.node.replicas, False)
@@ -173,7 +178,7 @@ class LogService:
     # ---- events
 
     def on_link(self, link: PeerLink) -> None:
-        if link.index == 0 and not link.is_for_leads:
+        if link.index == 0 and not link.is_for_primary:
             self.node.on_link(member_of(link.node), link.is_up and link.is_ours, has_ended=link.has_ended)
             self._log_path.wake()
 

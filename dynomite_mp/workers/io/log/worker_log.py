@@ -20,9 +20,8 @@ from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.log.files import log_directory
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
-from dynomite_mp.workers.io.log.remote_mesh import RemoteMesh
 from dynomite_mp.workers.io.log.report import lag_rows
-from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker
+from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker, limits_of
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
 
@@ -40,25 +39,24 @@ class WorkerLog:
         on_start: Callable[[LogService], None],
     ) -> None:
         self._views = views
-        self.on_remote_link: Callable[[PeerLink], None] = lambda _link: None
         self._context = context
         self._replication = replication
         self._on_start = on_start
         self._directory = log_directory(context.data_dir)
         self._service: LogService | None = None
-        self._remote: RemoteMesh | None = None
         self._state = NodeState.NORMAL
-        self._is_in_sync = False
+        self.is_in_sync = False
+        self.seniors: Sequence[str] = ()  # see Limits
         self._tasks: set[asyncio.Task[None]] = set()
 
     def known(self, topology: Topology) -> Topology:
         """The topology, with the members that gossip has not found again since the start."""
         config = self._context.config
-        is_gossiped = config.has_log and config.enable_gossip and self._views.is_member and not self._has_map
+        is_gossiped = config.has_log and config.enable_gossip and self._views.is_member and not self.has_map
         return with_remembered(topology, self._directory) if is_gossiped else topology
 
     @property
-    def _has_map(self) -> bool:
+    def has_map(self) -> bool:
         """With a map, a change deletes the logs that it replaces (cluster.moves.local_steps)."""
         return self._views.stored.map is not None
 
@@ -66,34 +64,28 @@ class WorkerLog:
     def node(self) -> LogNode | None:
         return self._service.node if self._service is not None else None
 
-    @property
-    def remote_links(self) -> list[PeerLink]:
-        return self._remote.links if self._remote is not None else []
-
-    def swap(self, path: RequestPath, topology: Topology, links: Sequence[PeerLink]) -> None:
+    def swap(self, path: RequestPath, topology: Topology, links: Sequence[PeerLink], *, is_founder: bool) -> None:
         """To be called when the data path has the route table of that topology."""
-        if self._service is not None and self._remote is not None and not self._views.is_member:
+        if self._service is not None and not self._views.is_member:
             self._service.stop()
-            self._remote.close()
-            self._service = self._remote = None
-        if self._service is None and self._context.config.has_log and has_replicas(topology):
+            self._service = None
+        if self._service is None and has_replicas(topology):
             if self._context.index:
                 leave_log_to_first_worker(path)
                 return
-            self._service = LogService(self._context, path, topology, self._on_readable)
-            self._remote = RemoteMesh(path, self._context.config, self._on_remote_link)
+            limits = limits_of(self._context.config)._replace(seniors=self.seniors, is_founder=is_founder)
+            self._service = LogService(self._context, path, topology, limits, self._on_readable)
             self._service.set_state(self._state)
             self._on_start(self._service)
-        if self._service is not None and self._remote is not None:
-            self._remote.swap(topology)
+        if self._service is not None:
             service = self._service
-            service.swap(topology, [*links, *self._remote.links])
-            if not self._has_map:
+            service.swap(topology, links)
+            if not self.has_map:
                 self._spawn(forget_former_shards(self._context, self._directory, lambda: service.node))
 
-    async def start(self) -> None:
-        may_run_later = self._has_map and self._context.config.has_log
-        if self._context.index == 0 and self._service is None and self._directory.exists() and not may_run_later:
+    async def forget(self) -> None:
+        """The node starts without the log."""
+        if self._directory.exists() and not (self.has_map and self._context.config.has_log):
             await asyncio.wait([self._spawn(forget_log(self._context, self._directory))], timeout=FORGET_S)
 
     async def leave(self, end_s: float) -> None:
@@ -103,8 +95,6 @@ class WorkerLog:
     async def close(self, end_s: float) -> None:
         if self._service is not None:
             await self._service.close(end_s)
-        if self._remote is not None:
-            self._remote.close()
 
     def tick(self) -> None:
         """To be called while nothing is in flight; otherwise the data path does it."""
@@ -115,43 +105,32 @@ class WorkerLog:
         if self._service is not None:
             self._service.on_link(link)
 
-    def _on_remote_link(self, link: PeerLink) -> None:
-        self.on_link(link)
-        self.on_remote_link(link)
-
     def set_state(self, state: NodeState) -> None:
         self._state = state
         if self._service is not None:
             self._service.set_state(state)
 
     def take_order(self, key: str, value: str) -> None:
-        """An order about a single peer, or about a home."""
+        """An order about a home."""
         if key == "home" and self._service is not None:
             verb, datacenter, rule = value.split("\n", 2)
             self._service.move_home(rule, datacenter, is_forced=verb == "force")
-        elif self._remote is not None:
-            self._remote.take_order(key, value)
 
     def force_election(self) -> None:
         if self._service is not None:
             self._service.force_election()
 
-    def reload(self, copy_id: int, keys: list[bytes], datacenter: str) -> None:
-        """A repair has found that this node's values differ from those of that other datacenter, or of its own."""
-
-        async def reload() -> None:
-            service, failed = self._service, []
-            if service is not None:
-                failed = await (service.reload_from(datacenter, keys) if datacenter else service.reload(keys))
-            self._replication.key_came(copy_id, failed)
-
-        self._spawn(reload())
+    async def reload(self, keys: list[bytes], datacenter: str) -> list[bytes]:
+        """Takes the values of that other datacenter, or of this one's leaders. Returns the keys that have not come."""
+        service = self._service
+        if service is None:
+            return []
+        return await (service.reload_from(datacenter, keys) if datacenter else service.reload(keys))
 
     def report(self, bulletin: Bulletin) -> Bulletin:
         """Adds the log's rows. To be called once a second."""
         if self._service is None:
             return bulletin
-        self._replication.log_state(self._is_in_sync)  # that process may have been restarted
         service = self._service
         homes = tuple(HomeRow(rule, ", ".join(sorted(names))) for rule, names in service.node.homes().items())
         return replace(
@@ -160,9 +139,9 @@ class WorkerLog:
         )  # fmt: skip
 
     def _on_readable(self, is_readable: bool) -> None:
-        if is_readable != self._is_in_sync:
-            self._is_in_sync = is_readable
-            self._replication.log_state(is_readable)
+        if is_readable != self.is_in_sync:
+            self.is_in_sync = is_readable
+            self._replication.log_state(True, is_readable)
         self._context.port.slab.set_gauge("catching_up", not is_readable)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

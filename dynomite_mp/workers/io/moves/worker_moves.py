@@ -27,7 +27,7 @@ HAS_OTHERS_KEYS: Final = (
     "an empty datastore, and copy the keys with dynomite-mp import"
 )
 OTHER_HASHING: Final = "its keys were stored with `%s`, so this node serves no keys; restore these settings"
-WITHOUT_LOG: Final = "keys move only with the replication log, and this node has `replication: fanout`"
+WITHOUT_LOG: Final = "keys move only with the replication log, and this node uses fan-out; `status` says why"
 WRITES: Final = "client_write_requests"
 OTHERS_SHARE: Final = 0.1  # fewer may be left by scripts that write keys which they do not name
 
@@ -45,14 +45,12 @@ class WorkerMoves:
     ) -> None:
         self._path = path
         self._views = views
-        self._logs = logs
         has_keeper = context.index == 0 and context.config.has_log
         self._keeper = MapKeeper(context, path, views, logs, follow) if has_keeper else None
-        logs.on_remote_link = self.on_link
 
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
         if self._keeper is not None:
-            self._keeper.swap(topology, [*links, *self._logs.remote_links])
+            self._keeper.swap(topology, links)
         else:
             self._path.answers.set_gate(OPEN if self._views.is_member else NO_MEMBER)
 
@@ -66,7 +64,7 @@ class WorkerMoves:
             self._keeper.pin()
 
     def take_order(self, verb: str, changes: str, give: Callable[[int, str], object]) -> None:
-        if self._keeper is not None:
+        if self._keeper is not None and not (self._path.owners.fans_out and verb != "status"):
             self._keeper.orders.take(verb, changes, give)
         else:
             give(409, WITHOUT_LOG)

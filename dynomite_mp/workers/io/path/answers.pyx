@@ -69,7 +69,7 @@ cdef class Answers:
         """
         if request.state != REQUEST_WAITING:
             return 0
-        if request.is_write and not (request.is_local_only or request.is_forwarded or request.is_lead_asked) and (
+        if request.is_write and not (request.is_local_only or request.is_forwarded) and (
                 code == E_DATASTORE_TIMEOUT or code == E_PEER_LOST or code == E_PEER_TIMEOUT):
             code = E_UNKNOWN
         buf_clear(&self.scratch)

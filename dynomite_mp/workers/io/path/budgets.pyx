@@ -65,7 +65,7 @@ cdef class Budgets:
             cells.update(zip((f"in_queue:{name}", f"in_queue_bytes:{name}",
                               f"out_queue:{name}", f"out_queue_bytes:{name}"), figures))
             cells["datastore_budget_used_bytes"] += figures[1] + figures[3]
-        figures = queue_figures(self.owners.peers + self.owners.lead_peers, self.path.slab,
+        figures = queue_figures(self.owners.peers + self.owners.primary_peers, self.path.slab,
                                 self.path.cells.peer_in_length, self.path.cells.peer_out_length)
         cells.update(zip(("peer_in_queue", "peer_in_queue_bytes", "peer_out_queue", "peer_out_queue_bytes"), figures))
         sources = self.path.connections()

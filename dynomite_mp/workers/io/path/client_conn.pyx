@@ -73,8 +73,6 @@ cdef class ClientConn(SourceConn):
                 if framed == FRAME_MORE:
                     break
                 self.has_whole = True
-                if self.path.foresees and buf_len(&self.inbuf) > self.scan.pos:
-                    self.path.foresee(buf_ptr(&self.inbuf) + self.scan.pos, buf_len(&self.inbuf) - self.scan.pos)
             if self.scan.argc > 0:
                 if budget == 0:
                     self.poll.mark_ready(self)

@@ -1,5 +1,5 @@
 # Declarations of codes.pyx.
-from libc.stdint cimport uint16_t, uint64_t
+from libc.stdint cimport uint16_t
 
 
 cdef enum:
@@ -7,14 +7,12 @@ cdef enum:
     POSITION_BITS = 48              # of an id on a ring buffer; the other bits are the sender's boot count
     RACKS_WATCHED = 64              # racks whose refusal is remembered until another one has taken the write
 
-cdef uint64_t ALL_RACKS
 
 # Rows of errors.WIRE_ERRORS
 cdef uint16_t E_CALL_LOST
 cdef uint16_t E_DATASTORE_DOWN
 cdef uint16_t E_DATASTORE_TIMEOUT
 cdef uint16_t E_NOT_LEAD
-cdef uint16_t E_NO_LEAD
 cdef uint16_t E_NO_MEMORY
 cdef uint16_t E_NO_OWNER
 cdef uint16_t E_NO_QUORUM
@@ -31,7 +29,6 @@ cdef uint16_t E_TAKES_LESS
 cdef uint16_t E_TOO_LARGE
 cdef uint16_t E_UNKNOWN
 
-cdef int REASON_DOUBT           # of ipc.messages
 
 # enums.NodeState
 cdef int STATE_NORMAL

@@ -1,18 +1,12 @@
 """Error codes and other constants that the parts of the request path share, read once from the Python tables."""
 
-from libc.stdint cimport uint64_t
-
 from dynomite_mp.enums import NodeState
 from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.ipc import messages
-
-ALL_RACKS = ~<uint64_t>0
 
 E_CALL_LOST = WIRE_ERRORS["call_lost"].code
 E_DATASTORE_DOWN = WIRE_ERRORS["datastore_refused"].code
 E_DATASTORE_TIMEOUT = WIRE_ERRORS["datastore_timeout"].code
 E_NOT_LEAD = WIRE_ERRORS["not_lead"].code
-E_NO_LEAD = WIRE_ERRORS["no_lead"].code
 E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
 E_NO_OWNER = WIRE_ERRORS["no_owner"].code
 E_NO_QUORUM = WIRE_ERRORS["no_quorum"].code
@@ -28,7 +22,6 @@ E_STATE = WIRE_ERRORS["state_forbids"].code
 E_TAKES_LESS = WIRE_ERRORS["store_takes_less"].code
 E_TOO_LARGE = WIRE_ERRORS["value_too_large"].code
 E_UNKNOWN = WIRE_ERRORS["outcome_unknown"].code
-REASON_DOUBT = messages.REASON_DOUBT
 STATE_NORMAL = NodeState.NORMAL
 STATE_RESUMING = NodeState.RESUMING
 STATE_STANDBY = NodeState.STANDBY

@@ -10,8 +10,8 @@ from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
+from dynomite_mp.workers.io.path.primary cimport Primary
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
-from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
@@ -24,7 +24,7 @@ cdef class Conversations:
     cdef Steps steps
     cdef Owners owners
     cdef Answers answers
-    cdef Staleness staleness
+    cdef Primary primary
     cdef Buf addressed
     cdef set askers                 # the Askers whose requests are in flight
     cdef list prompt_askers         # while a prompt task runs up to its first wait

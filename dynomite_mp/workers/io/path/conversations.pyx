@@ -41,13 +41,13 @@ cdef enum:
 
 
 cdef class Conversations:
-    def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers, Staleness staleness):
+    def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers, Primary primary):
         self.path = path
         self.protocol = path.protocol
         self.steps = steps
         self.owners = owners
         self.answers = answers
-        self.staleness = staleness
+        self.primary = primary
         self.askers = set()
         buf_init(&self.addressed)
 
@@ -253,7 +253,7 @@ cdef class Conversations:
         self.owners.token(key, len(key), &token)
         if self.owners.is_logged:
             return self.log is not None and self.log.leads(key, token)
-        return self.staleness.leads.may_lead(token)
+        return self.owners.has_primary and self.primary.is_here(token)
 
     @property
     def is_logged(self):
@@ -266,7 +266,7 @@ cdef class Conversations:
     def lagging(self, uint64_t ago_ns):
         cdef uint64_t now_ns = self.path.read_clock()
         cdef uint64_t then_ns = now_ns - min(ago_ns, now_ns)
-        found = set(self.staleness.missed.behind)
+        found = set(self.primary.fanout.missed.behind)
         for peer in self.owners.peers:
             if oldest_asked([peer], now_ns + 1) <= then_ns:
                 found.add(self.owners.address_of(peer))
@@ -318,11 +318,10 @@ cdef class Conversations:
 
     @property
     def reads_elsewhere(self):
-        return self.staleness.reads_elsewhere
+        return self.owners.reads_elsewhere
 
     def is_whole(self):
-        return self.owners.node_state == NodeState.NORMAL and not self.owners.is_logged and not (
-            self.staleness.is_catching_up or self.staleness.is_store_closed)
+        return self.owners.node_state == NodeState.NORMAL and not (self.owners.is_logged or self.owners.is_catching_up)
 
 
 cdef class Asker(SourceConn):

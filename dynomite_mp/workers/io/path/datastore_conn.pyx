@@ -121,9 +121,6 @@ cdef class DatastoreConn(TargetConn):
         cdef int framed
         cdef bint is_share
         cdef Slot slot
-        if self.has_paused(self.path.pause_ns):
-            self.path.stalled_ns = self.poll.now_ns
-            self.path.store_back(self.is_silent)
         self.heard()
         self.is_early = False
         while buf_len(&self.inbuf):

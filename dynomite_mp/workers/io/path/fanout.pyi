@@ -5,6 +5,7 @@ from typing import final
 class Fanout:
     """From a request to its targets, and what comes back from them."""
 
+    def has_writes(self) -> bool: ...
     def set_node_state(self, state: int) -> None:
         """An enums.NodeState."""
     def set_largest_value(self, size_bytes: int) -> None: ...

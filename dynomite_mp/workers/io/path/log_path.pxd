@@ -40,6 +40,7 @@ cdef class LogPath:
     cdef uint64_t reads_seen
     cdef public uint64_t sample_mask  # one of so many + 1 reads is told to the service
     cdef public uint32_t await_id   # the command that asks a replica to report a key's next write
+    cdef readonly bint has_written  # a client's write has gone to the log
     cdef bint is_due                # act must be called at the end of this turn
 
     cdef uint32_t shard_of(self, uint32_t token) noexcept

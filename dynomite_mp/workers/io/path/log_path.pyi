@@ -15,6 +15,7 @@ class LogAsker(Gathered):
 class LogPath:
     """Where the request path meets the replication log."""
 
+    has_written: bool
     sample_mask: int
     await_id: int
     def connect(

@@ -80,7 +80,6 @@ cdef class LogPath:
         for asker in self.gathering.aim(coordinators, outboxes):
             asker.shard = self.shard_of((<LogAsker>asker).request.token)
         self.owners.is_logged = True
-        self.fanout.stamps.follow_table()
 
     def allow_reads(self, size_t shard, uint64_t racks):
         self.reads[shard].racks = racks
@@ -109,6 +108,7 @@ cdef class LogPath:
             self.answers.fail(request, E_TAKES_LESS)    # the datastore would close the log's connection
             return REFUSED
         if request.is_write:
+            self.has_written = True
             return self.submit(request, row, p, n)
         self.reads_seen += 0x9E3779B97F4A7C15ULL    # a step of 1 would skip keys that clients read in a cycle
         if self.reads_seen >> 32 & self.sample_mask == 0:
@@ -141,12 +141,12 @@ cdef class LogPath:
                 continue
             if self.owners.table.owner(rack, request.token) == self.owners.table.local_node and not reads.is_served:
                 continue
-            self.fanout.staleness.reads_elsewhere += distance != 0
+            self.owners.reads_elsewhere += distance != 0
             request.leads_tried |= <uint64_t>1 << rack
             taken = self.fanout.to_node(request, rack, row, p, n, is_first)
             if taken != DOWN:
                 return taken
-        self.fanout.staleness.reads_elsewhere += 1
+        self.owners.reads_elsewhere += 1
         return self.submit(request, row, p, n)
 
     cdef int submit(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:

@@ -1,12 +1,9 @@
-# The face of outcomes.pyx: one outcome per rack, one answer per request.
+# Declarations of outcomes.pyx: one outcome per rack, one answer per request.
 cimport cython
 from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.answers cimport Answers
-from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.steps cimport Steps
-from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
 
@@ -18,25 +15,21 @@ cdef class Outcomes:
     cdef Steps steps
     cdef Owners owners
     cdef Answers answers
-    cdef UnsureKeys unsure
-    cdef Staleness staleness
-    cdef Errands errands
-    cdef bint mends_reads           # replicas whose replies to a read differ are mended
 
     cdef int outcome(self, Request* request, int rack, int what, const char* reply, size_t reply_len,
                      const char* p, size_t n) except -1
-    cdef int read_on(self, Request* request, const char* p, size_t n) except -1
     cdef int one_write_outcome(self, Request* request, int rack, int what, const char* reply, size_t n) except -1
     cdef int every_outcome(self, Request* request, int rack, int what, const char* reply, size_t n) except -1
     cdef int keep_reserve(self, Request* request, const char* reply, size_t n) except -1
     cdef int use_reserve(self, Request* request) except -1
     cdef int quorum_outcome(self, Request* request, int rack, int what, const char* reply, size_t n,
                             const char* p, size_t size) except -1
-    cdef bint may_read_anew(self, Request* request) noexcept
-    cdef int read_anew(self, Request* request, const char* p, size_t n) except -1
     cdef int ask_missed(self, Request* request, const char* p, size_t n) except -1
-    cdef int watch_read(self, Request* request, int what, const char* reply, size_t reply_len,
-                        const char* p, size_t n) except -1
     cdef int decide(self, Request* request, int verdict) except -1
     cdef int remote_verdict(self, Request* request, bint is_good, const char* reply, size_t n) except -1
     cdef int quorum_error(self, Request* request, int verdict) except -1
+
+
+cdef inline bint has_way(const Request* request, int racks) noexcept:
+    # Whether a read can still go to a rack: one that was not asked, or one that declined it.
+    return request.racks_tried < racks or (request.put_off and not request.is_forced)

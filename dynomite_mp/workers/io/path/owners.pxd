@@ -13,7 +13,7 @@ cdef class Owners:
     cdef uint32_t shard_index       # this io worker's number
     cdef uint32_t shard_count
     cdef RouteTable table
-    cdef RemoteLane remote          # to the replication process; None while the only replica is here
+    cdef public RemoteLane remote   # to the replication process
     cdef int hash_kind
     cdef char tag_open
     cdef char tag_close
@@ -21,26 +21,30 @@ cdef class Owners:
     cdef bint owns_empty_tags       # otherwise a key with an empty tag stays at the node that is asked
     cdef list peers                 # PeerOutConn that are up, node after node; None where one is missing
     cdef uint32_t peer_count        # connections to a node
-    cdef list lead_peers            # like `peers`: the connections for requests to a leader
+    cdef list primary_peers         # like `peers`: the connections for requests to a primary
     cdef list datastores            # DatastoreConn that are up, group after group; None where one is missing
     cdef uint32_t datastore_count   # connections in a group
     cdef int node_state             # enums.NodeState
     cdef uint64_t peer_timeout_ns
     cdef uint64_t peer_silence_ns
     cdef size_t peer_bytes
-    cdef bint is_logged             # the replication log serves all keys, in the first io worker
+    cdef public bint is_logged      # the replication log serves all keys
+    cdef public bint fans_out       # there are replicas, and no log
+    cdef public bint has_primary    # under fan-out: a key's requests pass one replica (primary)
+    cdef public bint has_c_nodes    # under fan-out: the cluster has Netflix Dynomite nodes
+    cdef public bint is_catching_up  # under fan-out: this node's datastore is missing writes
+    cdef public int write_gate      # under fan-out: TAKEN, HOLD or REFUSED, for the writes of this node's clients
+    cdef uint64_t reads_elsewhere   # how many reads have gone to other racks
 
     cdef inline uint32_t shard_of(self, uint32_t token) noexcept:
-        # The io worker that serves a token.
+        # The io worker that serves a token. With replicas it is the first, which keeps one order for all writes.
         # Mixed first: short hashes (crc32 has 15 bits) must spread over the workers too.
         if self.shard_count == 1:
             return self.shard_index
-        if self.is_logged:
+        if self.is_logged or self.table.has_replicas:
             return 0
         return <uint32_t>((<uint64_t>(<uint32_t>(token * <uint32_t>0x9E3779B1)) * self.shard_count) >> 32)
 
     cdef bint token(self, const char* key, size_t n, uint32_t* token) noexcept
     cdef bytes address_of(self, TargetConn conn)
-    cdef bint has_c_peer(self) except -1
     cdef PeerOutConn peer(self, int node, uint32_t token)
-    cdef list peers_at(self, int node)

@@ -4,9 +4,9 @@
 
     key --token--> token --table.owner(rack, token)--> node --peers / datastores--> connection
 
-It does not choose among the owners: fanout, leads and staleness do.
+It does not choose among the owners: fanout, primary and log_path do.
 
-Invariant: `peers`, `lead_peers` and `datastores` hold only connections that are up, at fixed positions, and None
+Invariant: `peers`, `primary_peers` and `datastores` hold only connections that are up, at fixed positions, and None
 elsewhere.
 """
 
@@ -57,22 +57,13 @@ cdef class Owners:
         self.table = table
         self.peer_count = peer_count
         self.peers = [None] * (table.nodes * peer_count)
-        self.lead_peers = [None] * (table.nodes * peer_count)
+        self.primary_peers = [None] * (table.nodes * peer_count)
         for item in conns:
             conn = <PeerOutConn>item
             if conn.is_up and conn.node >= 0:
-                (self.lead_peers if conn.is_for_leads else self.peers)[conn.node * peer_count + conn.index] = conn
-
-    cdef bint has_c_peer(self) except -1:
-        for item in self.peers:
-            if item is not None and not (<PeerOutConn>item).is_ours:
-                return True
-        return False
+                peers = self.primary_peers if conn.is_for_primary else self.peers
+                peers[conn.node * peer_count + conn.index] = conn
 
     cdef PeerOutConn peer(self, int node, uint32_t token):
         """Return the connection to a node that serves this token, or None if it is down."""
         return <PeerOutConn>self.peers[node * self.peer_count + token % self.peer_count]
-
-    cdef list peers_at(self, int node):
-        """All connections to a node, None where one is missing."""
-        return self.peers[node * self.peer_count:(node + 1) * self.peer_count]

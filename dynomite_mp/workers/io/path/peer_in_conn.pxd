@@ -1,10 +1,10 @@
 # Declarations of peer_in_conn.pyx: an incoming connection from another node.
 cimport cython
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint64_t
 
 from dynomite_mp.proto.dnode.header cimport DnodeScan, Extension
 from dynomite_mp.proto.frames cimport RequestScan
-from dynomite_mp.workers.links.request cimport Request, RequestQueue
+from dynomite_mp.workers.links.request cimport Request
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 
 cdef enum:
@@ -22,10 +22,7 @@ cdef class PeerInConn(SourceConn):
     cdef bytes plain                # the decrypted payload of the frame at hand
     cdef size_t payload_len         # of the frame at hand, as it stands in inbuf
     cdef int version_seen
-    cdef bint asks_lead             # the current frame is for its key's leader, at asked_level
-    cdef uint32_t asked_level
 
-    cdef RequestQueue later         # requests whose reply comes out of order
     cdef size_t batch_left          # bytes of the current batch that are not handled yet; 0: no batch
     cdef Extension batch            # the extension of the current batched write
     cdef size_t step_len            # bytes in front of that write
@@ -51,4 +48,3 @@ cdef class PeerInConn(SourceConn):
     cdef int serve_batched(self, const char* p) except -1
     cdef bint joins_run(self, Request* request, const char* p, size_t n) noexcept
     cdef void end_run(self) noexcept
-    cdef int reply_later(self) except -1

@@ -4,15 +4,11 @@ The data path treats it as a source like a client, except that every reply carri
 from a Netflix Dynomite node may state a wrong payload length, so the request is parsed to find its end. This module
 knows neither what a request means nor who owns a key.
 
-    7, flag LATER: waits for other datacenters    ------>
-    8, 9: anything                                ------>
-                                                  <------    7, flag LATER: only releases its position; 8, 9
-                                                  <------    7: the reply, when there is one
     10 .. 25: a batch of writes                   ------>
                                                   <------    25, run of 16: the same reply to each of them
 
 Invariants:
-- replies are sent in order, except to requests with the flag LATER, which delay no other request;
+- replies are sent in order;
 - a request that cannot be served never closes the connection;
 - a frame that cannot be decrypted is dropped, as in Netflix Dynomite;
 - everything that a killed node had sent is still read.
@@ -23,22 +19,17 @@ import logging
 from libc.string cimport memcmp, memcpy
 
 from dynomite_mp.proto.buffer cimport buf_append, buf_consume, buf_len, buf_ptr, buf_shrink_idle
-from dynomite_mp.proto.command_lookup cimport CLASS_NONE
 from dynomite_mp.proto.dnode.header cimport (
-    BATCH_ORIGIN, BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_GOSSIP_SYN, DNODE_HEADER_MOST, DNODE_REQ,
-    DNODE_REQ_FORWARD, DNODE_RES, DNODE_VERSION_BATCHES, DNODE_VERSION_C, DNODE_VERSION_NEWEST, DNODE_VERSION_OURS,
-    EXTENSION_LATER, EXTENSION_LEAD, EXTENSION_LEVEL_MASK, EXTENSION_LEVEL_SHIFT, EXTENSION_MOST, EXTENSION_ORIGIN,
-    EXTENSION_RUN_MOST, EXTENSION_STAMP, Extension, decode_extension, dnode_payload_is_exact, dnode_scan_reset,
-    encode_dnode, next_dnode, step_len, take_step,
+    BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_GOSSIP_SYN, DNODE_HEADER_MOST, DNODE_REQ, DNODE_REQ_FORWARD,
+    DNODE_RES, DNODE_VERSION_BATCHES, DNODE_VERSION_C, DNODE_VERSION_NEWEST, DNODE_VERSION_OURS, EXTENSION_MOST,
+    EXTENSION_ORIGIN, EXTENSION_RUN_MOST, EXTENSION_STAMP, Extension, decode_extension, dnode_payload_is_exact,
+    dnode_scan_reset, encode_dnode, next_dnode, step_len, take_step,
 )
 from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, request_scan_reset
 from dynomite_mp.workers.links.conn cimport EPOLLET, EPOLLIN, KEEP_BYTES, REQUESTS_PER_TURN, Conn
 from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, DataPath
-from dynomite_mp.workers.links.request cimport (
-    REQUEST_ANSWERED, REQUEST_DONE, REQUEST_WAITING, Request, queue_free, queue_head, queue_init, queue_len, queue_push,
-    request_new, request_release,
-)
-from dynomite_mp.workers.io.path.source_conn cimport SourceConn, detach_all
+from dynomite_mp.workers.links.request cimport Request, request_new, request_release
+from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 
 from dynomite_mp.errors import WIRE_ERRORS
 
@@ -67,12 +58,6 @@ cdef class PeerInConn(SourceConn):
         request_scan_reset(&self.scan)
         path.add(self, EPOLLIN)
         path.peer_opened(self, 1)
-
-    def __cinit__(self, *args):
-        queue_init(&self.later)
-
-    def __dealloc__(self):
-        queue_free(&self.later)
 
     cdef int feed(self) except -1:
         cdef int budget = REQUESTS_PER_TURN
@@ -236,12 +221,10 @@ cdef class PeerInConn(SourceConn):
     cdef int serve(self, const char* p, size_t n) except -1:
         cdef Extension extension
         cdef const char* data = buf_ptr(&self.inbuf) + self.head.data_off
-        cdef int taken
         self.has_whole = True
         self.version_seen = self.head.version
         self.frame_id = self.head.id
         self.group = GROUP_BASIC
-        self.asks_lead = False
         if self.head.type == DNODE_GOSSIP_SYN:
             self.path.peer_gossip(self, p, n)
             return 0
@@ -252,14 +235,7 @@ cdef class PeerInConn(SourceConn):
         if self.head.data_len > 1 and self.head.version >= DNODE_VERSION_OURS and decode_extension(
                 data, self.head.data_len, &extension):
             self.group = GROUP_TYPED if extension.protocol == 3 else GROUP_BASIC
-            self.asks_lead = extension.flags & EXTENSION_LEAD != 0
-            if self.asks_lead:
-                self.goes_first = False             # requests to a leader have a connection of their own
-            self.asked_level = extension.flags >> EXTENSION_LEVEL_SHIFT & EXTENSION_LEVEL_MASK
-            taken = self.path.handle_peer(self, p, &self.scan, self.head.type == DNODE_REQ_FORWARD, &extension)
-            if extension.flags & EXTENSION_LATER and taken != HOLD:
-                self.reply_later()
-            return taken
+            return self.path.handle_peer(self, p, &self.scan, self.head.type == DNODE_REQ_FORWARD, &extension)
         return self.path.handle_peer(self, p, &self.scan, self.head.type == DNODE_REQ_FORWARD, NULL)
 
     # ---- batches
@@ -278,7 +254,6 @@ cdef class PeerInConn(SourceConn):
 
     cdef int batched(self, const char** p, size_t* n) except -3:
         """Parse the batched write at the head of the input. Return MORE (incomplete), WHOLE or BROKEN."""
-        cdef size_t next_step
         cdef size_t have = buf_len(&self.inbuf)
         cdef int framed
         if have <= <size_t>BATCH_STEP:
@@ -294,9 +269,6 @@ cdef class PeerInConn(SourceConn):
             if (framed != FRAME_OK or self.scan.is_inline or self.scan.argc == 0
                     or self.scan.pos + self.step_len > self.batch_left):
                 return BROKEN
-            if self.path.foresees and have > self.scan.pos + self.step_len + BATCH_STEP + BATCH_ORIGIN:
-                next_step = step_len(p[0] + self.scan.pos)
-                self.path.foresee(p[0] + self.scan.pos + next_step, have - self.scan.pos - self.step_len - next_step)
         n[0] = self.scan.pos
         return WHOLE
 
@@ -306,46 +278,9 @@ cdef class PeerInConn(SourceConn):
         self.has_whole = True
         self.frame_id = self.batch_next
         self.group = GROUP_TYPED if self.batch.protocol == 3 else GROUP_BASIC
-        self.asks_lead = False
         return self.path.handle_peer(self, p, &self.scan, False, &self.batch)
 
     # ---- replies
-
-    cdef int reply_later(self) except -1:
-        """Release the queue position of the last request, unless it is answered. Its reply comes out of order."""
-        cdef Request* request
-        cdef Request* place
-        if queue_len(&self.queue) == 0:
-            return 0
-        request = self.queue.items[(self.queue.tail - 1) & self.queue.mask]
-        if request.state != REQUEST_WAITING or request.origin_id != self.frame_id:
-            return 0
-        place = request_new()
-        if place == NULL or queue_push(&self.later, request) < 0:
-            raise MemoryError
-        place.refs = 1
-        place.klass = CLASS_NONE
-        place.client = <void*>self
-        place.origin_id = request.origin_id
-        place.reply_marks = EXTENSION_LATER
-        place.state = REQUEST_DONE
-        self.queue.items[(self.queue.tail - 1) & self.queue.mask] = place
-        self.settle(request)                        # it must not use the budget, which would pause other requests
-        request.size = 0
-        request.is_later = True
-        if queue_len(&self.queue) == 1:
-            self.flush_done()
-        self.poll.mark_dirty(self)
-        return 0
-
-    cdef int emit_later(self, Request* request, const char* p, size_t n) except -1:
-        request.state = REQUEST_ANSWERED
-        self.emit(request, p, n)
-        while queue_len(&self.later) and queue_head(&self.later).state == REQUEST_ANSWERED:
-            request = queue_head(&self.later)
-            self.later.head += 1
-            request_release(request)
-        return 0
 
     cdef int emit(self, Request* request, const char* p, size_t n) except -1:
         """Send a reply as a frame that echoes the request's id."""
@@ -431,12 +366,7 @@ cdef class PeerInConn(SourceConn):
         else:
             self.close_now(error)
 
-    cdef int after_flush(self) except -1:
-        if queue_len(&self.later) == 0:
-            SourceConn.after_flush(self)
-
     cdef int on_closed(self, int error) except -1:
         self.detach_requests()
-        detach_all(&self.later)
         self.path.slab.add(self.path.cells.dnode_err if error else self.path.cells.dnode_eof, 1)
         self.path.peer_opened(self, -1)

@@ -7,7 +7,6 @@ from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
-from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
 
@@ -16,7 +15,6 @@ from dynomite_mp.workers.links.request cimport Request
 cdef class PeerQuestions:
     cdef DataPath path
     cdef const Protocol* protocol
-    cdef Steps steps
     cdef Answers answers
     cdef object on_call             # (call id, address, payload) -> bool: towards the replication process
     cdef public object on_hear      # the same, for the io workers
@@ -24,6 +22,8 @@ cdef class PeerQuestions:
     cdef dict calls                 # call id -> (SourceConn, frame id, until ns)
     cdef uint64_t next_call
     cdef public bytes place         # the reply to DYNO PLACE: this node's position in the token ring
+    cdef public object on_mode      # (payload) -> the reply to DYNO MODE
+    cdef public object on_behind    # () -> None: a peer keeps hints for this node
     cdef public bytes state         # the reply to DYNO STATE
 
     cdef int serve(self, PeerInConn peer, const char* p, RequestScan* scan) except -1

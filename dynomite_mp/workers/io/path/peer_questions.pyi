@@ -7,6 +7,8 @@ class PeerQuestions:
 
     on_hear: Callable[[int, str, bytes], bool] | None
     on_move: Callable[[bytes], None] | None
+    on_mode: Callable[[bytes], bytes]
+    on_behind: Callable[[], object]
     state: bytes
     place: bytes | None
     """The complete reply to DYNO PLACE: this node's position in the token ring."""

@@ -3,7 +3,8 @@
 - `DYNO CALL <question>` is for the replication process.
 - `DYNO HEAR <broadcast>` is for the io workers.
 - `DYNO MOVE <part> ..` is a frame about the cluster map, for the first io worker.
-- `DYNO TELL behind` says that this node missed writes while it was unreachable, which it cannot know otherwise.
+- `DYNO MODE <status>` exchanges what two nodes do about replication (cluster.switch).
+- `DYNO TELL behind` comes from an earlier release, which keeps hints for this node.
 
 The io worker passes a call to the replication process unchanged. The answer returns on the same connection, in request
 order. workers.replication.calls and workers.io.broadcasts interpret the payloads.
@@ -24,7 +25,6 @@ from dynomite_mp.workers.io.path.codes cimport E_CALL_LOST, E_NO_MEMORY
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
-from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.links.hooks cimport TAKEN, DataPath
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, queue_push, request_new
 
@@ -33,10 +33,9 @@ cdef uint64_t CALL_NS = 3000000000  # the replication process answers much soone
 
 
 cdef class PeerQuestions:
-    def __cinit__(self, DataPath path, Steps steps, Answers answers):
+    def __cinit__(self, DataPath path, Answers answers):
         self.path = path
         self.protocol = path.protocol
-        self.steps = steps
         self.answers = answers
         self.calls = {}
 
@@ -47,11 +46,14 @@ cdef class PeerQuestions:
         if scan.argc == 3 and arg_is(p, &scan.args[1], b"hear"):
             return self.pass_on(peer, self.on_hear, p, scan)
         if scan.argc == 3 and arg_is(p, &scan.args[1], b"tell") and arg_is(p, &scan.args[2], b"behind"):
-            self.steps.told_behind()
+            self.on_behind()
             return self.answers.answer(peer, self.protocol.ok, self.protocol.ok_len)
         if arg_is(p, &scan.args[1], b"move") and self.on_move is not None:
             self.on_move(b"".join(self.protocol.arguments(p, scan)[2:]))
             return self.answers.answer(peer, self.protocol.ok, self.protocol.ok_len)
+        if scan.argc == 3 and arg_is(p, &scan.args[1], b"mode"):
+            reply = self.on_mode(p[scan.args[2].off:scan.args[2].off + scan.args[2].len])
+            return self.answers.answer(peer, reply, len(reply))
         if arg_is(p, &scan.args[1], b"place") and self.place is not None:
             return self.answers.answer(peer, self.place, len(self.place))
         if arg_is(p, &scan.args[1], b"state") and self.state is not None:

@@ -3,11 +3,10 @@ cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.cluster.replicas.write_table cimport key_hash
 from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.stamps cimport Stamps
 
 
 cdef enum:
@@ -19,9 +18,9 @@ cdef enum:
     LEVEL_SHIFT = 1
     WITH_LOCAL_ONLY = 8             # asked by a peer: this node's datastore, no fan-out
     WITH_FORWARD = 16               # asked by another datacenter: this datacenter only
-    WITH_LEAD = 32                  # asked by a peer: execute it as the leader of its key
+    WITH_FAILOVER = 32              # failed over from a remote datacenter that has no replica to ask
     WITH_FORCE = 64                 # a read that is to be served even while this node is catching up
-    WITH_ERRAND = 128               # failed over from a remote datacenter that has no replica to ask
+    WITH_ERRAND = 128               # asked by a peer: execute it as the primary of its key
 
 
 cdef struct Place:                  # of a request: who serves its keys
@@ -31,7 +30,6 @@ cdef struct Place:                  # of a request: who serves its keys
     bint is_wide                    # several keys
     bint is_unowned                 # it has no key that a shard owns, so this node's datastore answers it
     bint has_several                # the keys have different tokens
-    uint64_t key_hash               # of a write of one key
     uint8_t conflict                # class of a write
 
 
@@ -44,13 +42,12 @@ cdef inline void place_init(Place* place, uint32_t shard, uint32_t flags) noexce
 @cython.final
 cdef class Placing:
     cdef Owners owners
-    cdef Stamps stamps
-    cdef bint is_exact              # commutative writes also go to the leader, so that their replies are exact
+    cdef const Protocol* protocol
     cdef uint64_t* groups           # one per key of the current request; equal ones may travel together
     cdef size_t group_count
     cdef size_t group_room
 
     cdef int place(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place) except -2
-    cdef int place_each(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place, bint is_each,
-                        bint is_begun) except -2
+    cdef int place_each(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place,
+                        bint is_each) except -2
     cdef bint add_group(self, uint64_t group) noexcept

@@ -5,24 +5,23 @@ conflict class of a write. Keys may travel together if one io worker serves them
 rack. This module neither sends nor splits requests.
 """
 
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc
 
 from dynomite_mp.cluster.route cimport LEVEL_EACH_SAFE_QUORUM
 from dynomite_mp.proto.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEAD, CONFLICT_OVERWRITE, KEYS_NUMKEYS, KEYS_RANGE, MERGE_SUM, SPLIT_NONE, SPLIT_PAIRS,
-    CommandRow,
+    ACCESS_WRITE, CONFLICT_LEAD, KEYS_NUMKEYS, KEYS_RANGE, SPLIT_NONE, SPLIT_PAIRS, CommandRow,
 )
 from dynomite_mp.proto.frames cimport KeyWalk, RequestScan, Span
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_SEVERAL_NODES
 from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.stamps cimport Stamps
+from dynomite_mp.workers.links.hooks cimport DataPath
 
 
 cdef class Placing:
-    def __cinit__(self, Owners owners, Stamps stamps):
+    def __cinit__(self, DataPath path, Owners owners):
         self.owners = owners
-        self.stamps = stamps
+        self.protocol = path.protocol
 
     def __dealloc__(self):
         free(self.groups)
@@ -34,8 +33,7 @@ cdef class Placing:
         groups[:group_count] has a number for each key, and keys with equal numbers may travel together.
         """
         cdef Span key
-        cdef int found = self.stamps.path.protocol.first_key(p, scan, row, &key)
-        cdef bint is_begun = False
+        cdef int found = self.protocol.first_key(p, scan, row, &key)
         # With remote datacenters, each key of a write takes the route that it would take alone. Otherwise two writes of
         # one key could overtake each other there.
         cdef bint is_each = ((place.flags & WITH_LEVEL) >> LEVEL_SHIFT == LEVEL_EACH_SAFE_QUORUM or (
@@ -53,41 +51,30 @@ cdef class Placing:
             place.is_unowned = True
             place.flags |= WITH_LOCAL_ONLY          # an empty hash tag stays at this node, as in Netflix Dynomite
         place.shard = self.owners.shard_of(place.token)
-        if row.access == ACCESS_WRITE and self.owners.is_logged:
+        if row.access == ACCESS_WRITE and (self.owners.is_logged or self.owners.has_primary) and not (
+                place.flags & (WITH_LOCAL_ONLY | WITH_FORWARD)):
             place.conflict = CONFLICT_LEAD          # a client's reads of the key wait for it, and it waits for them
-        elif row.access == ACCESS_WRITE and self.stamps.is_stamping:
-            is_begun = not place.flags & (WITH_LOCAL_ONLY | WITH_FORWARD) or place.flags & WITH_LEAD
-            place.key_hash = self.stamps.begin_write(p + key.off, key.len, is_begun)
-            place.conflict = <uint8_t>(
-                self.stamps.path.protocol.conflict_of(row, p, scan)
-                if place.flags & (WITH_LOCAL_ONLY | WITH_FORWARD) and not place.flags & WITH_LEAD
-                else self.stamps.path.protocol.conflict_asked(row, p, scan, self.is_exact))
-            if (place.conflict == CONFLICT_OVERWRITE and row.merge == MERGE_SUM and self.is_exact
-                    and place.flags & WITH_LEVEL and (is_begun or place.flags & WITH_LEAD)):
-                place.conflict = CONFLICT_LEAD      # only one of two concurrent deletes may count the key
         if row.key_kind == KEYS_RANGE and row.last_key == row.first_key:
             return 0
         if (row.access != ACCESS_WRITE and row.key_kind == KEYS_RANGE and row.first_key == 1 and row.last_key == -1
                 and self.owners.table.is_node_rack and self.owners.shard_count == 1 and not is_each):
             place.is_wide = place.has_several = scan.argc > 2   # all keys have the same owners: none is hashed
             return 0
-        return self.place_each(p, scan, row, place, is_each, is_begun)
+        return self.place_each(p, scan, row, place, is_each)
 
-    cdef int place_each(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place, bint is_each,
-                        bint is_begun) except -2:
+    cdef int place_each(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place,
+                        bint is_each) except -2:
         cdef Span key
         cdef KeyWalk walk
         cdef int64_t index
         cdef uint64_t group
         cdef uint32_t token
         cdef bint is_split = False
-        if self.stamps.path.protocol.walk_keys(&walk, p, scan, row) < 0:
+        if self.protocol.walk_keys(&walk, p, scan, row) < 0:
             return scan.error_code
         self.group_count = 0
-        while self.stamps.path.protocol.walk_key(&walk, &key, &index):
+        while self.protocol.walk_key(&walk, &key, &index):
             self.owners.token(p + key.off, key.len, &token)
-            if is_begun:
-                self.stamps.begin_write(p + key.off, key.len, True)
             place.has_several = place.has_several or token != place.token
             group = self.owners.table.signature(token, is_each) * self.owners.shard_count + self.owners.shard_of(token)
             if not self.add_group(group):

@@ -28,8 +28,6 @@ cdef class RemoteLane:
     cdef int hint(self, Request* request, const CommandRow* row, int kind, bytes node,
                   const char* p, size_t n) except -2
     cdef int offer(self, uint32_t type, const char* head, size_t head_len, const char* p, size_t n) except -2
-    cdef int key_copy(self, uint32_t token, bytes key, int reason) except -2
-    cdef uint64_t next_id(self) noexcept
     cdef Request* find(self, uint64_t req_id) noexcept
     cdef Request* next_expired(self, uint64_t now_ns) noexcept
     cdef void drop_settled(self) noexcept

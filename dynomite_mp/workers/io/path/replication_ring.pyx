@@ -14,19 +14,17 @@ from libc.stdint cimport uint32_t, uint64_t
 
 from dynomite_mp.ipc.message_codec cimport (
     ACK_ANY, ACK_NONE, ACK_READ, ACK_WRITE,
-    HEAD_BYTES_MAX, HINT_HEAD_BYTES_MAX, MESSAGE_HINT, MESSAGE_KEY_COPY, MESSAGE_REPLICATE, Hint, Replicate,
+    HEAD_BYTES_MAX, HINT_HEAD_BYTES_MAX, MESSAGE_HINT, MESSAGE_REPLICATE, Hint, Replicate,
     encode_hint_head, encode_replicate_head,
 )
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.ipc.ring cimport SpscRing
-from dynomite_mp.proto.command_lookup cimport CONFLICT_WHOLE, CommandRow
+from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.workers.io.path.codes cimport MS, POSITION_BITS
 from dynomite_mp.workers.links.request cimport (
-    REQUEST_WAITING, Request, Slot, contained, request_of, request_release, slots_at, slots_free, slots_init, slots_len,
+    REQUEST_WAITING, Request, Slot, request_of, request_release, slots_at, slots_free, slots_init, slots_len,
     slots_push,
 )
-
-from dynomite_mp.ipc.messages import encode
 
 
 cdef class RemoteLane:
@@ -56,7 +54,7 @@ cdef class RemoteLane:
         cdef Replicate record
         cdef Slot* slot
         cdef uint64_t wait_ns = self.write_wait_ns if request.is_write else self.read_wait_ns
-        record.req_id = contained(request) if request.conflict == CONFLICT_WHOLE else 0
+        record.req_id = 0
         record.origin_node = request.id.origin_node
         record.origin_boot = request.id.origin_boot
         record.origin_worker = request.id.origin_worker
@@ -110,14 +108,6 @@ cdef class RemoteLane:
         if not self.outbox.waiting and self.ring.c_offer2(type, head, head_len, p, n) == 1:
             return 0
         return 0 if self.outbox.send(type, head[:head_len] + p[:n]) else -1
-
-    cdef int key_copy(self, uint32_t token, bytes key, int reason) except -2:
-        """This node's copy of a key has to be mended: 0, or -1 when the record was given up."""
-        return 0 if self.outbox.send(MESSAGE_KEY_COPY, encode(MESSAGE_KEY_COPY, token, key, reason)) else -1
-
-    cdef uint64_t next_id(self) noexcept:
-        """By which the verdict on the next request will name it."""
-        return self.id_high | self.waiting.tail
 
     cdef Request* find(self, uint64_t req_id) noexcept:
         """The waiting request of an id; NULL when nobody waits any more."""

@@ -5,36 +5,25 @@ from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.dnode.header cimport Extension
 from dynomite_mp.proto.command_lookup cimport CommandRow
 from dynomite_mp.proto.frames cimport RequestScan
-from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.conversations cimport Conversations
-from dynomite_mp.workers.io.path.errands cimport Errands
 from dynomite_mp.workers.io.path.fanout cimport Fanout
-from dynomite_mp.workers.io.path.key_holds cimport KeyHolds
-from dynomite_mp.workers.io.path.lead_turns cimport LeadTurns
-from dynomite_mp.workers.io.path.leader_commands cimport LeaderCommands
-from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.log_path cimport LogPath
 from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites
 from dynomite_mp.workers.io.path.outcomes cimport Outcomes
 from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.peer_questions cimport PeerQuestions
 from dynomite_mp.workers.io.path.placing cimport Place, Placing
-from dynomite_mp.workers.io.path.publishing cimport Publishing
+from dynomite_mp.workers.io.path.primary cimport Primary
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.shards cimport Shards
-from dynomite_mp.workers.io.path.shipping cimport Shipping
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
-from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms
-from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder
-from dynomite_mp.workers.io.path.write_spread cimport WriteSpread
 from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request, Slot
@@ -45,31 +34,19 @@ cdef class RequestPath(DataPath)
 
 cdef class PathSteps(Steps):
     cdef Fanout fanout
-    cdef LeaderCommands commands
-    cdef Publishing publishing
-    cdef KeyHolds holds
+    cdef Primary primary
     cdef RequestPath path
-    cdef object on_told_behind      # () -> None: a peer keeps hints for this node
 
 
 cdef class RequestPath(DataPath):
     cdef readonly Owners owners
     cdef readonly Answers answers
     cdef readonly Stamps stamps
-    cdef readonly Leads leads
-    cdef readonly UnsureKeys unsure
-    cdef readonly Admission admission
     cdef readonly MissedWrites missed
-    cdef readonly Staleness staleness
-    cdef readonly Errands errands
-    cdef readonly WriteSpread spread
     cdef readonly Outcomes outcomes
     cdef readonly Fanout fanout
+    cdef readonly Primary primary
     cdef readonly LogPath log
-    cdef readonly Shipping shipping
-    cdef readonly LeaderCommands commands
-    cdef readonly LeadTurns turns
-    cdef readonly Publishing publishing
     cdef readonly Shards shards
     cdef readonly Placing placing
     cdef readonly Budgets budgets
@@ -77,10 +54,7 @@ cdef class RequestPath(DataPath):
     cdef readonly Conversations conversations
     cdef PathSteps steps
     cdef WriteOrder order
-    cdef readonly KeyHolds holds
     cdef readonly PeerQuestions questions
-    cdef object on_store_back
-    cdef object on_stall            # (ms) -> None
     cdef Buf inline_array
     cdef Buf absolute               # the request at hand, its expiry made absolute
     cdef object on_gossip_text
@@ -89,25 +63,21 @@ cdef class RequestPath(DataPath):
     cdef int make_parts(self, uint32_t shard_index, uint32_t shard_count, uint32_t datastore_connections) except -1
     cdef void stop_waiting(self, Conn source) noexcept
     cdef int target_reply(self, Conn target, Slot* slot, const char* p, size_t n, bint is_error) except -1
-    cdef int target_later(self, Conn target, Slot* slot, bytes data, const char* p, size_t n) except -1
     cdef int target_expired(self, Conn target, Slot* slot, const char* p, size_t n) except -1
     cdef int target_lost(self, Conn target, Slot* slot, const char* p, size_t n) except -1
     cdef void target_sent(self, Conn target, uint64_t waited_ns) noexcept
     cdef int heard_clock(self, Conn conn, uint64_t clock) except -1
-    cdef void foresee(self, const char* p, size_t n) noexcept
     cdef size_t describe_reply(self, Request* request, char* data) noexcept
     cdef size_t describe_run(self, uint64_t run, char* data) noexcept
     cdef size_t describe_write(self, Request* request, const char** data) noexcept
-    cdef int store_back(self, bint was_silent) except -1
-    cdef int stalled(self, uint64_t since_ns) except -1
     cdef int target_changed(self, Conn target) except -1
     cdef CommandRow* lookup(self, const char* p, RequestScan* scan) noexcept
     cdef int handle(self, Conn conn, const char* p, RequestScan* scan) except -1
     cdef int handle_peer(self, Conn conn, const char* p, RequestScan* scan, bint is_forward,
                          const Extension* extension) except -1
-    cdef int serve_key(self, PeerInConn peer, const char* p, RequestScan* scan) except -1
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
                      uint32_t flags) except -1
+    cdef int write_gate(self, uint32_t flags) noexcept
     cdef bint make_absolute(self, const char* p, RequestScan* scan, const CommandRow* row, uint32_t flags,
                             RequestScan* rewritten) except -1
     cdef Request* admit(self, SourceConn source, const CommandRow* row, size_t size) noexcept
@@ -124,7 +94,5 @@ cdef class RequestPath(DataPath):
     cdef bint awaits_events(self) noexcept
     cdef int before_flush(self) except -1
     cdef int after_flush_turn(self) except -1
-    cdef int shard_key(self, Request* request, const char* p, RequestScan* scan) except -1
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1
     cdef int expire_elsewhere(self) except -1
-    cdef int remote_verdict(self, Request* request, bint is_good, const char* reply, size_t n) except -1

@@ -2,19 +2,12 @@ from collections.abc import Callable, Iterable
 
 from dynomite_mp.cluster.route import RouteTable
 from dynomite_mp.ipc.counters import SlabWriter
-from dynomite_mp.ipc.key_journal import KeyJournal
 from dynomite_mp.workers.io.commands.sessions import Sessions
-from dynomite_mp.workers.io.path.admission import Admission
 from dynomite_mp.workers.io.path.answers import Answers
 from dynomite_mp.workers.io.path.budgets import Budgets
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 from dynomite_mp.workers.io.path.conversations import Conversations
-from dynomite_mp.workers.io.path.errands import Errands
 from dynomite_mp.workers.io.path.fanout import Fanout
-from dynomite_mp.workers.io.path.key_holds import KeyHolds
-from dynomite_mp.workers.io.path.lead_turns import LeadTurns
-from dynomite_mp.workers.io.path.leader_commands import LeaderCommands
-from dynomite_mp.workers.io.path.leads import Leads
 from dynomite_mp.workers.io.path.log_path import LogPath
 from dynomite_mp.workers.io.path.missed_writes import MissedWrites
 from dynomite_mp.workers.io.path.outcomes import Outcomes
@@ -22,16 +15,11 @@ from dynomite_mp.workers.io.path.owners import Owners
 from dynomite_mp.workers.io.path.peer_in_conn import PeerInConn
 from dynomite_mp.workers.io.path.peer_questions import PeerQuestions
 from dynomite_mp.workers.io.path.placing import Placing
-from dynomite_mp.workers.io.path.publishing import Publishing
-from dynomite_mp.workers.io.path.replication_ring import RemoteLane
+from dynomite_mp.workers.io.path.primary import Primary
 from dynomite_mp.workers.io.path.shards import Shards
-from dynomite_mp.workers.io.path.shipping import Shipping
-from dynomite_mp.workers.io.path.staleness import Staleness
 from dynomite_mp.workers.io.path.stamps import Stamps
 from dynomite_mp.workers.io.path.steps import Steps
 from dynomite_mp.workers.io.path.store_forms import StoreForms
-from dynomite_mp.workers.io.path.unsure_keys import UnsureKeys
-from dynomite_mp.workers.io.path.write_spread import WriteSpread
 from dynomite_mp.workers.links.hooks import DataPath
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
@@ -44,26 +32,16 @@ class RequestPath(DataPath):
     owners: Owners
     answers: Answers
     stamps: Stamps
-    leads: Leads
-    unsure: UnsureKeys
-    admission: Admission
     missed: MissedWrites
-    staleness: Staleness
-    errands: Errands
-    spread: WriteSpread
     forms: StoreForms
     conversations: Conversations
     outcomes: Outcomes
     fanout: Fanout
+    primary: Primary
     log: LogPath
-    shipping: Shipping
-    commands: LeaderCommands
-    turns: LeadTurns
-    publishing: Publishing
     shards: Shards
     placing: Placing
     budgets: Budgets
-    holds: KeyHolds
     questions: PeerQuestions
 
     def __init__(
@@ -93,7 +71,6 @@ class RequestPath(DataPath):
         datastore_bytes: int,
         peer_bytes: int,
         process_bytes: int,
-        exact_counts: bool = True,
         max_value_bytes: int = 512 << 20,
         owns_empty_tags: bool = False,
         distinct_errors: bool = False,
@@ -112,18 +89,5 @@ class RequestPath(DataPath):
     def accept_peer(self, fd: int, address: str, keys: NodeKey | None) -> PeerInConn: ...
     def set_table(self, table: RouteTable, peer_count: int, conns: Iterable[PeerOutConn]) -> None:
         """Switch to a route table with `peer_count` connections per node. `conns` are kept, with `node` updated."""
-    def set_remote(
-        self, remote: RemoteLane, journal: KeyJournal | None = None, wanted: KeyJournal | None = None
-    ) -> None:
-        """Connect the replication process. `journal` has keys with writes in flight, `wanted` pending repairs."""
-    def has_remote_lane(self) -> bool: ...
-    def set_far_c_nodes(self, are_there: bool, reached_ms: int = 0) -> None:
-        """Set whether remote datacenters have Netflix Dynomite nodes."""
-    def set_on_store_back(self, on_store_back: Callable[[bool], object]) -> None:
-        """Set the callback for when the datastore responds again. It runs before any of its replies is used."""
-    def set_on_stall(self, on_stall: Callable[[int], object] | None, stall_ms: int) -> None:
-        """Call on_stall(paused_ms) after a pause of more than `stall_ms`, before any request is handled."""
-    def set_on_told_behind(self, on_told_behind: Callable[[], object]) -> None:
-        """Set the callback for when this node was unreachable, and a peer keeps hints for it."""
     def clock_ahead_ms(self) -> int:
         """Return how far the cluster's clock is ahead of this machine's."""

@@ -41,31 +41,27 @@ from cpython.ref cimport Py_INCREF
 from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.cluster.route cimport PLAN_EFFECT
+from dynomite_mp.ipc.clock cimport unix_ns
 from dynomite_mp.ipc.counters cimport SlabWriter
-from dynomite_mp.ipc.key_journal cimport KeyJournal
 from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.dnode.header cimport EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_STAMP, Extension
+from dynomite_mp.proto.dnode.header cimport (
+    EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_LEAD, EXTENSION_LEVEL_MASK, EXTENSION_LEVEL_SHIFT,
+    EXTENSION_STAMP, Extension,
+)
 from dynomite_mp.proto.command_lookup cimport (
     ACCESS_WRITE, CONFLICT_LEAD, EFFECT_EXPIRE_AT, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_PING, ROUTING_ANSWERED,
-    ROUTING_REFUSED, CommandRow, command_lookup, command_row,
+    ROUTING_REFUSED, CommandRow,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, arg_is, request_scan_reset
 from dynomite_mp.proto.split_request cimport SplitRequest
 from dynomite_mp.proto.verdicts cimport EXPIRY_ABSOLUTE
-from dynomite_mp.workers.io.path.admission cimport Admission
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
-from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_SEVERAL_NODES, E_SPILL_FAILED, MS
+from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NOT_LEAD, E_SEVERAL_NODES, E_STATE, MS
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.conversations cimport Conversations
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
-from dynomite_mp.workers.io.path.errands cimport NO_ERRAND, Errands
 from dynomite_mp.workers.io.path.fanout cimport Fanout
-from dynomite_mp.workers.io.path.key_holds cimport KeyHolds
-from dynomite_mp.workers.io.path.lead_turns cimport LeadTurns
-from dynomite_mp.workers.io.path.leader_commands cimport LeaderCommands
-from dynomite_mp.workers.io.path.leads cimport Leads
 from dynomite_mp.workers.io.path.log_path cimport LogPath
 from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites
 from dynomite_mp.workers.io.path.outcomes cimport Outcomes
@@ -73,30 +69,22 @@ from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.peer_questions cimport PeerQuestions, is_for_node
 from dynomite_mp.workers.io.path.placing cimport (
-    LEVEL_SHIFT, SPLIT, WITH_ERRAND, WITH_FORCE, WITH_FORWARD, WITH_LEAD, WITH_LEVEL, WITH_LOCAL_ONLY, WITH_TYPES,
+    LEVEL_SHIFT, SPLIT, WITH_ERRAND, WITH_FAILOVER, WITH_FORCE, WITH_FORWARD, WITH_LEVEL, WITH_LOCAL_ONLY, WITH_TYPES,
     Place, Placing, place_init,
 )
-from dynomite_mp.workers.io.path.publishing cimport Publishing
-from dynomite_mp.workers.io.path.replication_ring cimport RemoteLane
 from dynomite_mp.workers.io.path.samples cimport count_for_sample, prepare_sample
+from dynomite_mp.workers.io.path.primary cimport Primary
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.shards cimport Shards
-from dynomite_mp.workers.io.path.shipping cimport Shipping
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
-from dynomite_mp.workers.io.path.staleness cimport Staleness
 from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms, Typed
-from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
-from dynomite_mp.workers.io.path.write_spread cimport WriteSpread
 from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_BUDGET, REFUSED, TAKEN, DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
-from dynomite_mp.workers.links.request cimport (
-    ERRAND_HERE, Request, Slot, queue_push, request_new, request_release, slots_len,
-)
-from dynomite_mp.workers.links.target_conn cimport TargetConn
+from dynomite_mp.workers.links.request cimport Request, Slot, queue_push, request_new, request_release, slots_len
 
 from dynomite_mp.cluster.token import hash_kind
 
@@ -116,24 +104,12 @@ cdef class PathSteps(Steps):
                      const char* p, size_t n, bint may_hold) except -1:
         return self.fanout.to_node(request, rack, row, p, n, may_hold)
 
-    cdef int to_lead(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
-        return self.commands.to_lead(request, row, p, n)
+    cdef int to_primary(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
+        return self.primary.dispatch(request, row, p, n)
 
-    cdef int lead_asked(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
-        return self.publishing.lead_asked(request, row, p, n)
-
-    cdef int lead_outcome(self, Request* request, int rack, int what, const char* reply, size_t reply_len,
-                          const char* p, size_t n) except -1:
-        return self.commands.lead_outcome(request, rack, what, reply, reply_len, p, n)
-
-    cdef int asked_to_publish(self, Request* request, const char* p, size_t n) except -1:
-        return self.publishing.asked_to_publish(request, p, n)
-
-    cdef int ask_later(self, Request* request, const char* p, size_t n) except -1:
-        return self.commands.ask_later(request, p, n)
-
-    cdef int meets_hold(self, Request* request, int rack, const CommandRow* row, const char* p, size_t n) except -1:
-        return self.holds.meets(request, rack, row, p, n)
+    cdef int primary_outcome(self, Request* request, int what, const char* reply, size_t reply_len,
+                             const char* p, size_t n) except -1:
+        return self.primary.outcome(request, what, reply, reply_len, p, n)
 
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1:
         return self.path.from_shard(link, request, p, n)
@@ -146,11 +122,6 @@ cdef class PathSteps(Steps):
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
                      uint32_t flags) except -1:
         return self.path.forward(source, p, scan, row, flags)
-
-    cdef int told_behind(self) except -1:
-        if self.on_told_behind is not None:
-            self.on_told_behind()
-        return 0
 
 
 cdef class RequestPath(DataPath):
@@ -179,37 +150,19 @@ cdef class RequestPath(DataPath):
         self.owners = Owners(shard_index, shard_count, datastore_connections)
         self.answers = Answers(self, self.order)
         self.stamps = Stamps(self, self.owners)
-        self.leads = Leads(self, self.owners)
-        self.unsure = UnsureKeys(self, self.owners, self.stamps, self.leads)
-        self.admission = Admission(self, self.owners, self.stamps, self.leads, self.unsure)
-        self.missed = MissedWrites(self, self.owners, self.unsure)
-        self.staleness = Staleness(self, self.owners, self.stamps, self.leads, self.admission, self.missed)
-        self.errands = Errands(self, self.steps, self.owners, self.answers, self.staleness)
-        self.spread = WriteSpread(self, self.owners)
-        self.outcomes = Outcomes(self, self.steps, self.owners, self.answers, self.unsure, self.staleness, self.errands)
-        self.forms = StoreForms(self, self.owners, self.stamps, self.unsure)
-        self.fanout = Fanout(self, self.steps, self.order, self.owners, self.answers, self.stamps, self.leads,
-                             self.admission, self.missed, self.staleness, self.errands, self.spread, self.outcomes,
-                             self.forms)
+        self.missed = MissedWrites(self, self.owners)
+        self.outcomes = Outcomes(self, self.steps, self.owners, self.answers)
+        self.forms = StoreForms(self, self.owners)
+        self.fanout = Fanout(self, self.steps, self.order, self.owners, self.answers, self.stamps, self.missed,
+                             self.outcomes, self.forms)
+        self.primary = Primary(self, self.steps, self.owners, self.answers, self.fanout)
         self.log = LogPath(self, self.owners, self.answers, self.fanout)
-        self.shipping = Shipping(self, self.owners, self.answers, self.stamps, self.leads, self.unsure, self.missed,
-                                 self.outcomes, self.fanout)
-        self.commands = LeaderCommands(self, self.owners, self.answers, self.stamps, self.leads, self.unsure,
-                                       self.missed, self.staleness, self.errands, self.spread, self.outcomes,
-                                       self.fanout, self.shipping)
-        self.turns = LeadTurns(self, self.owners, self.leads, self.unsure, self.admission, self.missed, self.staleness)
-        self.publishing = Publishing(self, self.order, self.owners, self.answers, self.stamps, self.leads,
-                                     self.unsure, self.admission, self.staleness, self.commands)
-        self.shards = Shards(self, self.steps, self.owners, self.answers, self.stamps)
-        self.placing = Placing(self.owners, self.stamps)
+        self.shards = Shards(self, self.steps, self.owners, self.answers)
+        self.placing = Placing(self, self.owners)
         self.budgets = Budgets(self, self.order, self.owners)
-        self.holds = KeyHolds(self, self.order, self.owners, self.stamps, self.leads, self.unsure, self.staleness,
-                              self.outcomes, self.fanout)
-        self.questions = PeerQuestions(self, self.steps, self.answers)
-        self.conversations = Conversations(self, self.steps, self.owners, self.answers, self.staleness)
-        self.steps.fanout, self.steps.commands = self.fanout, self.commands
-        self.steps.publishing, self.steps.holds = self.publishing, self.holds
-        self.steps.path = self
+        self.questions = PeerQuestions(self, self.answers)
+        self.conversations = Conversations(self, self.steps, self.owners, self.answers, self.primary)
+        self.steps.fanout, self.steps.primary, self.steps.path = self.fanout, self.primary, self
         return 0
 
     # ---- hooks of the connections, carried out by the parts
@@ -219,9 +172,6 @@ cdef class RequestPath(DataPath):
 
     cdef int target_reply(self, Conn target, Slot* slot, const char* p, size_t n, bint is_error) except -1:
         return self.fanout.target_reply(target, slot, p, n, is_error)
-
-    cdef int target_later(self, Conn target, Slot* slot, bytes data, const char* p, size_t n) except -1:
-        return self.commands.target_later(target, slot, data, p, n)
 
     cdef int target_expired(self, Conn target, Slot* slot, const char* p, size_t n) except -1:
         return self.fanout.target_expired(target, slot, p, n)
@@ -233,85 +183,28 @@ cdef class RequestPath(DataPath):
         self.fanout.target_sent(target, waited_ns)
 
     cdef int heard_clock(self, Conn conn, uint64_t clock) except -1:
-        return self.stamps.heard_clock(conn, clock)
-
-    cdef void foresee(self, const char* p, size_t n) noexcept:
-        self.stamps.foresee(p, n)
+        return self.stamps.follow(<void*>conn, clock)
 
     cdef size_t describe_reply(self, Request* request, char* data) noexcept:
-        return self.stamps.describe_reply(request, data)
+        return self.stamps.describe_reply(request.reply_marks, request.group, 1, data)
 
     cdef size_t describe_run(self, uint64_t run, char* data) noexcept:
-        return self.stamps.describe_run(run, data)
+        return self.stamps.describe_reply(0, 0, run, data)
 
     cdef size_t describe_write(self, Request* request, const char** data) noexcept:
         return self.stamps.describe_write(request, data)
 
-    def node_ended(self, bytes address):
-        self.leads.node_ended(address)
-        self.errands.node_ended(address)
+    cdef int target_changed(self, Conn target) except -1:
+        if isinstance(target, PeerOutConn) and not (<PeerOutConn>target).same_dc:
+            return 0                                # it carries no requests of clients
+        return self.fanout.target_changed(target)
 
     def clock_ahead_ms(self):
         return self.stamps.clock.ahead_ms if self.stamps.clock is not None else 0
 
-    cdef int store_back(self, bint was_silent) except -1:
-        """Report that the datastore responds again. It took no writes while it was unresponsive."""
-        if self.on_store_back is not None:
-            self.on_store_back(bool(was_silent))
-        return 0
-
-    def set_on_store_back(self, on_store_back):
-        self.on_store_back = on_store_back
-
-    def set_remote(self, RemoteLane remote, KeyJournal journal=None, KeyJournal wanted=None):
-        self.owners.remote = remote
-        self.stamps.journal, self.unsure.wanted = journal, wanted
-        self.remote_wait_ns = remote.write_wait_ns
-
-    def has_remote_lane(self):
-        return self.owners.remote is not None
-
-    def set_far_c_nodes(self, bint are_there, uint64_t reached_ms=0):
-        """Set whether remote datacenters have nodes that accept only the commands of Netflix Dynomite.
-
-        This datacenter's writes from before `reached_ms` have reached the cluster's first datacenter.
-        """
-        self.leads.has_far_c_nodes = are_there
-        self.admission.note_arrival(reached_ms << 16)
-
-    cdef int stalled(self, uint64_t since_ns) except -1:
-        """Report a pause of this process to the io worker, which sets the node's state before any read is served."""
-        self.beat_ns = self.awake_ns = self.now_ns
-        if self.on_stall is not None:
-            self.on_stall((self.now_ns - since_ns) // 1000000)
-        return 0
-
-    def set_on_stall(self, on_stall, uint64_t stall_ms):
-        self.beat_ns = self.read_clock()
-        self.stall_ns = stall_ms * 1000000
-        self.on_stall = on_stall
-
-    def set_on_told_behind(self, on_told_behind):
-        self.steps.on_told_behind = on_told_behind
-
-    cdef int target_changed(self, Conn target) except -1:
-        """Handle a connection that went up or down.
-
-        A node that was partitioned is missing the others' writes. It treats itself as behind as soon as it reaches the
-        first peer, without waiting to be told.
-        """
-        cdef bint is_peer = not isinstance(target, DatastoreConn)
-        if is_peer and not (<PeerOutConn>target).same_dc:
-            return 0                                # it carries only frames of the replication log
-        cdef bint is_back = is_peer and self.leads.comes_back(<TargetConn>target)
-        self.fanout.target_changed(target)
-        if is_peer:
-            self.leads.peer_changed(<TargetConn>target)
-        return self.steps.told_behind() if is_back else 0
-
     def configure(self, *, hash_name, hash_tag, timeout_ms, peer_timeout_ms, peer_silence_ms, client_soft_bytes,
-                  client_hard_bytes, datastore_bytes, peer_bytes, process_bytes, exact_counts=True,
-                  max_value_bytes=512 << 20, owns_empty_tags=False, distinct_errors=False):
+                  client_hard_bytes, datastore_bytes, peer_bytes, process_bytes, max_value_bytes=512 << 20,
+                  owns_empty_tags=False, distinct_errors=False):
         """Apply the settings that may change while the worker runs."""
         self.owners.hash_kind = hash_kind(hash_name)
         self.owners.has_tag, self.owners.owns_empty_tags = bool(hash_tag), owns_empty_tags
@@ -321,14 +214,11 @@ cdef class RequestPath(DataPath):
         self.timeout_ns = timeout_ms * MS
         self.owners.peer_timeout_ns = peer_timeout_ms * MS
         self.owners.peer_silence_ns = peer_silence_ms * MS
-        self.admission.late_after = <uint64_t>(peer_silence_ms * 7 // 5) << 16
-        self.pause_ns = peer_silence_ms * MS // 5 * 4  # before peers consider this node unresponsive
         self.client_soft_bytes = client_soft_bytes
         self.client_hard_bytes = client_hard_bytes
         self.datastore_bytes = datastore_bytes
         self.owners.peer_bytes = peer_bytes
         self.process_bytes = process_bytes
-        self.placing.is_exact = exact_counts
         self.has_distinct_errors = distinct_errors
         self.protocol.limit_values(max_value_bytes)
 
@@ -373,8 +263,6 @@ cdef class RequestPath(DataPath):
         cdef uint32_t flags
         self.slab.add_one(self.cells.dnode_requests, self.cells.dnode_request_bytes, scan.pos)
         if is_for_node(p, scan):
-            if scan.argc == 3 and arg_is(p, &scan.args[1], b"key"):
-                return self.serve_key(peer, p, scan)
             if scan.argc >= 3 and arg_is(p, &scan.args[1], b"log"):
                 return self.log.take_frame(peer, p, scan)
             return self.questions.serve(peer, p, scan)
@@ -388,39 +276,24 @@ cdef class RequestPath(DataPath):
                 return self.answers.answer(peer, self.protocol.pong, self.protocol.pong_len)
             return self.answers.refuse(peer, E_SEVERAL_NODES)
         flags = peer.group | (WITH_FORWARD if is_forward else WITH_LOCAL_ONLY)
-        if peer.asks_lead:
-            flags = peer.group | WITH_LOCAL_ONLY | WITH_LEAD | peer.asked_level << LEVEL_SHIFT
+        if extension != NULL and extension.flags & EXTENSION_LEAD:  # an earlier release looks for its leader
+            return self.answers.refuse(peer, E_NOT_LEAD)
         if extension != NULL and extension.flags & EXTENSION_FORCE_READ:
             flags |= WITH_FORCE
         if extension != NULL and extension.flags & EXTENSION_ERRAND:
-            flags = peer.group | WITH_ERRAND | <uint32_t>(
-                self.sessions.write_consistency if row.access == ACCESS_WRITE
-                else self.sessions.read_consistency) << LEVEL_SHIFT
+            if peer.head.same_dc:
+                peer.goes_first = False             # requests to a primary have a connection of their own
+                flags = WITH_ERRAND | (extension.flags >> EXTENSION_LEVEL_SHIFT & EXTENSION_LEVEL_MASK) << LEVEL_SHIFT
+            else:
+                flags = WITH_FAILOVER | <uint32_t>(self.sessions.write_consistency if row.access == ACCESS_WRITE
+                                                   else self.sessions.read_consistency) << LEVEL_SHIFT
+            flags |= peer.group
             extension = NULL
         self.stamps.incoming = extension
         try:
             return self.forward(peer, p, scan, row, flags)
         finally:
             self.stamps.incoming = NULL
-
-    cdef int serve_key(self, PeerInConn peer, const char* p, RequestScan* scan) except -1:
-        """Answer `DYNO KEY key` with what the io worker of the key's shard knows of recent writes to the key."""
-        cdef Place place
-        cdef Request* request
-        cdef bytes key = p[scan.args[2].off:scan.args[2].off + scan.args[2].len]
-        cdef bytes answer
-        place_init(&place, 0, WITH_LOCAL_ONLY)
-        self.owners.token(key, len(key), &place.token)
-        place.shard = self.owners.shard_of(place.token)
-        if place.shard == self.owners.shard_index:
-            answer = self.holds.key_answer(key)
-            return self.answers.answer(peer, answer, len(answer))
-        request = self.admit(peer, command_row(command_lookup(b"dyno", 4)), scan.pos)
-        if request == NULL:
-            return self.answers.refuse(peer, E_NO_MEMORY)
-        if self.shards.send(request, &place, p, scan.pos) == HOLD:
-            self.answers.fail(request, E_SPILL_FAILED)
-        return TAKEN
 
     @cython.final
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
@@ -435,9 +308,13 @@ cdef class RequestPath(DataPath):
         code = self.protocol.refusal(p, scan, row) if row.options else 0
         if code:
             return self.answers.refuse(source, <uint16_t>code)
-        if row.effect == EFFECT_EXPIRE_AT and self.stamps.is_stamping and scan.argc > 3 and self.make_absolute(
-                p, scan, row, flags, &rewritten):
-            p, scan = buf_ptr(&self.absolute), &rewritten
+        if self.owners.fans_out and row.access == ACCESS_WRITE:
+            taken = self.write_gate(flags)
+            if taken != TAKEN:
+                return self.answers.hold(source, 0, False) if taken == HOLD else self.answers.refuse(source, E_STATE)
+            if (row.effect == EFFECT_EXPIRE_AT and scan.argc > 3 or self.owners.has_primary) and self.make_absolute(
+                    p, scan, row, flags, &rewritten):
+                p, scan = buf_ptr(&self.absolute), &rewritten
         place_init(&place, self.owners.shard_index, flags)
         code = self.placing.place(p, scan, row, &place) if row.key_kind != KEYS_NONE else 0
         if code > 0:
@@ -461,13 +338,21 @@ cdef class RequestPath(DataPath):
             request_release(request)
             return self.answers.hold(source, order_bucket(place.token),
                                      row.access == ACCESS_WRITE and place.shard == self.owners.shard_index)
-        if place.conflict == CONFLICT_LEAD and not flags & (WITH_LOCAL_ONLY | WITH_FORWARD):
+        if place.conflict == CONFLICT_LEAD:
             source.follow(place.has_several or code == SPLIT)
         self.count_request(row, scan.pos)
         if source.in_flight_bytes > self.client_soft_bytes:
             self.slab.add(self.cells.pauses, 1)
             source.set_pause(PAUSE_BUDGET)
         return TAKEN
+
+    cdef int write_gate(self, uint32_t flags) noexcept:
+        """Return whether a write may begin under fan-out: TAKEN, HOLD or REFUSED. Writes that have begun go on."""
+        if flags & WITH_LOCAL_ONLY:
+            return TAKEN
+        if self.now_ns < self.missed.paused_until_ns:
+            return HOLD
+        return TAKEN if flags & (WITH_ERRAND | WITH_FORWARD) else self.owners.write_gate
 
     cdef bint make_absolute(self, const char* p, RequestScan* scan, const CommandRow* row, uint32_t flags,
                             RequestScan* rewritten) except -1:
@@ -476,10 +361,10 @@ cdef class RequestPath(DataPath):
         This is skipped if the cluster has Netflix Dynomite nodes, because they cannot parse RESTORE with ABSTTL.
         """
         if (flags & WITH_LOCAL_ONLY or (self.stamps.incoming != NULL and self.stamps.incoming.fields & EXTENSION_STAMP)
-                or self.leads.has_far_c_nodes or self.owners.has_c_peer()):
+                or self.owners.has_c_nodes):
             return False
         buf_clear(&self.absolute)
-        if self.protocol.absolute_expiry(row, p, scan, <int64_t>(self.stamps.turn_unix_ns() // MS),
+        if self.protocol.absolute_expiry(row, p, scan, <int64_t>(unix_ns() // MS),
                                          &self.absolute) != EXPIRY_ABSOLUTE:
             return False
         memset(rewritten, 0, sizeof(RequestScan))
@@ -512,13 +397,11 @@ cdef class RequestPath(DataPath):
         request.is_local_only = (place.flags & WITH_LOCAL_ONLY) != 0
         request.is_forwarded = (place.flags & WITH_FORWARD) != 0
         request.is_forced = (place.flags & WITH_FORCE) != 0
-        request.is_errand = ERRAND_HERE if place.flags & WITH_ERRAND else 0
-        request.is_lead_asked = (place.flags & WITH_LEAD) != 0
-        request.key_hash = place.key_hash
-        if not request.is_foreign:
-            request.conflict = place.conflict
-            if self.stamps.incoming != NULL:
-                self.stamps.adopt_extension(request, self.stamps.incoming)
+        request.is_errand = (place.flags & WITH_ERRAND) != 0
+        request.is_failed_over = (place.flags & WITH_FAILOVER) != 0
+        request.conflict = place.conflict
+        if self.stamps.incoming != NULL:
+            self.stamps.adopt(request, self.stamps.incoming)
         if place.shard != self.owners.shard_index:
             return self.shards.send(request, place, p, n)
         if not (self.owners.table.is_node_rack or request.is_local_only or row.key_kind == KEYS_NONE) and (
@@ -628,11 +511,6 @@ cdef class RequestPath(DataPath):
     cdef int before_flush(self) except -1:
         if self.shards.is_open:
             self.shards.serve()
-        if self.now_ns >= self.chores_ns:
-            self.holds.drain()
-            self.publishing.do_chores()
-            if self.holds.draining:
-                self.chores_ns = 0
         if self.answers.held:
             self.answers.rerun_held()
         while self.log.is_due:
@@ -648,13 +526,6 @@ cdef class RequestPath(DataPath):
             self.owners.remote.ring_doorbell()
         return 0
 
-    cdef int shard_key(self, Request* request, const char* p, RequestScan* scan) except -1:
-        """Answer a `DYNO KEY` request that another io worker has passed on."""
-        cdef bytes answer = self.holds.key_answer(p[scan.args[2].off:scan.args[2].off + scan.args[2].len])
-        self.answers.complete(request, answer, len(answer))
-        request_release(request)
-        return 0
-
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1:
         """Handle a request that another io worker has read. Its reply goes back over the ring buffer."""
         cdef RequestScan scan
@@ -664,17 +535,12 @@ cdef class RequestPath(DataPath):
         memset(&scan, 0, sizeof(RequestScan))
         if self.protocol.next_request(p, n, &scan) != FRAME_OK:
             raise ValueError(f"io worker {link.peer_index} sent a request that is none")
-        if is_for_node(p, &scan):
-            self.shard_key(request, p, &scan)
-            return TAKEN
         row = self.lookup(p, &scan)
         if row == NULL:
             raise ValueError(f"io worker {link.peer_index} sent a command that is none")
         request.started_ns = self.now_ns
         request.command = row.id
         request.klass = row.klass
-        if request.is_foreign and self.stamps.is_stamping:
-            self.stamps.adopt(request, link.clock)
         place_init(&place, self.owners.shard_index, link.flags)
         code = self.placing.place(p, &scan, row, &place)
         place.shard = self.owners.shard_index
@@ -682,7 +548,12 @@ cdef class RequestPath(DataPath):
             if self.answers.gate < 0:
                 return HOLD
             code = self.answers.gate
-        if code > 0 and row.key_kind != KEYS_NONE and (self.owners.is_logged or self.answers.gate):
+        taken = self.write_gate(link.flags) if self.owners.fans_out and row.access == ACCESS_WRITE else TAKEN
+        if taken == HOLD:
+            return HOLD
+        if taken == REFUSED:
+            self.answers.fail(request, E_STATE)
+        elif code > 0 and row.key_kind != KEYS_NONE and (self.owners.is_logged or self.answers.gate):
             self.answers.fail(request, <uint16_t>code)
             taken = REFUSED
         elif code == SPLIT and self.owners.is_logged:   # the other worker has used an earlier cluster map
@@ -709,7 +580,7 @@ cdef class RequestPath(DataPath):
                 store.expire(self.timeout_ns)
                 if not self.holds_writes and store.watch_silence(store_silence_ns):
                     self.slab.add(self.cells.store_ejects, 1)
-                    self.commands.target_silent(store)
+                    self.fanout.target_silent(store)
         if self.conversations.dispatcher is not None and self.conversations.is_store_slow():
             self.conversations.dispatcher.on_slow_store()
         for item in self.owners.peers:
@@ -718,23 +589,23 @@ cdef class RequestPath(DataPath):
                 peer.expire(self.owners.peer_timeout_ns)
                 if peer.watch_silence(self.owners.peer_silence_ns):
                     self.slab.add(self.cells.peer_ejects, 1)
-                    self.commands.target_silent(peer)
-        self.leads.watch_leads()
-        if self.owners.shard_count > 1 and self.now_ns >= self.awake_ns + self.owners.peer_silence_ns:
+                    self.fanout.target_silent(peer)
+        if self.owners.fans_out:
+            self.primary.tick()
+        if (self.owners.shard_count > 1 and not (self.owners.is_logged or self.owners.table.has_replicas)
+                and self.now_ns >= self.awake_ns + self.owners.peer_silence_ns):
             self.shards.read_here()
         if self.now_ns >= self.awake_ns + self.timeout_ns:  # deadlines restart after a pause of this process
             self.expire_elsewhere()
-        self.publishing.tick()
         if self.lingering:
             for client in self.lingering:
                 if client.fd >= 0 and self.now_ns > client.linger_until_ns:
                     client.close_now(0)
             self.lingering = [c for c in self.lingering if (<ClientConn>c).fd >= 0]
-        if self.answers.held or self.holds.draining or self.owners.shard_count > 1:
+        if self.answers.held or self.owners.shard_count > 1:
             self.want_turn()
         self.ticking = bool(
-            self.log.tick() or self.in_flight or self.answers.held or self.holds.draining or self.lingering
-            or self.commands.later or self.commands.spreading or len(self.unsure.mends)
+            self.log.tick() or self.in_flight or self.answers.held or self.lingering
             or (self.owners.remote is not None and slots_len(&self.owners.remote.waiting)))
         return self.ticking
 
@@ -748,7 +619,7 @@ cdef class RequestPath(DataPath):
                 if request == NULL:
                     break
                 self.slab.add(self.cells.timeouts, 1)
-                self.remote_verdict(request, False, NULL, 0)
+                self.outcomes.remote_verdict(request, False, NULL, 0)
                 request.remote_pending = 0
 
     def remote_reply(self, uint64_t req_id, bint is_good, bytes reply):
@@ -756,8 +627,7 @@ cdef class RequestPath(DataPath):
         cdef Request* request = self.owners.remote.find(req_id)
         if request != NULL:
             self.read_clock()
-            if self.errands.replied(request, req_id, is_good, reply) == NO_ERRAND:
-                self.remote_verdict(request, is_good, reply, len(reply))
+            self.outcomes.remote_verdict(request, is_good, reply, len(reply))
             self.owners.remote.drop_settled()
 
     def accept(self, fd, address):
@@ -775,10 +645,3 @@ cdef class RequestPath(DataPath):
     def set_table(self, table, int peer_count, conns):
         """Switch to a new route table. `conns` are the PeerOutConn to keep, each with its `node` already updated."""
         self.owners.set_table(table, peer_count, conns)
-        self.stamps.follow_table()
-
-    cdef int remote_verdict(self, Request* request, bint is_good, const char* reply, size_t n) except -1:
-        """Handle a remote datacenter's result for a request, or for an effect from a leader."""
-        if request.mode == PLAN_EFFECT:
-            return self.shipping.effect_verdict(request, is_good, reply, n)
-        return self.outcomes.remote_verdict(request, is_good, reply, n)

@@ -22,7 +22,6 @@ class ShardLink:
         other_record: Callable[[int, bytes], object],
         boot: int,
         slab: SlabWriter,
-        data_store: int = 0,
     ) -> None: ...
     @property
     def peer_index(self) -> int: ...

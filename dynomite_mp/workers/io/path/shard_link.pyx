@@ -5,10 +5,7 @@ the ring buffer full. It knows neither clients nor datastores: the request path 
 to it.
 
     this worker --- SHARD_REQUEST(req_id, flags, deadline, original bytes) ---> worker that owns the shard
-                --- SHARD_WRITE(the same, plus the peer frame's metadata) ---->
-                <-- SHARD_REPLY(req_id, status, timestamp, reply bytes) -------
-
-If a SHARD_WRITE carries a key's whole value, the list of writes that the value contains follows the request.
+                <-- SHARD_REPLY(req_id, status, reply bytes) ------------------
 
 Invariants:
 - req_id = boot << 48 | position in `waiting`, so a reply to a predecessor of this process or to an expired request is
@@ -21,21 +18,16 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from dynomite_mp.ipc.message_codec cimport (
-    HEAD_BYTES_MAX, MESSAGE_SHARD_REPLY, MESSAGE_SHARD_REQUEST, MESSAGE_SHARD_WRITE, ShardReply, ShardRequest,
-    ShardWrite, decode_shard_reply, decode_shard_request, decode_shard_write, encode_shard_reply_head,
-    encode_shard_request_head, encode_shard_write_head,
+    HEAD_BYTES_MAX, MESSAGE_SHARD_REPLY, MESSAGE_SHARD_REQUEST, ShardReply, ShardRequest, decode_shard_reply,
+    decode_shard_request, encode_shard_reply_head, encode_shard_request_head,
 )
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.ipc.ring cimport SPILL_BIT, SpscRing
 from dynomite_mp.proto.buffer cimport buf_append, buf_consume, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport CONFLICT_WHOLE
-from dynomite_mp.proto.protocol cimport protocol_of
 from dynomite_mp.workers.io.path.codes cimport POSITION_BITS
 from dynomite_mp.workers.links.request cimport (
-    Request, Slot, contained, has_contained, request_is_stamped, request_new, request_of, set_contained, slots_at,
-    slots_free, slots_init, slots_len, slots_push,
+    Request, Slot, request_new, request_of, slots_at, slots_free, slots_init, slots_len, slots_push,
 )
-from dynomite_mp.workers.links.value_writes cimport has_told, keep_told, value_len
 
 from dynomite_mp.errors import WIRE_ERRORS
 
@@ -49,11 +41,10 @@ cdef class ShardLink:
     """`spill` stores values above the ring buffer's record limit (ipc.spill). `boot` is this process's boot count."""
 
     def __init__(self, int peer_index, SpscRing outbound, SpscRing inbound, *, doorbell, spill, ring_index,
-                 other_record, int boot, SlabWriter slab, int data_store=0):
+                 other_record, int boot, SlabWriter slab):
         self.peer_index = peer_index
         self.ring_index = ring_index
         self.slab = slab
-        self.protocol = protocol_of(data_store)
         self.outbound = outbound
         self.inbound = inbound
         self.doorbell = doorbell
@@ -80,28 +71,18 @@ cdef class ShardLink:
         cdef size_t head_len
         cdef Slot* slot
         cdef int offered
-        cdef bytes whole
-        cdef uint32_t type = MESSAGE_SHARD_REQUEST
         if buf_len(&self.overflow) and not must_go:
             return OFFER_FULL
         slot = slots_push(&self.waiting)
         if slot == NULL:
             raise MemoryError
-        if request.is_foreign or request.marks:
-            type = MESSAGE_SHARD_WRITE
-            if request.conflict == CONFLICT_WHOLE and has_told(request):
-                whole = p[:n] + buf_ptr(&request.probed.told)[:buf_len(&request.probed.told)]
-                p = whole
-                n = len(whole)
-            head_len = self.write_head(head, request, flags, (now_ns + timeout_ns) // 1000000, n)
-        else:
-            head_len = encode_shard_request_head(head, self.id_high | (self.waiting.tail - 1), flags,
-                                                 (now_ns + timeout_ns) // 1000000, <uint32_t>n)
+        head_len = encode_shard_request_head(head, self.id_high | (self.waiting.tail - 1), flags,
+                                             (now_ns + timeout_ns) // 1000000, <uint32_t>n)
         offered = OFFER_FULL
         if buf_len(&self.overflow) == 0:
-            offered = self.offer(type, head, head_len, p, n)
+            offered = self.offer(MESSAGE_SHARD_REQUEST, head, head_len, p, n)
         if offered == OFFER_FULL and must_go:
-            offered = self.keep(type, head, head_len, p, n)
+            offered = self.keep(MESSAGE_SHARD_REQUEST, head, head_len, p, n)
         if offered != OFFERED:
             self.waiting.tail -= 1
             return offered
@@ -114,27 +95,9 @@ cdef class ShardLink:
             slot.size = n
         return OFFERED
 
-    cdef size_t write_head(self, char* head, const Request* request, uint32_t flags, uint64_t deadline_ms,
-                           size_t n) noexcept:
-        cdef ShardWrite record
-        record.req_id = self.id_high | (self.waiting.tail - 1)
-        record.flags = flags
-        record.deadline_ms = deadline_ms
-        record.clock = contained(request) if has_contained(request) else request.stamp
-        record.stamp = request.stamp
-        record.origin_node = request.id.origin_node
-        record.origin_boot = request.id.origin_boot
-        record.origin_worker = request.id.origin_worker
-        record.sequence = request.id.sequence
-        record.marks = request.marks
-        record.conflict_class = request.conflict
-        record.request_len = <uint32_t>n
-        return encode_shard_write_head(head, &record)
-
     cdef int send_reply(self, Request* request, const char* p, size_t n) except -1:
         cdef char head[HEAD_BYTES_MAX]
-        cdef uint32_t status = request.reply_marks | (IS_BEHIND if request.is_behind else 0)
-        cdef size_t head_len = encode_shard_reply_head(head, request.origin_id, status, request.stamp, <uint32_t>n)
+        cdef size_t head_len = encode_shard_reply_head(head, request.origin_id, request.reply_marks, <uint32_t>n)
         cdef int offered = OFFER_FULL
         if buf_len(&self.overflow) == 0:
             offered = self.offer(MESSAGE_SHARD_REPLY, head, head_len, p, n)
@@ -200,7 +163,6 @@ cdef class ShardLink:
         cdef size_t size
         cdef ShardRequest asked
         cdef ShardReply answered
-        cdef ShardWrite write
         cdef int found = self.inbound.c_peek(&type, &data, &size)
         if found == 0:
             return SHARD_NOTHING
@@ -223,48 +185,17 @@ cdef class ShardLink:
             request[0].origin_id = asked.req_id
             request[0].size = asked.request_len
             self.flags = asked.flags
-            self.clock = 0
             p[0] = asked.request
             n[0] = asked.request_len
-            return SHARD_TOOK_REQUEST
-        if type == MESSAGE_SHARD_WRITE and decode_shard_write(data, size, &write):
-            request[0] = request_new()
-            if request[0] == NULL:
-                raise MemoryError
-            n[0] = value_len(self.protocol, write.conflict_class, write.request, write.request_len)
-            p[0] = write.request
-            self.take_write(request[0], &write, n[0])
             return SHARD_TOOK_REQUEST
         if type == MESSAGE_SHARD_REPLY and decode_shard_reply(data, size, &answered):
             request[0] = self.take(answered.req_id)
             self.reply_status = answered.status
-            self.reply_stamp = answered.stamp
             p[0] = answered.reply
             n[0] = answered.reply_len
             return SHARD_TOOK_REPLY if request[0] != NULL else SHARD_SKIP
         self.other_record(type, data[:size])
         return SHARD_SKIP
-
-    cdef int take_write(self, Request* request, const ShardWrite* write, size_t n) except -1:
-        request.refs = 1
-        request.shard = <unsigned char>(self.peer_index + 1)
-        request.origin_id = write.req_id
-        request.size = n
-        request.marks = <unsigned char>write.marks
-        request.conflict = <unsigned char>write.conflict_class
-        request.stamp = write.stamp
-        request_is_stamped(request)
-        request.id.origin_node = write.origin_node
-        request.id.origin_boot = write.origin_boot
-        request.id.origin_worker = write.origin_worker
-        request.id.sequence = write.sequence
-        if has_contained(request):
-            set_contained(request, write.clock)
-        if write.conflict_class == CONFLICT_WHOLE and n < write.request_len:
-            keep_told(request, write.request + n, write.request_len - n)
-        self.flags = write.flags
-        self.clock = write.clock
-        return 0
 
     cdef int done_record(self) except -1:
         if self.spill_record is not None:

@@ -4,7 +4,6 @@ from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.placing cimport Place
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
-from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
@@ -16,12 +15,10 @@ cdef class Shards:
     cdef Steps steps
     cdef Owners owners
     cdef Answers answers
-    cdef Stamps stamps
     cdef bint is_open
 
     cdef int send(self, Request* request, const Place* place, const char* p, size_t n) except -1
     cdef int serve(self) except -1
-    cdef int take_status(self, Request* request, ShardLink link) except -1
     cdef int expire(self) except -1
     cdef int read_here(self) except -1
     cdef void ring_doorbells(self) noexcept

@@ -2,7 +2,7 @@
 
 A key belongs to io worker number `mixed token * workers / 2^32` (owners.shard_of), whichever worker accepted the
 client. A request for another worker's key travels over a ring buffer and is served there like any other. Its reply
-returns the same way.
+returns the same way. In a cluster with replicas, all keys belong to the first worker.
 
     send --record--> the io worker of the shard            serve:  a request --steps.from_shard--> the path
          <--record-- its reply --> answers.complete                answers.complete --> ShardLink.send_reply
@@ -20,10 +20,9 @@ from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.placing cimport Place
 from dynomite_mp.workers.io.path.shard_link cimport (
-    IS_BEHIND, OFFER_FAILED, OFFER_FULL, SHARD_NOTHING, SHARD_TOOK_REPLY, SHARD_TOOK_REQUEST, ShardLink,
+    OFFER_FAILED, OFFER_FULL, SHARD_NOTHING, SHARD_TOOK_REPLY, SHARD_TOOK_REQUEST, ShardLink,
 )
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
-from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.write_order cimport order_bucket
 from dynomite_mp.workers.links.conn cimport REQUESTS_PER_TURN
@@ -36,12 +35,11 @@ cdef enum:
 
 
 cdef class Shards:
-    def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers, Stamps stamps):
+    def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers):
         self.path = path
         self.steps = steps
         self.owners = owners
         self.answers = answers
-        self.stamps = stamps
         self.answers.shards = [None] * owners.shard_count
 
     def connect(self, index, ShardLink link):
@@ -58,7 +56,7 @@ cdef class Shards:
         cdef ShardLink link = <ShardLink>self.answers.shards[place.shard]
         cdef const CommandRow* row = command_row(request.command)
         # A request that needs that worker's own state of a key is never taken back, just like a write.
-        cdef bint stays = row.access != ACCESS_READ or row.is_planned or request.is_lead_asked or request.is_foreign
+        cdef bint stays = row.access != ACCESS_READ or row.is_planned
         cdef int kind = 2 * stays + (place.has_several != 0)
         cdef int taken = link.send_request(request, place.flags, self.path.now_ns, self.path.timeout_ns, p, n,
                                            request.parent != NULL, kind, <uint16_t>order_bucket(place.token))
@@ -97,8 +95,7 @@ cdef class Shards:
                     link.heard_ns = self.path.now_ns
                     self.path.in_flight -= 1
                     self.path.slab.add(self.path.cells.shard_replies_received, 1)
-                    if link.reply_status:
-                        self.take_status(request, link)
+                    request.reply_marks = <uint8_t>link.reply_status
                     self.answers.complete(request, p, n)
                     request_release(request)
                 elif what == SHARD_TOOK_REQUEST and self.steps.from_shard(link, request, p, n) == HOLD:
@@ -109,13 +106,6 @@ cdef class Shards:
             if handled == REQUESTS_PER_TURN:
                 self.path.want_turn()
         return 0
-
-    cdef int take_status(self, Request* request, ShardLink link) except -1:
-        """Copy the marks and the timestamp of another io worker's reply into the request, for the asking peer."""
-        request.reply_marks = <uint8_t>link.reply_status
-        request.is_behind = (link.reply_status & IS_BEHIND) != 0
-        request.stamp = link.reply_stamp
-        return self.stamps.follow(NULL, link.reply_stamp) if self.stamps.is_stamping else 0
 
     cdef int expire(self) except -1:
         """Fail the requests at other io workers that are past their deadline."""

@@ -53,8 +53,6 @@ cdef class SourceConn(Conn):
             request_release(request)
             if queue_len(&self.queue) and queue_head(&self.queue).state == REQUEST_DONE:
                 self.flush_done()
-        elif request.is_later:
-            self.emit_later(request, p, n)
         else:
             if p != request.reply:                  # else it is the reply kept in reserve
                 free(request.reply)
@@ -72,10 +70,6 @@ cdef class SourceConn(Conn):
         if not self.is_dirty:
             self.poll.mark_dirty(self)
         return 0
-
-    cdef int emit_later(self, Request* request, const char* p, size_t n) except -1:
-        """Hook for peer_in_conn: send the reply to a request that has left the queue."""
-        raise NotImplementedError
 
     cdef int flush_done(self) except -1:
         """Send the parked replies that have reached the head of the queue."""

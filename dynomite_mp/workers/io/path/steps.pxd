@@ -11,34 +11,22 @@ from dynomite_mp.workers.links.request cimport Request
 cdef enum:
     # Results of handing a request on, in addition to TAKEN, HOLD and REFUSED
     DOWN = 3                        # the target cannot be reached; request.error_code
-    AS_BEFORE = 4                   # of to_lead: the request is not of class lead
-
-    # Results of meets_hold
-    NOT_HELD = 0
-    IS_HELD = 1                     # it waits here
-    GOES_ELSEWHERE = 2              # a read; request.error_code
 
     # The outcome of a request at one target
     OUT_GOOD = 0                    # it answered
     OUT_ERROR = 1                   # its datastore answered an error
     OUT_UNREACHABLE = 2             # it did not answer, will not, or could not reach its datastore
-    OUT_UNSENT = 3                  # the same, and certainly not executed; only of PLAN_LEAD
-    OUT_AGAIN = 5                   # none yet: the write was sent once more
+    OUT_UNSENT = 3                  # the same, and certainly not executed; only of PLAN_TO_PRIMARY
 
 
 cdef class Steps:
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
     cdef int to_node(self, Request* request, int rack, const CommandRow* row,
                      const char* p, size_t n, bint may_hold) except -1
-    cdef int to_lead(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
-    cdef int lead_asked(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
-    cdef int lead_outcome(self, Request* request, int rack, int what, const char* reply, size_t reply_len,
-                          const char* p, size_t n) except -1
-    cdef int asked_to_publish(self, Request* request, const char* p, size_t n) except -1
-    cdef int ask_later(self, Request* request, const char* p, size_t n) except -1
-    cdef int meets_hold(self, Request* request, int rack, const CommandRow* row, const char* p, size_t n) except -1
+    cdef int to_primary(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
+    cdef int primary_outcome(self, Request* request, int what, const char* reply, size_t reply_len,
+                             const char* p, size_t n) except -1
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1
     cdef int begin_anew(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
-    cdef int told_behind(self) except -1
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
                      uint32_t flags) except -1

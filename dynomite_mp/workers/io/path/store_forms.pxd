@@ -10,8 +10,6 @@ from dynomite_mp.proto.key_names cimport may_name_database
 from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.stamps cimport Stamps
-from dynomite_mp.workers.io.path.unsure_keys cimport UnsureKeys
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request, Slot
 
@@ -29,7 +27,7 @@ cdef class Recast:
     cdef bytes request              # in the form used between nodes
     cdef object plan                # None: its reply stays as it is
     cdef uint32_t token
-    cdef bint is_led                # this node is the leader, and sends the effect to the other replicas
+    cdef bint is_led                # this node is the primary, and sends the effect to the other replicas
 
 
 @cython.final
@@ -37,19 +35,14 @@ cdef class StoreForms:
     cdef DataPath path
     cdef const Protocol* protocol
     cdef Owners owners
-    cdef Stamps stamps
-    cdef UnsureKeys unsure
     cdef Buf bare
     cdef Buf select
     cdef Typed typed
     cdef object execution
     cdef public object ids          # proto.memcache.cas_ids
     cdef dict awaited               # keys whose next write a blocked client waits for
-    cdef object done                # the result of the leader's current request, until its effect is taken
+    cdef object done                # the result of the primary's current request, until its effect is taken
     cdef list written               # the written keys that travel with that effect
-    cdef uint64_t led_ns            # when this node last sent a request with a plan as the leader
-    cdef bint has_undeclared        # some script has written a key that it had not named
-    cdef dict messages              # address of a request -> what it has published, until all racks have its effect
 
     cdef inline Slot* enqueue(self, DatastoreConn conn, Request* request, const CommandRow* row,
                               const char* p, size_t n) except? NULL:
@@ -63,9 +56,7 @@ cdef class StoreForms:
     cdef Slot* recast(self, DatastoreConn conn, Request* request, const CommandRow* row,
                       const char* p, size_t n) except? NULL
     cdef bytes finish(self, DatastoreConn conn, Recast recast, const char* p, size_t n)
-    cdef bytes take_effect(self, Request* request, const char* p, size_t n)
-    cdef int give_up(self) except -1
-    cdef int is_everywhere(self, Request* request) except -1
+    cdef bytes take_effect(self, const char* p, size_t n)
     cdef int wrote(self, const Request* request, const char* p, size_t n) except -1
     cdef list keys_of(self, const char* p, size_t n)
 

@@ -2,29 +2,22 @@
 
     request --enqueue--> [select its database] [parts of its plan ...] [gate] the last part: its slot, with the request
     reply   --finish---> the reply for the source; nodes that await the written keys are notified
-            --take_effect (at a leader), or give_up
+            --take_effect (at a primary)
 
 This module knows no individual command. commands.execution plans a transaction or script, and works out what it wrote.
 
-Invariant: an effect names only keys with the same owners and io worker as its request. A replica would wait for ever
-for the repair of a key that it does not own.
+Invariant: an effect names only keys with the same owners as its request.
 """
 
 cimport cython
 from cpython.ref cimport Py_INCREF
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
-from dynomite_mp.cluster.replicas.refused_writes cimport leave_out, take_in
-from dynomite_mp.cluster.replicas.write_table cimport key_hash
-from dynomite_mp.cluster.route cimport PLAN_LEAD
-from dynomite_mp.ipc.message_codec cimport COPY_DISORDERED
+from dynomite_mp.cluster.route cimport PLAN_AT_PRIMARY
 from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport ROUTING_LOCAL_NODE, SPLIT_NONE
 from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
-from dynomite_mp.workers.io.path.codes cimport REASON_DOUBT
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PART, SLOT_SELECT
-
-from dynomite_mp.ipc.messages import ANY_KEY
 
 
 @cython.no_gc
@@ -37,14 +30,11 @@ cdef class Recast:
 
 
 cdef class StoreForms:
-    def __cinit__(self, DataPath path, Owners owners, Stamps stamps, UnsureKeys unsure):
+    def __cinit__(self, DataPath path, Owners owners):
         self.path = path
         self.protocol = path.protocol
         self.owners = owners
-        self.stamps = stamps
-        self.unsure = unsure
         self.awaited = {}
-        self.messages = {}
         buf_init(&self.bare)
         buf_init(&self.select)
 
@@ -95,7 +85,7 @@ cdef class StoreForms:
         buf_clear(&self.bare)
         database = self.protocol.without_database(p, n, &self.bare)
         recast.request, recast.token = p[:n], request.token
-        recast.is_led = request.mode == PLAN_LEAD and not request.is_foreign
+        recast.is_led = request.mode == PLAN_AT_PRIMARY
         p, n = buf_ptr(&self.bare), buf_len(&self.bare)
         if database and not conn.has_databases:
             database, recast.plan = 0, self.execution.refusal("few_databases")
@@ -103,17 +93,13 @@ cdef class StoreForms:
             request_scan_reset(&scan)
             self.protocol.next_request(p, n, &scan)
             recast.plan = self.execution.plan(row.id, self.protocol.arguments(p, &scan), database, 2 + request.group,
-                                              recast.is_led or not self.stamps.is_stamping)
+                                              recast.is_led or not self.owners.fans_out)
         if database != conn.database and row.routing != ROUTING_LOCAL_NODE:     # those ignore the selected database
             buf_clear(&self.select)
             self.protocol.put_select(&self.select, database)
             enqueue_part(conn, buf_ptr(&self.select), buf_len(&self.select)).kind = SLOT_SELECT
             conn.database = database
         if recast.plan is not None:
-            if recast.is_led:
-                self.led_ns = self.path.now_ns
-            if self.has_undeclared and recast.is_led and self.stamps.journal is not None:
-                self.stamps.journal.note_key(ANY_KEY)
             for part in recast.plan.parts:
                 enqueue_part(conn, part, len(part)).kind = SLOT_PART
             if recast.plan.gate is not None:
@@ -137,68 +123,35 @@ cdef class StoreForms:
         done = recast.plan.finish(p[:n], refusal)
         for key in self.keys_of(recast.request, len(recast.request)) if done.is_unsure else ():
             done.keys[key] = None
-            if recast.is_led:
-                self.owners.token(key, len(key), &token)
-                self.unsure.mend_key(token, key, REASON_DOUBT)
         for key in done.keys:
             self.owners.token(key, len(key), &token)
             if self.owners.table.signature(token, True) != owners:
                 self.execution.strayed(done, key)
             elif self.owners.shard_of(token) == self.owners.shard_index:
                 written.append(key)
-                if recast.is_led and key in done.by_value:
-                    self.unsure.mend_key(token, key, COPY_DISORDERED)
                 if key in self.awaited:
                     self.execution.changed(key)
             else:
                 self.execution.changed_elsewhere(key)
-                if recast.is_led:                   # another worker's writes of it may reach replicas in any order
-                    self.unsure.mend_key(token, key, REASON_DOUBT)
         if recast.is_led:
             self.done, self.written = done, written
-        elif done.messages:
+        if done.messages:
             self.execution.publish(done.messages)
         return done.reply
 
-    cdef bytes take_effect(self, Request* request, const char* p, size_t n):
-        """Return the effect for the other replicas, or empty bytes. This node records it under the same keys."""
-        cdef list declared = self.keys_of(p, n)
+    cdef bytes take_effect(self, const char* p, size_t n):
+        """Return the effect of the request p[:n] for the other replicas, or empty bytes.
+
+        If the effect is too large for one request, the replicas execute the request itself.
+        """
         cdef RequestScan scan
-        cdef bytes key, effect
+        cdef bytes effect
         done, self.done = self.done, None
-        keys = dict.fromkeys(declared[:1] + self.written if done.writes else ())    # the first key routes it
-        if done.messages:
-            self.messages[<size_t>request] = done.messages
-        for key in declared if request.stamp else ():
-            if key not in keys:
-                leave_out(self.stamps.recent, key_hash(key, len(key)), &request.id)
-        for key in keys.keys() - declared if request.stamp else ():
-            self.has_undeclared = True
-            take_in(self.stamps.recent, self.stamps.begin_write(key, len(key), True), &request.id, request.stamp)
         if not done.writes:
             return b""
-        effect = done.effect(list(keys))
+        effect = done.effect(list(dict.fromkeys(self.keys_of(p, n)[:1] + self.written)))    # the first key routes it
         request_scan_reset(&scan)
-        if self.protocol.next_request(effect, len(effect), &scan) == FRAME_OK:
-            return effect
-        self.give_up()                              # more writes, or larger ones, than a request may have
-        return b""
-
-    cdef int give_up(self) except -1:
-        """Repair the written keys by value, because the effect cannot be sent, for example as it is too late."""
-        cdef uint32_t token = 0
-        cdef bytes key
-        self.done = None
-        for key in self.written:
-            self.owners.token(key, len(key), &token)
-            self.unsure.mend_key(token, key, COPY_DISORDERED if self.owners.table.racks > 1 else REASON_DOUBT)
-        return 0
-
-    cdef int is_everywhere(self, Request* request) except -1:
-        """Publish a request's messages now that all racks have its effect, so that subscribers can read it."""
-        if <size_t>request in self.messages:
-            self.execution.publish(self.messages.pop(<size_t>request))
-        return 0
+        return effect if self.protocol.next_request(effect, len(effect), &scan) == FRAME_OK else p[:n]
 
     cdef int wrote(self, const Request* request, const char* p, size_t n) except -1:
         """Notify those who await the keys of an executed write. `request` is NULL if nobody awaits its reply."""

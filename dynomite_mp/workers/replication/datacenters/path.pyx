@@ -36,8 +36,8 @@ from dynomite_mp.ipc.ring cimport SpscRing
 from dynomite_mp.proto.buffer cimport buf_len
 from dynomite_mp.proto.command_lookup cimport CONFLICT_NONE, CONFLICT_OVERWRITE, CONFLICT_WHOLE, CommandRow, command_row
 from dynomite_mp.proto.dnode.header cimport (
-    DNODE_HEADER_MOST, DNODE_REQ, DNODE_REQ_FORWARD, DNODE_VERSION_PLACES, EXTENSION_CONTAINED, EXTENSION_ERRAND,
-    EXTENSION_MOST, EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_STAMP, Extension, encode_extension,
+    DNODE_HEADER_MOST, DNODE_REQ, DNODE_REQ_FORWARD, DNODE_VERSION_PLACES, EXTENSION_ERRAND, EXTENSION_MOST,
+    EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_STAMP, Extension, encode_extension,
 )
 from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, request_scan_reset
 from dynomite_mp.workers.links.conn cimport Conn
@@ -49,7 +49,6 @@ from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.proto.verdicts cimport FATE_LARGE, FATE_OPEN
 from dynomite_mp.workers.links.request cimport Slot, slots_at
 from dynomite_mp.workers.links.target_conn cimport queue_figures
-from dynomite_mp.workers.links.value_writes cimport TOLD_FIELD, TOLD_ROOM, value_len
 from dynomite_mp.workers.replication.datacenters.queue cimport WanQueue
 
 from dynomite_mp.cluster.continuum import continuum_of
@@ -367,8 +366,8 @@ cdef class WanPath(DataPath):
 
     cdef int send(self, RemoteDatacenter dc, const Replicate* record, uint64_t entry, uint32_t flags) except -1:
         """To the first rack that can take it; `entry` is its place in the queue."""
-        cdef char[DNODE_HEADER_MOST + EXTENSION_MOST + TOLD_FIELD] head
-        cdef char[EXTENSION_MOST + TOLD_FIELD] data
+        cdef char[DNODE_HEADER_MOST + EXTENSION_MOST] head
+        cdef char[EXTENSION_MOST] data
         cdef size_t data_len
         cdef uint32_t request_len = bare_len(self.protocol, record)
         cdef RemoteRack rack
@@ -383,7 +382,7 @@ cdef class WanPath(DataPath):
                 outcome = NEVER
             elif conn is not None:
                 data[0] = c"d"
-                data_len = extension_of(self.protocol, data, record, flags) if conn.is_ours else 1
+                data_len = extension_of(data, record, flags) if conn.is_ours else 1
                 slot = conn.enqueue_frame(head, DNODE_REQ_FORWARD, data, data_len, record.request, request_len)
                 if slot != NULL:
                     sent = awaited_new(ERRAND_QUEUED)
@@ -504,9 +503,9 @@ cdef class WanPath(DataPath):
 
     cdef int ask_each(self, RemoteDatacenter dc, const Replicate* record, const char* data, size_t size) except -1:
         """Every rack's owner; the verdict goes back to the io worker. A write that any of them missed stays queued."""
-        cdef char[DNODE_HEADER_MOST + EXTENSION_MOST + TOLD_FIELD] head
-        cdef char[EXTENSION_MOST + TOLD_FIELD] extension
-        cdef size_t extension_len = extension_of(self.protocol, extension, record, 0)
+        cdef char[DNODE_HEADER_MOST + EXTENSION_MOST] head
+        cdef char[EXTENSION_MOST] extension
+        cdef size_t extension_len = extension_of(extension, record, 0)
         cdef uint32_t request_len = bare_len(self.protocol, record)
         cdef RemoteRack rack
         cdef PeerOutConn conn
@@ -712,6 +711,9 @@ cdef class WanPath(DataPath):
         self.ticking = self.in_flight > 0 or self.lags_behind()
         return self.ticking
 
+    def forget_hint_logs(self):
+        self.hint_logs.clear()
+
     def owes(self):
         """Whether a reply of another datacenter is awaited."""
         return self.in_flight > 0
@@ -750,10 +752,16 @@ cdef uint16_t command_of(const Protocol* protocol, const char* p, size_t n) noex
 
 
 cdef uint32_t bare_len(const Protocol* protocol, const Replicate* record) noexcept:
-    return <uint32_t>value_len(protocol, record.conflict_class, record.request, record.request_len)
+    """Earlier releases queued a list of writes behind a whole value. Return the length without it."""
+    cdef RequestScan scan
+    request_scan_reset(&scan)
+    if record.conflict_class == CONFLICT_WHOLE and protocol.next_request(
+            record.request, record.request_len, &scan) == FRAME_OK:
+        return <uint32_t>scan.pos
+    return record.request_len
 
 
-cdef size_t extension_of(const Protocol* protocol, char* out, const Replicate* record, uint32_t flags) noexcept:
+cdef size_t extension_of(char* out, const Replicate* record, uint32_t flags) noexcept:
     """What our nodes are told of a write: when and where it was made, and whether it may come a second time."""
     cdef Extension extension
     memset(&extension, 0, sizeof(Extension))
@@ -767,10 +775,4 @@ cdef size_t extension_of(const Protocol* protocol, char* out, const Replicate* r
     extension.origin_worker = record.origin_worker
     extension.sequence = record.sequence
     extension.conflict_class = record.conflict_class
-    if record.conflict_class == CONFLICT_WHOLE and record.need_ack == ACK_NONE and record.req_id:
-        extension.fields |= EXTENSION_CONTAINED
-        extension.contained = record.req_id
-    if record.conflict_class == CONFLICT_WHOLE:
-        extension.writes_len = min(record.request_len - bare_len(protocol, record), <uint32_t>TOLD_ROOM)
-        extension.writes = record.request + record.request_len - extension.writes_len
     return encode_extension(out, &extension)

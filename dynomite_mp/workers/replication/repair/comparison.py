@@ -26,7 +26,6 @@ SETTLE_S: Final = 0.5
 """Pause between two reads of a key, long enough for a write in flight to arrive."""
 PLACES_PER_CALL: Final = 256
 KEYS_AT_ONCE: Final = 5000
-"""Differing keys per batch. Each replica may report up to a thousand writes for each of them."""
 ROWS_PER_PASS: Final = 200_000
 """Keys of differing leaves that are held in memory at a time; more take further scans."""
 

@@ -3,9 +3,7 @@
     another node --call digest(tree, ranges)-------> one scan of all keys: a HashTree    <-- root, number of keys
                  --call digest_nodes(tree, ...)----> its nodes, level by level
                  --call keys_of_bucket(tree, ...)--> one more scan: keys, digests and expiries in the leaves that differ
-                 --call key_looks(keys)------------> the same for single keys, with the timestamps of their last writes
-                 --call key_states(keys)-----------> the same with the ids of these writes
-                 --call key_sums(keys, bounds)-----> sums of these ids
+                 --call key_states(keys)-----------> the same for single keys; earlier releases also ask `key_looks`
                  --call lagging()------------------> the datacenters for which this node has a long backlog of writes
 
 Not here: comparing the trees (comparison.py).
@@ -18,17 +16,9 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
-from dynomite_mp.cluster.replicas.comparison import (
-    EVICTED_MS,
-    NOTHING_TOLD,
-    HashTree,
-    KeyState,
-    TokenRanges,
-    leaf_of,
-)
-from dynomite_mp.cluster.replicas.key_sources import Known
+from dynomite_mp.cluster.replicas.comparison import EVICTED_MS, HashTree, KeyState, TokenRanges, leaf_of
 from dynomite_mp.errors import StoreError
 from dynomite_mp.workers.replication.store_client import StoreClient
 
@@ -38,19 +28,7 @@ PAGE_ROWS: Final = 1000
 TREES_MAX: Final = 16
 BEING_FILLED: Final = "the datastore of this node is still being filled"
 
-Row = list[Any]  # key, digest, expires_ms; of key_states: the fields of KeyState
-Bounds = Mapping[bytes, Sequence[int]]
-
-
-class KnownOf(Protocol):
-    """The signature of KeyCopies.known, which returns what the io workers remember of the writes of each key."""
-
-    def __call__(self, keys: Sequence[bytes], bounds: Bounds | None = None, /) -> Awaitable[Mapping[bytes, Known]]: ...
-
-
-async def nothing_known(keys: Sequence[bytes], _bounds: Bounds | None = None) -> Mapping[bytes, Known]:
-    """Report no writes for any key. This is the default when no io worker can be asked."""
-    return dict.fromkeys(keys, Known())
+Row = list[Any]
 
 
 class Pace:
@@ -79,39 +57,6 @@ class KnownTree:
     rows: list[Row] = field(default_factory=list)
 
 
-def state_of(held: KeyState, known: Known) -> KeyState:
-    """Combine a key's value with its known writes.
-
-    A replica also remembers an overwrite that it has skipped. So for a key that is known to be stale, the writes are
-    left out.
-    """
-    if known.is_lacking:
-        return KeyState(held.digest, held.expires_ms, known.stamp, 0, {}, 0, is_lacking=True)
-    writes = dict.fromkeys(map(tuple, known.all_ids), 0)
-    writes |= zip(map(tuple, known.others_in_order), known.other_stamps, strict=False)
-    writes |= zip(map(tuple, known.in_order), known.stamps, strict=False)
-    return KeyState(held.digest, held.expires_ms, known.stamp, known.overwrite[0], writes, known.horizon)
-
-
-def look_of(held: KeyState, known: Known) -> KeyState:
-    """Combine a key's value with its timestamps, like state_of, but without the list of writes."""
-    horizon = NOTHING_TOLD if known.is_lacking else known.horizon
-    return KeyState(held.digest, held.expires_ms, known.stamp, known.overwrite[0], None, horizon)
-
-
-def row_of(state: KeyState) -> Row:
-    writes = [[list(write), stamp] for write, stamp in (state.writes or {}).items()]
-    return [state.digest, state.expires_ms, state.stamp, state.overwritten, writes, state.horizon, state.is_lacking]
-
-
-def state_of_row(row: Row) -> KeyState:
-    """Decode a row of `key_states` or `key_looks`. The rows of older nodes end after the timestamp."""
-    digest, expires_ms, stamp, *more = row
-    if len(more) < 3:
-        return KeyState(digest, expires_ms, stamp)
-    return KeyState(digest, expires_ms, stamp, more[0], {tuple(write): when for write, when in more[1]}, *more[2:4])
-
-
 class KeyTrees:
     """Reads trees and key states from the local datastore. `connect()` makes a client for one reader, which closes it.
     """
@@ -120,17 +65,14 @@ class KeyTrees:
         self,
         connect: Callable[[], StoreClient],
         token_of: Callable[[bytes], int],
-        known_of: KnownOf = nothing_known,
         is_whole: Callable[[bytes], bool] = lambda _identity: True,
     ) -> None:
         self._connect = connect
         self._token_of = token_of
-        self._known_of = known_of
         self._is_whole = is_whole
         self._known: dict[str, KnownTree] = {}
         self.keys_read = 0
         self.lagging: Callable[[], Iterable[str]] = tuple  # names of datacenters
-        self.has_log = False
 
     def verbs(self) -> dict[str, Callable[..., Awaitable[Any]]]:
         """Return the handlers to add to PeerCalls.handlers."""
@@ -138,9 +80,8 @@ class KeyTrees:
             "digest": self.digest,
             "digest_nodes": self.digest_nodes,
             "keys_of_bucket": self.keys_of_bucket,
-            "key_looks": self.key_looks,
+            "key_looks": self.key_states,
             "key_states": self.key_states,
-            "key_sums": self.key_sums,
             "forget_tree": self.forget,
             "lagging": self._say_lagging,
         }
@@ -212,13 +153,8 @@ class KeyTrees:
                     return
                 await asyncio.sleep(0)
 
-    async def states(self, keys: Sequence[bytes], *, tells_writes: bool = True) -> dict[bytes, KeyState]:
-        """Return the current state of these keys, including absent ones.
-
-        The known writes are read before the values. A write in between then pairs a newer value with an older
-        timestamp, which at worst causes a repair that changes nothing.
-        """
-        known = await self._known_of(keys, None if tells_writes else dict.fromkeys(keys, ()))
+    async def states(self, keys: Sequence[bytes]) -> dict[bytes, KeyState]:
+        """Return the current state of these keys, including absent ones."""
         found: dict[bytes, KeyState] = {}
         async with self._store() as store:
             for start in range(0, len(keys), BATCH):
@@ -227,8 +163,7 @@ class KeyTrees:
             absent = KeyState()
             if len(found) < len(keys) and await store.ask(store.dialect.evicts()):
                 absent = KeyState(expires_ms=EVICTED_MS)
-        tell = state_of if tells_writes else look_of
-        return {key: tell(found.get(key, absent), known[key]) for key in keys}
+        return {key: found.get(key, absent) for key in keys}
 
     # ---- verbs
 
@@ -253,16 +188,9 @@ class KeyTrees:
         return known.rows[start : start + PAGE_ROWS]
 
     async def key_states(self, keys: Sequence[bytes]) -> list[Row]:
+        """Return each key's digest and expiry. Earlier releases expect a timestamp behind them, where 0 is none."""
         held = await self.states(keys)
-        return [row_of(held[key]) for key in keys]
-
-    async def key_looks(self, keys: Sequence[bytes]) -> list[Row]:
-        held = await self.states(keys, tells_writes=False)
-        return [row_of(held[key]) for key in keys]
-
-    async def key_sums(self, keys: Sequence[bytes], bounds: Sequence[Sequence[int]]) -> list[list[int]]:
-        known = await self._known_of(keys, dict(zip(keys, bounds, strict=True)))
-        return [list(known[key].sums) for key in keys]
+        return [[held[key].digest, held[key].expires_ms, 0] for key in keys]
 
     async def forget(self, tree: str) -> None:
         self._known.pop(tree, None)

@@ -82,9 +82,6 @@ class RepairRounds:
         self._row: RepairRow | None = None
         self._read_before = 0
         self.lacking: Callable[[], Collection[str]] = frozenset  # addresses of replicas
-        self.on_unproven: Callable[[list[bytes]], None] = lambda _keys: None
-        """Gets the unproven keys of a repair that ran while the local datastore itself may have missed writes. The
-        writes that this node remembers then say nothing about the values."""
         self.has_writes: Callable[[], Awaitable[bool]] = _yes  # whether this node has received all its hints
 
     def swap(self, topology: Topology) -> None:
@@ -119,6 +116,8 @@ class RepairRounds:
 
     async def compare(self, datacenters: Sequence[str]) -> list[Any]:
         """Repair with all replicas in these datacenters. Return [keys that still differ, why replicas were left out].
+
+        Netflix Dynomite nodes can never be compared, so they do not count as left out.
         """
         wanted = frozenset(datacenters)
         if wanted not in self._next:
@@ -126,7 +125,7 @@ class RepairRounds:
         state, found, text = await asyncio.shield(self._next[wanted])
         if state != "done":
             raise RepairError(text)
-        return [found.keys_left, text]
+        return [found.keys_left, text if found.silent else ""]
 
     async def _compare_next(self, datacenters: frozenset[str]) -> Outcome:
         try:
@@ -188,8 +187,6 @@ class RepairRounds:
         try:
             await comparison.run()
             state, text = "done", left_out_text(comparison.found)
-            if self._topology is not None and self._topology.local.address in self.lacking():
-                self.on_unproven(comparison.found.unproven)
         except DynomiteError as problem:
             text = str(problem)
             log.warning("comparison (%s): %s", row.why, problem)
@@ -248,27 +245,6 @@ def replicas(topology: Topology) -> tuple[Peer, list[Peer]]:
                     if shared:
                         peers.append(Peer(node.address, (datacenter.name, rack.name), shared))
     return Peer(topology.local.address, (topology.local.dc, own_rack.name), own), peers
-
-
-def datacenter_replicas(topology: Topology) -> tuple[Peer, list[Peer]]:
-    """This node, and all other nodes of its datacenter, each with everything that it owns."""
-    found = {
-        node.address: Peer(node.address, (rack.dc, rack.name), ranges_of(rack, node))
-        for rack in topology.local_dc.racks
-        for node in rack.nodes
-    }
-    return found.pop(topology.local.address), list(found.values())
-
-
-def everywhere(topology: Topology) -> tuple[Peer, list[Peer]]:
-    """This node, and all others of the cluster, each with everything that it owns."""
-    found = {
-        node.address: Peer(node.address, (rack.dc, rack.name), ranges_of(rack, node))
-        for datacenter in topology.datacenters
-        for rack in datacenter.racks
-        for node in rack.nodes
-    }
-    return found.pop(topology.local.address), list(found.values())
 
 
 def ranges_of(rack: Rack, node: Node) -> TokenRanges:

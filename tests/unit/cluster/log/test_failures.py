@@ -9,7 +9,7 @@ from tests.kit.operations import Error
 from tests.sim.log import world as simulator
 from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored, timed
-from tests.sim.nodes.store_commands import Keys
+from tests.sim.log.store_commands import Keys
 
 QUORUM = {"level": "DC_QUORUM"}
 

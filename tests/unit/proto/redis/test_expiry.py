@@ -3,7 +3,7 @@
 import pytest
 
 from dynomite_mp.proto.redis.commands import CONFLICTS
-from dynomite_mp.proto.redis.effects import conflict, effect, probes
+from dynomite_mp.proto.redis.effects import conflict, effect
 from dynomite_mp.proto.redis.expiry import absolute
 from dynomite_mp.proto.redis.request_writer import request_of
 
@@ -95,14 +95,3 @@ def test_options_decide_whether_a_write_runs_at_one_place(line: str, klass: str)
 )
 def test_the_effect_of_a_reply(line: str, reply: bytes, expected: str) -> None:
     assert effect(request(line), reply) == (request(expected) if expected else b"")
-
-
-def test_probes_ask_for_what_a_command_wrote_and_become_a_copy() -> None:
-    line = request("SUNIONSTORE d a b")
-    assert probes(line) == request("DUMP d") + request("PTTL d")
-    assert probes(request("SORT l")) == b"" and probes(request("SETNX a b")) == b""
-    assert effect(line, b":2\r\n", b"$3\r\nxyz\r\n:-1\r\n", NOW_MS) == request("RESTORE d 0 xyz REPLACE ABSTTL")
-    assert effect(line, b":2\r\n", b"$3\r\nxyz\r\n:5\r\n", 10) == request("RESTORE d 15 xyz REPLACE ABSTTL")
-    assert effect(line, b":0\r\n", b"$-1\r\n:-2\r\n", 10) == request("DEL d")
-    assert effect(line, b":2\r\n", b"$3\r\nxyz\r\n:-2\r\n", 10) == request("DEL d")  # it expired in between
-    assert effect(line, b"-WRONGTYPE x\r\n", b"$-1\r\n:-2\r\n", 10) == b""

@@ -16,6 +16,7 @@ from typing import Any
 
 import hiredis
 
+from dynomite_mp.cluster.replicas.recent_writes import RecentWrites
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc import messages
@@ -33,13 +34,12 @@ NODE_ID, BOOT_ID = 4711, 3
 
 
 class PlayedPeer:
-    """Another node of ours: PING and what it is told are answered, everything else waits for the test."""
+    """Another node of ours: PING is answered, everything else waits for the test."""
 
     def __init__(self, moved: asyncio.Event, version: int = DNODE_VERSION_OURS) -> None:
         self._moved = moved
         self.version = version
         self.waiting: asyncio.Queue[DnodeFrame] = asyncio.Queue()
-        self.told: list[bytes] = []
         self.writers: list[asyncio.StreamWriter] = []
         self._askers: dict[int, tuple[DnodeFrame, asyncio.StreamWriter]] = {}  # by identity
         self._last: asyncio.StreamWriter | None = None
@@ -75,9 +75,6 @@ class PlayedPeer:
                 self._askers[id(frame)] = frame, writer
                 if frame.payload.upper().endswith(b"$4\r\nPING\r\n"):
                     self.reply(frame, b"+PONG\r\n")
-                elif frame.payload.startswith(b"*3\r\n$4\r\nDYNO\r\n$4\r\nTELL\r\n"):
-                    self.told.append(frame.payload.split(b"\r\n")[-2])
-                    self.reply(frame, b"+OK\r\n")
                 else:
                     self._last = writer
                     self.waiting.put_nowait(frame)
@@ -123,8 +120,6 @@ class AskingPeer:
 class ReplicaStage(Stage):
     """Racks r1 (this node), r2 and r3 of one datacenter, a node each."""
 
-    memory: bytearray | None = None  # what a process before this one knew of recent writes
-
     def __init__(self, directory: Path, connections: int = 1, gather_bytes: int = 0) -> None:
         super().__init__(directory, connections, gather_bytes)
         self.peers = [PlayedPeer(self._moved), PlayedPeer(self._moved)]
@@ -140,11 +135,12 @@ class ReplicaStage(Stage):
         await super().start(hash_tag, **budgets)
         for peer in self.peers:
             await peer.start()
-        self.path.set_remote(self.new_lane())
+        self.path.owners.remote, self.path.owners.fans_out = self.new_lane(), True
+        self.behind: list[str] = []
+        self.path.missed.on_behind = lambda address, _number: self.behind.append(address)
+        self.path.stamps.recent = RecentWrites(lambda _keys, _is_hint: None, lambda _keys: None)
         self.skews: list[str] = []
-        self.path.stamps.set_identity(
-            NODE_ID, BOOT_ID, 0, skew_max_ms=5000, on_skew=self.skews.append, memory=self.memory
-        )
+        self.path.stamps.set_identity(NODE_ID, BOOT_ID, skew_max_ms=5000, shift_ms=0, on_skew=self.skews.append)
         self.mesh.swap(self.topology())
         await self.until(self.mesh.all_up)
 

@@ -18,14 +18,12 @@ from dynomite_mp.proto.dnode.header import (
     DNODE_VERSION_C,
     DNODE_VERSION_OURS,
     EXTENSION_ORIGIN,
-    EXTENSION_STALE,
     EXTENSION_STAMP,
 )
-from dynomite_mp.proto.redis.peek import peeked
 from dynomite_mp.workers.io.path.missed_writes import HINT_MISSED, HINT_UNKNOWN
 from tests.unit.workers.io.peer_batches import BatchedWrite, read, run, run_of, written
 from tests.unit.workers.io.replica_stage import NODE_ID, AskingPeer, ReplicaStage
-from tests.unit.workers.io.test_stamps import extension, now
+from tests.unit.workers.io.stamped_writes import extension, now
 
 OVERWRITE, COMMUTE, ORDERED = 1, 2, 3
 WRITES: list[tuple[str, ...]] = [("SET", "a", "1"), ("INCR", "b"), ("APPEND", "c", "x" * 300), ("SET", "a", "2")]
@@ -215,9 +213,6 @@ async def test_a_batch_cut_anywhere_is_served_alike(stage: ReplicaStage) -> None
         stage.store.reply(b":7\r\n")
         first, second = await replies(peer, at + 1)
         assert (first.id, first.payload, second.id, second.payload) == (at, b"+OK\r\n", at + 1, b":7\r\n")
-    peer.writer.write(written(at + 2, [(stamp, at + 2, OVERWRITE, ("SET", "k", "old"))]))
-    said = unpack_extension((await peer.reply()).data)
-    assert said is not None and (said.flags, said.stamp) == (EXTENSION_STALE, stamp + at)
 
 
 async def test_each_write_has_its_own_stamp_and_id(stage: ReplicaStage) -> None:
@@ -233,18 +228,11 @@ async def test_each_write_has_its_own_stamp_and_id(stage: ReplicaStage) -> None:
         stage.store.reply(b"+OK\r\n")
     assert sum(run_of(frame) for frame in await replies(peer, 3)) == 3
     peer.writer.write(written(4, [
-        (stamp + 8, 1, OVERWRITE, ("SET", "k", "old")),
         (stamp + 9, 3, COMMUTE, ("INCR", "c")),
-        (stamp + 9, 4, COMMUTE, ("INCR", "c")),
+        (stamp + 9, 4, COMMUTE, ("INCRBY", "c", "1")),
     ]))  # fmt: skip
-    assert [(await stage.store.request())[1] for _ in range(2)] == [[b"GET", b"c"], [b"INCR", b"c"]]
-    stage.store.reply(b"$1\r\n1\r\n")
-    stage.store.reply(b":2\r\n")
-    stale, seen, new = await replies(peer, 6)
-    said = unpack_extension(stale.data)
-    assert said is not None and (said.flags, said.stamp) == (EXTENSION_STALE, stamp + 9)
-    assert [frame.payload for frame in (seen, new)] == [b":1\r\n", b":2\r\n"]
-    assert stage.cell("skipped_writes") == 2
+    assert (await stage.store.request())[1] == [b"INCRBY", b"c", b"1"]
+    assert stage.cell("skipped_writes") == 1
 
 
 async def test_a_write_that_is_held_in_the_middle_of_a_batch_goes_on_as_it_was(tmp_path: Path) -> None:
@@ -261,10 +249,6 @@ async def test_a_write_that_is_held_in_the_middle_of_a_batch_goes_on_as_it_was(t
             stage.store.reply(b"+OK\r\n")
         found = await replies(peer, count)
         assert sum(run_of(frame) for frame in found) == count
-        for i in range(count):
-            peer.writer.write(written(100 + i, [(stamp - 1, 100 + i, OVERWRITE, ("SET", f"k{i}", "old"))]))
-            said = unpack_extension((await peer.reply()).data)
-            assert said is not None and (said.flags, said.stamp) == (EXTENSION_STALE, stamp + 7 * i)
 
 
 async def test_equal_replies_in_a_row_are_one_frame_and_others_are_not(stage: ReplicaStage) -> None:
@@ -321,17 +305,3 @@ async def test_nodes_do_not_ask_as_people_at_a_terminal_do(stage: ReplicaStage, 
     peer = await stage.asking_peer(version)
     peer.send(b"DEL k l\r\n", extension(5, OVERWRITE) if version == DNODE_VERSION_OURS else b"d")
     assert await asyncio.wait_for(peer.at_eof(), 5)
-
-
-def test_the_next_key_is_guessed_or_nothing() -> None:
-    whole = hiredis.pack_command(("SET", "key:1", "v"))
-    assert peeked(whole) == b"key:1"
-    keys = {peeked(whole[:end]) for end in range(len(whole))}
-    assert keys == {None, b"key:1"}
-    assert peeked(hiredis.pack_command(("GET", "key:1", "v"))) is None
-    assert peeked(hiredis.pack_command(("SET", "k" * 999, "v"))) == b"k" * 999
-    assert peeked(hiredis.pack_command(("SET", "k" * 1000, "v"))) is None
-    for strange in (
-        b"", b"*", b"*1\r\n$4\r\nPING\r\n", b"$3\r\nSET\r\n", b"*2\r\n$99\r\nSET\r\n$1\r\nk\r\n", b"\xff" * 40,
-    ):  # fmt: skip
-        assert peeked(strange) is None

@@ -8,9 +8,8 @@ import hiredis
 import pytest
 import pytest_asyncio
 
-from dynomite_mp.ipc.message_codec import COPY_FORGOTTEN
 from dynomite_mp.proto.dnode.frames import DnodeFrame
-from dynomite_mp.workers.io.path.missed_writes import HINT_MISSED, HINT_REFUSED, HINT_UNKNOWN
+from dynomite_mp.workers.io.path.missed_writes import HINT_MISSED, HINT_UNKNOWN
 from tests.unit.workers.io.io_stage import Client
 from tests.unit.workers.io.replica_stage import PlayedPeer, ReplicaStage, words
 
@@ -154,12 +153,9 @@ async def test_a_replica_that_could_not_ask_its_datastore_may_have_executed_it(s
 
 
 @pytest.mark.parametrize("is_first", [True, False])
-@pytest.mark.parametrize(
-    ("error", "kind"),
-    [(b"-ERR x\r\n", HINT_REFUSED), (b"-OOM x\r\n", HINT_MISSED), (b"-READONLY x\r\n", HINT_MISSED)],
-)
-async def test_an_error_of_one_replica_only_is_a_difference(
-    stage: ReplicaStage, is_first: bool, error: bytes, kind: int
+@pytest.mark.parametrize("error", [b"-OOM x\r\n", b"-READONLY x\r\n"])
+async def test_a_replica_that_refuses_a_write_for_now_misses_it(
+    stage: ReplicaStage, is_first: bool, error: bytes
 ) -> None:
     client, frames = await incr(stage)
     if is_first:
@@ -171,8 +167,7 @@ async def test_an_error_of_one_replica_only_is_a_difference(
         stage.store.reply(b":1\r\n")
         assert await client.reply() == 1
         stage.peers[0].reply(frames[0], error)
-    assert is_hint(await stage.record(), kind, stage.peers[0].address)
-    assert stage.cell("refused_writes") == (kind == HINT_REFUSED)
+    assert is_hint(await stage.record(), HINT_MISSED, stage.peers[0].address)
 
 
 async def test_an_error_of_all_replicas_is_none(stage: ReplicaStage) -> None:
@@ -188,11 +183,8 @@ async def test_an_error_of_all_replicas_is_none(stage: ReplicaStage) -> None:
 async def test_the_own_datastore_is_a_replica_like_any_other(stage: ReplicaStage) -> None:
     client, frames = await incr(stage)
     stage.store.drop_connections()
-    found = []
-    await stage.until(lambda: found.extend(stage.records()) or len(found) > 1)
-    (name, (_token, *copy)), hint = found
-    assert (name, copy) == ("key_copy", [b"k", COPY_FORGOTTEN])  # sent again, it would count as applied
-    assert is_hint(hint, HINT_UNKNOWN, "127.0.0.1:8101")
+    assert is_hint(await stage.record(), HINT_UNKNOWN, "127.0.0.1:8101")
+    assert stage.path.stamps.recent.has_unknown_outcome
     stage.peers[0].reply(frames[0], b":1\r\n")
     assert await client.reply() == 1
 
@@ -215,3 +207,18 @@ async def test_a_record_names_the_token_and_class_of_the_write(stage: ReplicaSta
     assert words(frame) == [b"SET", b"k", b"v"]
     assert fields[TOKEN] != 0
     assert fields[7] == 1  # overwrite
+
+
+async def test_a_replica_that_has_missed_a_write_is_read_only_after_it_has_its_hint(stage: ReplicaStage) -> None:
+    _client, frames = await incr(stage)
+    stage.store.reply(b":1\r\n")
+    stage.peers[0].reply(frames[0], b"-LOADING x\r\n")
+    stage.peers[1].reply(frames[1], b":1\r\n")
+    await stage.record()
+    stage.path.owners.is_catching_up = True
+    reader = await stage.client()
+    for peer in reversed(stage.peers):
+        reader.send("GET", "k")
+        peer.reply(await peer.request(), b"$1\r\n1\r\n")
+        assert await reader.reply() == b"1"
+        stage.path.missed.delivered(stage.behind[0].encode(), 1)

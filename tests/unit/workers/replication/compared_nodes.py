@@ -43,7 +43,7 @@ class DictTrees(KeyTrees):
             if takes(token_of(key)):
                 take(key, token_of(key), state)
 
-    async def states(self, keys: Sequence[bytes], *, tells_writes: bool = True) -> dict[bytes, KeyState]:
+    async def states(self, keys: Sequence[bytes]) -> dict[bytes, KeyState]:
         self.looks += 1
         self.on_look(self.looks)
         return {key: self.held.get(key, KeyState()) for key in keys}
@@ -90,9 +90,7 @@ class Cluster:
             return self.lacking.get(address, [])
         return await self.trees[address].verbs()[verb](*args)
 
-    async def mend(
-        self, address: str, keys: Sequence[bytes], sources: Sequence[str], loses_nothing: bool
-    ) -> Sequence[bytes]:
+    async def mend(self, address: str, keys: Sequence[bytes], sources: Sequence[str]) -> Sequence[bytes]:
         if address in self.refusing:
             return keys
         for key in keys:

@@ -2,23 +2,20 @@
 
 import asyncio
 import random
-import time
-from collections.abc import Sequence
-from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
-from dynomite_mp.cluster.replicas.comparison import EVICTED_MS, STAMP_SHIFT, KeyState, TokenRanges
+from dynomite_mp.cluster.replicas.comparison import EVICTED_MS, KeyState, TokenRanges
 from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config.reading import Address
 from dynomite_mp.errors import StoreError
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.replication.repair.incomplete_logs import who_lacks
-from dynomite_mp.workers.replication.repair.key_repair import OWN, Found, KeyRepair
+from dynomite_mp.workers.replication.repair.key_repair import OWN
 from dynomite_mp.workers.replication.repair.key_trees import KeyTrees
 from dynomite_mp.workers.replication.store_client import StoreClient
-from tests.unit.workers.replication.compared_nodes import REDIS, Cluster, DictTrees, own_keys, token_of
+from tests.unit.workers.replication.compared_nodes import REDIS, Cluster, own_keys, token_of
 
 
 @pytest.fixture
@@ -43,7 +40,6 @@ def test_equal_replicas_cost_one_root_each(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_missing_changed_and_extra_keys_are_found_and_mended(cluster: Cluster, seed: int) -> None:
-    """What only one replica has the others get: that they lack it does not mean that it was deleted."""
     rng = random.Random(seed)
     keys = own_keys(cluster, 400)
     for key in keys[:300]:
@@ -58,11 +54,8 @@ def test_missing_changed_and_extra_keys_are_found_and_mended(cluster: Cluster, s
             victim.held[key] = KeyState(100)
     found = cluster.run()
     assert found.keys_differing == found.keys_mended == len(damaged) + len(extra)
-    assert sorted(key for _, key, _ in cluster.mended) == sorted([*damaged, *extra, *extra])
+    assert sorted(key for _, key, _ in cluster.mended) == sorted([*damaged, *extra])
     assert found.keys_left == 0
-    for key in extra:
-        for trees in cluster.holders(key):
-            assert trees.held.pop(key) == KeyState(100)
     assert [dict(trees.held) for trees in cluster.trees.values()] == before
 
 
@@ -104,7 +97,7 @@ def test_a_write_on_its_way_is_no_divergence(cluster: Cluster) -> None:
     assert cluster.mended == []
 
 
-def test_a_key_that_never_stands_still_is_mended_in_the_end(cluster: Cluster) -> None:
+def test_a_key_that_keeps_changing_is_copied_only_to_a_replica_that_has_missed_writes(cluster: Cluster) -> None:
     (key,) = own_keys(cluster, 1)
     cluster.put(key, KeyState(1))
     restless = cluster.holders(key)[2]
@@ -115,17 +108,9 @@ def test_a_key_that_never_stands_still_is_mended_in_the_end(cluster: Cluster) ->
             restless.held[key] = KeyState(10 + look)
 
     cluster.own.on_look = change
-    found = cluster.run()
+    assert cluster.run().keys_differing == 0
+    found = cluster.run(lacking=[address for address, trees in cluster.trees.items() if trees is restless])
     assert (found.keys_differing, found.keys_mended) == (1, 1)
-
-
-def test_the_newest_stamp_is_the_source(cluster: Cluster) -> None:
-    (key,) = own_keys(cluster, 1)
-    cluster.put(key, KeyState(1, stamp=5))
-    cluster.own.held[key] = KeyState(2, stamp=6)
-    cluster.run()
-    others = [peer.address for peer in cluster.peers if token_of(key) in peer.ranges]
-    assert sorted(cluster.mended) == sorted((address, key, (cluster.local.address,)) for address in others)
 
 
 def test_a_dead_peer_is_named_and_the_others_are_mended(cluster: Cluster) -> None:
@@ -147,7 +132,7 @@ def test_a_peer_that_is_being_filled_has_nothing_that_others_lack(cluster: Clust
     cluster.filled.add(empty)
     found = cluster.run()
     assert set(found.left_out) == {empty, dead}
-    assert (found.silent, found.unfilled) == ({dead}, {empty})
+    assert found.silent == {dead, empty}
 
 
 def test_only_the_compared_peer_makes_a_tree_but_all_are_judged(cluster: Cluster) -> None:
@@ -184,8 +169,8 @@ def test_a_datacenter_is_mended_when_those_before_it_are(monkeypatch: pytest.Mon
     near, far = (peer.address for peer in cluster.peers if token_of(key) in peer.ranges)
     cluster.refusing = {near}
     found = cluster.run(lacking=(near, far))
-    assert (found.keys_left, cluster.mended) == (1, [])
-    cluster.refusing = set()
+    assert found.keys_left == 1
+    cluster.refusing, cluster.mended, cluster.trees[far].held = set(), [], {}
     found = cluster.run(lacking=(near, far))
     assert (found.keys_left, [address for address, _, _ in cluster.mended]) == (0, [near, far])
 
@@ -197,15 +182,15 @@ def test_datacenters_mend_only_their_own_racks_while_writes_wait_between_them(
     cluster = Cluster(monkeypatch, third="dc2")
     (key,) = own_keys(cluster, 1)
     own, near, far = holders = cluster.holders(key)
-    own.held[key], near.held[key], far.held[key] = KeyState(1, stamp=5), KeyState(2, stamp=6), KeyState(3, stamp=7)
+    own.held[key], near.held[key], far.held[key] = KeyState(2), KeyState(1), KeyState(3)
     holders[lagging].lagging = lambda: ["dc1" if holders[lagging] is far else "dc2"]
     found = cluster.run()
     assert [trees.held[key].digest for trees in holders] == [2, 2, 3]
-    assert (found.put_off, found.keys_left, found.settled) == ({key}, 1, [])
+    assert found.keys_left == 1
     holders[lagging].lagging = lambda: ["dc3"]
     found = cluster.run()
-    assert [trees.held[key].digest for trees in holders] == [3, 3, 3]
-    assert (found.put_off, found.keys_left) == (set(), 0)
+    assert [trees.held[key].digest for trees in holders] == [2, 2, 2]
+    assert found.keys_left == 0
 
 
 def test_who_lacks_something_is_known_by_replica_and_by_datacenter() -> None:
@@ -243,99 +228,3 @@ async def test_a_datastore_that_is_still_to_be_filled_is_not_compared(tmp_path: 
     whole.append(b"second")
     assert await trees.states([]) == {}
     server.close()
-
-
-# ---- keys in doubt
-
-
-def stamp_now() -> int:
-    return time.time_ns() // 1_000_000 << STAMP_SHIFT
-
-
-def look_at(cluster: Cluster, keys: Sequence[bytes]) -> Found:
-    made = KeyRepair(
-        cluster.local, cluster.peers, cluster.own, cluster, token_of, cluster.mend, settle_s=0, needs_proof=True
-    )
-    asyncio.run(made.run(keys))
-    return made.found
-
-
-def test_one_look_under_load_does_not_prove_that_replicas_are_equal(cluster: Cluster) -> None:
-    """This node has counted once too often, and is read before the next write, the others behind it."""
-    (key,) = own_keys(cluster, 1)
-    cluster.put(key, KeyState(10, stamp=2))
-    cluster.own.held[key] = KeyState(10, stamp=1)
-
-    def write(look: int) -> None:
-        if look == 2:
-            cluster.own.held[key] = KeyState(11, stamp=2)
-
-    cluster.own.on_look = write
-    found = look_at(cluster, [key])
-    assert (found.keys_differing, found.keys_mended, found.unproven) == (1, 1, [key])
-    assert found.settled == [key]
-    assert cluster.own.held[key].digest == 10
-    assert look_at(cluster, [key]).unproven == []
-
-
-def test_one_write_too_many_and_one_too_few_are_not_equal(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of a counter; the missing one comes between the second look and the third."""
-    (key,) = own_keys(cluster, 1)
-    now = stamp_now()
-    writes = {id(trees): {now + 1: 1} for trees in cluster.holders(key)}
-    writes[id(cluster.own)] = {now + 2: 2}
-    cluster.put(key, KeyState(10, stamp=now + 1))
-    cluster.own.held[key] = KeyState(10, stamp=now + 2)
-
-    async def key_sums(self: DictTrees, keys: Sequence[bytes], bounds: Sequence[Sequence[int]]) -> list[list[int]]:
-        had = writes[id(self)].items()
-        return [[sum(one for at, one in had if low < at <= high) for low, high in pairwise(some)] for some in bounds]
-
-    def arrive(look: int) -> None:
-        if look == 3:
-            writes[id(cluster.own)][now + 1] = 1
-            cluster.own.held[key] = KeyState(11, stamp=now + 2, writes={(1,): now + 1, (2,): now + 2})
-
-    monkeypatch.setattr(DictTrees, "key_sums", key_sums)
-    cluster.own.on_look = arrive
-    found = look_at(cluster, [key])
-    assert (found.keys_differing, found.keys_mended) == (1, 1)
-    assert {trees.held[key].digest for trees in cluster.holders(key)} == {11}
-
-
-def test_one_look_is_enough_at_keys_that_were_not_written_for_a_while(cluster: Cluster) -> None:
-    old, new = own_keys(cluster, 2)
-    cluster.put(old, KeyState(1, stamp=1))
-    assert look_at(cluster, [old]).unproven == []
-    assert cluster.own.looks == 1
-    cluster.put(new, KeyState(1, stamp=stamp_now()))
-    assert look_at(cluster, [old, new]).unproven == []
-    assert cluster.own.looks == 3
-    cluster.own.held[old] = KeyState(1, stamp=0)  # its node remembers nothing of it
-    assert look_at(cluster, [old]).unproven == []
-    assert cluster.own.looks == 5
-
-
-def test_a_key_that_is_written_all_the_time_stays_in_doubt(cluster: Cluster) -> None:
-    restless, quiet = own_keys(cluster, 2)
-    cluster.put(quiet, KeyState(1, stamp=1))
-    now = stamp_now()
-    cluster.own.on_look = lambda look: cluster.put(restless, KeyState(look, stamp=now + look))
-    found = look_at(cluster, [restless, quiet])
-    assert (found.unproven, found.keys_differing, found.settled) == ([restless], 0, [quiet])
-
-
-def test_a_replica_that_goes_away_between_two_questions_leaves_its_keys_in_doubt(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (key,) = own_keys(cluster, 1)
-    now = stamp_now()
-    cluster.put(key, KeyState(1, stamp=now, overwritten=1, horizon=1))
-
-    async def key_sums(self: DictTrees, keys: list[bytes], bounds: list[list[int]]) -> list[list[int]]:
-        cluster.dead.update(peer.address for peer in cluster.peers)
-        return [[1] * len(of) for of in bounds]
-
-    monkeypatch.setattr(DictTrees, "key_sums", key_sums)
-    asked = {peer.address for peer in cluster.peers if token_of(key) in peer.ranges}
-    assert look_at(cluster, [key]).silent == asked, "whoever is silent is asked another time"

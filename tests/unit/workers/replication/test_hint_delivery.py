@@ -175,14 +175,14 @@ def test_nothing_is_acknowledged_before_the_replica_has_it(tmp_path: Path) -> No
         replica.cannot_copy = {b"n"}
         add(lane, hint(b"SET", b"a", b"1", stamp=5), hint(b"INCR", b"n", conflict_class=COMMUTE))
         await replica.asked.wait()
-        assert await lanes._on_hints(NODE) == [2, False]
+        assert await lanes.on_hints(NODE) == [2, False]
         replica.down = False
         await until(lambda: len(replica.copies) > 3)
         assert len(replica.writes) == 1  # what it has is not sent again
-        assert await lanes._on_hints(NODE) == [2, False]
+        assert await lanes.on_hints(NODE) == [2, False]
         replica.cannot_copy = set()
         await until(lambda: lane.log.records == 0)
-        assert await lanes._on_hints(NODE) == [0, False]
+        assert await lanes.on_hints(NODE) == [0, False]
 
     with_lane(tmp_path, body)
 
@@ -284,7 +284,7 @@ def test_a_restart_takes_up_the_logs_it_finds(tmp_path: Path) -> None:
         replica.down = True
         add(lane, *(hint(b"SET", b"k%d" % i, b"1", stamp=i + 1) for i in range(50)))
         await replica.asked.wait()
-        assert lanes.pending(NODE) == 50
+        assert lanes.lane(NODE).log.records == 50
 
     async def second(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
         await until(lambda: lane.log.records == 0)
@@ -301,24 +301,6 @@ def test_a_restart_takes_up_the_logs_it_finds(tmp_path: Path) -> None:
     with_lane(tmp_path, third)
 
 
-def test_what_a_filled_replica_has_anyway_is_not_sent(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
-        replica.down = True
-        add(lane, *(hint(b"SET", b"k%d" % i, b"1", stamp=i + 1) for i in range(50)))
-        await replica.asked.wait()
-        place = await replica.handlers["hints_place"](NODE)
-        add(lane, *(hint(b"SET", b"late%d" % i, b"1", stamp=100 + i) for i in range(3)))
-        await replica.handlers["hints_reached"](NODE, place - 1)
-        assert lanes.pending(NODE) == 53
-        await replica.handlers["hints_reached"](NODE, place)
-        assert lanes.pending(NODE) == 3
-        replica.down = False
-        await until(lambda: lane.log.records == 0)
-        assert [payload.split(b"\r\n")[4] for payload, _ in replica.writes] == [b"late0", b"late1", b"late2"]
-
-    with_lane(tmp_path, body)
-
-
 def test_records_past_their_age_make_the_lane_dirty(tmp_path: Path) -> None:
     async def body(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
         replica.down = True
@@ -327,7 +309,7 @@ def test_records_past_their_age_make_the_lane_dirty(tmp_path: Path) -> None:
         lanes.tick()
         assert lane.log.records == 1
         assert lane.log.dirty_reason == DirtyReason.OLD
-        assert await lanes._on_hints(NODE) == [1, True]
+        assert await lanes.on_hints(NODE) == [1, True]
         [row] = lanes.rows()
         assert (row.records, row.dirty) == (1, "records waited longer than hint_age_ms_max")
 

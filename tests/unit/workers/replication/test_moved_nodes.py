@@ -79,7 +79,7 @@ def test_a_node_that_is_back_where_it_was_once(tmp_path: Path, payloads: tuple[b
         keep(lanes, "10.0.0.2", *payloads)
         lanes.swap(at(a="10.0.0.2"))
         assert kept(lanes) == {"10.0.0.2": [*payloads, b"missed"]}
-        assert lanes.pending("10.0.0.2:8101") == 1 + len(payloads)
+        assert lanes.lane("10.0.0.2:8101").log.records == 1 + len(payloads)
 
     with_lanes(tmp_path, steps)
 

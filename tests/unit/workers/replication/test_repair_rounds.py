@@ -17,7 +17,7 @@ async def test_nodes_that_ask_for_the_same_meanwhile_share_the_next_comparison(m
     async def run(rounds: Any) -> Any:
         await may_end.wait()
         rounds._task = None
-        return "done", SimpleNamespace(keys_left=0), ""
+        return "done", SimpleNamespace(keys_left=0, silent=()), ""
 
     def begin(rounds: Any, _run: str, _why: str, datacenters: Any = ()) -> Any:
         begun.append(sorted(datacenters))

@@ -34,7 +34,6 @@ def context(node: FakeNode, store: BareStore, data_dir: Path) -> WorkerContext:
 
 
 def test_it_reads_the_datastore_that_the_configuration_names(tmp_path: Path) -> None:
-    """For a comparison, and for another node that wants to copy the whole of it."""
     try:
         find_store_binary()
     except StoreNotFoundError as error:
@@ -50,7 +49,6 @@ def test_it_reads_the_datastore_that_the_configuration_names(tmp_path: Path) -> 
             assert (keys, root != 0) == (100, True)
             rows = await ask["keys_of_bucket"]("tree", range(LEAVES), 0)
             assert {key for key, _digest, _expires_ms in rows} == {b"key:%d" % number for number in range(100)}
-            assert await ask["store_offset"]() == 0
         finally:
             await worker.drain(0.1)
 

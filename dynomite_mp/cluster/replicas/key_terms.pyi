@@ -1,2 +1,0 @@
-class KeyTerms:
-    """Its methods are for the compiled modules."""

@@ -1,2 +1,0 @@
-def peeked(data: bytes) -> bytes | None:
-    """Return the guessed key of the request at the start of `data`, or None."""

@@ -1,1 +1,0 @@
-"""Which writes a published value has: no Python face."""
