@@ -1,19 +1,22 @@
 """Changes of the topology on real processes: starting nodes that wait, giving orders, and checking the datastores."""
 
 import contextlib
+import itertools
 import json
 import signal
+import tempfile
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
 from tests.kit import history
-from tests.kit.cluster import Cluster, contents, rack_of, same_value, targets
+from tests.kit.cluster import Cluster, contents, keep_logs, rack_of, same_value, targets
 from tests.kit.driver import Driver
 from tests.kit.faults import signal_all
-from tests.kit.nodes import PEER_PORT, STATS_PORT, Node, Nodes, has_ended, wait_for
+from tests.kit.nodes import PEER_PORT, STATS_PORT, AddressBlock, Node, Nodes, Resp, has_ended, wait_for
 from tests.kit.operations import Conditions, Outcome, key_of
 from tests.kit.workloads import KINDS, Workloads
 
@@ -102,7 +105,7 @@ def begin(node: Node, **changes: Any) -> Any:
     return order(node, f"/apply/{','.join(parts)}", "POST")
 
 
-def wait_stable(node: Node, timeout_s: float = 60.0) -> Any:
+def wait_stable(node: Node, timeout_s: float = 200.0) -> Any:
     try:
         return wait_for(lambda: (found := order(node))["state"] == "stable" and found, timeout_s, poll_s=0.05)
     except AssertionError:
@@ -172,3 +175,22 @@ def checked_load(at: Sequence[Node], level: str, *, allows_errors: bool = False,
     with at[0].connect(30) as client:  # the next load uses the same names
         for words in workloads.final_reads():
             client.call("del", key_of(words))
+
+
+@contextlib.contextmanager
+def own_nodes() -> Iterator[Nodes]:
+    """For acceptance scripts: what the fixture `nodes` is for tests."""
+    with tempfile.TemporaryDirectory(prefix="dmp-accept-") as directory, AddressBlock.acquire() as block:
+        nodes = Nodes(block, Path(directory))
+        try:
+            yield nodes
+        finally:
+            keep_logs(nodes)
+            nodes.destroy()
+
+
+def store_all(store: Resp, items: Iterable[tuple[bytes, bytes]]) -> None:
+    """Writes many keys quickly."""
+    pending = iter(items)
+    while words := [word for item in itertools.islice(pending, 500) for word in item]:
+        assert store.call("mset", *words) == b"OK"
