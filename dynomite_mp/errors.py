@@ -327,13 +327,13 @@ _LATER: tuple[Row, ...] = (
         "no_member",
         "-ERR dynomite-mp: this node is not a member of the cluster, and nothing was executed; "
         "see dynomite-mp topology status",
-        NOT_YET,
+        NOT_YET | Fate.AWAY,
     ),
     (
         "map_undecided",
         "-ERR dynomite-mp: this node cannot learn the outcome of a topology change, and nothing was executed; "
         "see dynomite-mp topology status",
-        NOT_YET,
+        NOT_YET | Fate.AWAY,
     ),
 )
 

@@ -22,6 +22,8 @@ class ClusterView:
 
     topology: Topology
     rows: tuple[NodeRow, ...]
+    for_clients: "ClusterView | None" = None
+    """Of a node that is no member and knows a cluster map: the members, to which its clients should turn."""
 
     @classmethod
     def configured(cls, config: Config) -> Self:

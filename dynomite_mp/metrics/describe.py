@@ -24,7 +24,7 @@ class ClusterDocument:
     """Formats one view of the cluster. `who` and `state` describe this node, and `seen` the others."""
 
     def __init__(self, view: ClusterView, who: NodeIdentity, state: NodeState, seen: Bulletin) -> None:
-        self._view = view
+        self._view = view = view.for_clients or view
         self._who = who
         self._state = state
         self._seen = seen

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp.cluster.gossip.snapshot import NodeRow, is_secured
-from dynomite_mp.cluster.moves.cluster_map import Layout, layout_of
+from dynomite_mp.cluster.moves.cluster_map import ClusterMap, Layout, layout_of
 from dynomite_mp.cluster.moves.pinning import would_hide_keys
 from dynomite_mp.cluster.moves.ports import Stored
 from dynomite_mp.cluster.token import hash_key, tagged
-from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import TopologyError
@@ -64,7 +64,8 @@ class ClusterViews:
         self.stored = stored = read_stored(self._data_dir)
         if not self.is_member:
             own = next(row for row in told.rows if row.is_local)
-            self.view = ClusterView(Topology.build([own.node()], told.topology.version), (own,))
+            members = _members_of(stored.map) if stored.map is not None else None
+            self.view = ClusterView(Topology.build([own.node()], told.topology.version), (own,), members)
         elif stored.map is not None:
             self.view = self._view_of(stored.map.layout)
         elif stored.pinned and would_hide_keys(stored.pinned, stored.id, told.topology):
@@ -84,3 +85,18 @@ class ClusterViews:
             rows.append(replace(row, dc=node.dc, rack=node.rack, host=node.host, port=node.port, tokens=node.tokens))
             rows[-1].secured = is_secured(self._config.secure_server_option, own, rows[-1] if row is not own else own)
         return ClusterView(topology, tuple(rows))
+
+
+def _members_of(cluster_map: ClusterMap) -> ClusterView:
+    """None of its nodes is the local one."""
+    whole = cluster_map.layout.topology(cluster_map.nodes[0].id)
+    datacenters = tuple(
+        replace(dc, racks=tuple(replace(rack, nodes=tuple(map(_as_remote, rack.nodes))) for rack in dc.racks))
+        for dc in whole.datacenters
+    )
+    rows = tuple(NodeRow(node.dc, node.rack, node.host, node.port, node.tokens) for node in whole.nodes())
+    return ClusterView(replace(whole, datacenters=datacenters), rows)
+
+
+def _as_remote(node: Node) -> Node:
+    return replace(node, is_local=False)

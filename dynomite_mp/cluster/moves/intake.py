@@ -5,6 +5,7 @@
 An Intake lives as long as its datastore connection and its change. Whatever interrupts it, the next one starts over.
 """
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -21,6 +22,7 @@ from dynomite_mp.proto.log.moves import Pull, Pulled
 
 NAME: Final = "move"  # of the record of the move's own connection
 FOLLOW_MS: Final = 20  # between two pulls that ask only for entries
+AGAIN_MS: Final = 200  # until a pull is repeated
 KEY_BYTES: Final = 256  # each key counts so much more against the rate, for the CPU time that it takes
 DELETED_KEYS: Final = 500
 FULL: Final = "its datastore is out of memory; raise maxmemory, or abort the change"
@@ -67,6 +69,8 @@ class Intake:
         self._store = host.datastore(NAME, self.ranges)
         self._sources = self._find_sources(failures)
         self._has_begun = False
+        self._patience_ms = max(limits.timeout_ms, 4 * limits.silence_ms) * (1 + failures)  # a value may be huge
+        self._scanning_ms = -math.inf  # when it last had pages to copy
         self._page_ms = 0.0  # when the rate allows the next page
         self.prepared: tuple[int, dict[int, int]] | None = None
         """The map's version and the homes in the first records. None: the copy has changed since they were stored."""
@@ -97,12 +101,14 @@ class Intake:
     def _is_full(self) -> bool:
         return self._store.is_full and not self._store.evicts
 
-    @property
-    def waits_for(self) -> str:
+    def waits_for(self, now_ms: float) -> str:
+        """The copied keys must be on disk before the switch, because they may have been there for years."""
         if self._is_full and self._sources:
             return FULL
         transfers = [source.transfer for source in self._sources]
         is_ready = self._has_begun and all(one.is_nearly_exact for one in transfers)
+        if is_ready and now_ms < self._scanning_ms + self._host.sync_ms:
+            return "its datastore is writing the keys to disk"
         return "" if is_ready else next((one.trouble for one in transfers if one.trouble), "it is copying keys")
 
     def positions(self) -> list[tuple[str, Position]] | None:
@@ -126,9 +132,10 @@ class Intake:
             transfer, node = source.transfer, source.nodes[0]
             source.answered_ms = source.answered_ms or now_ms
             if source.pull is not None:
-                if now_ms > source.answered_ms + max(self._limits.timeout_ms, 4 * self._limits.silence_ms):
+                if now_ms > source.answered_ms + self._patience_ms:
                     raise Interrupted(f"its source {node.address} does not answer")
-                if source.pulled is None and now_ms > source.sent_ms + self._limits.silence_ms:
+                # The first one is lost if its source has not started the log yet. The waits double.
+                if source.pulled is None and now_ms > 2 * source.sent_ms - source.answered_ms + AGAIN_MS:
                     source.sent_ms = now_ms
                     self._send(node, source.pull)
                 continue
@@ -160,7 +167,7 @@ class Intake:
     def _take(self, source: Source, now_ms: float) -> Job[None]:
         pull, pulled = source.pull, source.pulled
         assert pull is not None and pulled is not None
-        source.answered_ms = float("inf")
+        source.answered_ms = math.inf
         if pulled.entries or pulled.writes:
             self.prepared = None
         if pulled.writes and self._map.rate:
@@ -169,6 +176,8 @@ class Intake:
         yield from source.transfer.take(self._store, pull, pulled)
         if self._is_full:  # a write shows whether that still holds
             yield from self._store.save(RECORD)
+        if pull.cursor is not None:
+            self._scanning_ms = self._host.monotonic_us() / 1000
         source.pull = source.pulled = None
 
     def prepare(self, paused: ClusterMap, homes: dict[int, int]) -> Job[None]:

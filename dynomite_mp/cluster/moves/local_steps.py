@@ -73,6 +73,11 @@ class LocalSteps:
         return self._takes_part or self._store.stored.has_leftovers
 
     @property
+    def is_working(self) -> bool:
+        """Whether it is copying or deleting keys."""
+        return self._cleaning is not None or (self._intake is not None and bool(self._intake.ranges))
+
+    @property
     def _replicas(self) -> list[Replica]:
         return list(self._host.log.replicas.values()) if self._host.log is not None else []
 
@@ -261,4 +266,4 @@ class LocalSteps:
                 return replica.trouble or f"its replica of shard {name} is not in sync"
             if isinstance(role, Leader) and (behind := next_logs.lagging(role, lost, self._limits.silence_ms)):
                 return f"{behind} is behind in shard {name}"
-        return self._intake.waits_for
+        return self._intake.waits_for(self._now_ms)

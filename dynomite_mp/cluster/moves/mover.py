@@ -44,7 +44,7 @@ from dynomite_mp.proto.log.moves import (
 
 log = logging.getLogger("dynomite_mp.io")
 
-PAUSED_TICK_MS, ACTIVE_TICK_MS, IDLE_TICK_MS = 2, 10, 1000
+PAUSED_TICK_MS, WORKING_TICK_MS, WAITING_TICK_MS, IDLE_TICK_MS = 2, 10, 50, 1000
 IDLE_REPORT_MS: Final = 5000
 OUTSIDER_MS: Final = 4 * IDLE_TICK_MS  # so long a node that is no member is listed after its last report
 PAUSE_SILENCES: Final = 2  # the longest pause, and the time after which a node counts as absent
@@ -129,7 +129,9 @@ class Mover:
 
     @property
     def tick_ms(self) -> int:
-        return PAUSED_TICK_MS if self.map.is_paused else ACTIVE_TICK_MS if self.steps.is_active else IDLE_TICK_MS
+        if self.map.is_paused:
+            return PAUSED_TICK_MS
+        return WORKING_TICK_MS if self.steps.is_working else WAITING_TICK_MS if self.steps.is_active else IDLE_TICK_MS
 
     def hears(self, one: str) -> bool:
         """During a change."""

@@ -87,6 +87,9 @@ class MapStore:
 
 
 class MoveHost(Protocol):
+    sync_ms: int
+    """After so long, the datastore has a write on disk."""
+
     @property
     def log(self) -> LogNode | None: ...
     def monotonic_us(self) -> int: ...

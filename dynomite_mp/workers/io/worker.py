@@ -134,6 +134,7 @@ class IoWorker(Worker):
         """Apply a topology to the other parts. Call it after the mesh has given the data path its route table."""
         has_place = self._views.stored.map is None and self._views.is_member  # a map's nodes switch one after another
         self._path.questions.place = answer_of(place_of(topology.local).encode()) if has_place else None
+        self._dispatcher.context.is_member = self._views.is_member
         self._mode.swap(topology)
         self._moves.swap(topology, [*self._mesh.links, *self._mode.remote.links])
 

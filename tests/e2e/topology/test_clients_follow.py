@@ -6,6 +6,7 @@ import sys
 import pytest
 import redis
 
+from dynomite_mp.client import DynoRedis
 from dynomite_mp.local_cluster.cluster import LocalCluster
 from dynomite_mp.local_cluster.layout import Layout
 from tests.kit.nodes import CLIENT_PORT, REPO, Resp, wait_for
@@ -30,6 +31,16 @@ def test_a_scan_misses_no_key_across_a_switch_and_lists_no_leftover(nodes):
     listed = [key for key in {*seen, *first.call("keys", "*")} if key.startswith(b"leftover")]
     assert 0 < len(listed) < 40
     assert first.call("exists", *listed) == len(listed)
+
+
+@pytest.mark.parametrize("racks", [1, pytest.param(2, marks=pytest.mark.slow)])
+def test_the_python_client_gets_no_error_from_a_removed_node(nodes, racks):
+    first, second, *_ = started(nodes, {"dc1": {f"r{rack}": 2 for rack in range(racks)}})
+    wait_for(lambda: first.call("dyno", "topology").count(b'"NORMAL"') == 2 * racks, 30)
+    with DynoRedis.from_url(f"dyno://{first.host}/?rack=r0&dc=dc1") as client:
+        assert [client.incr(f"counter:{number}") for number in range(50)] == [1] * 50
+        change(first, remove=[second])
+        assert [client.incr(f"counter:{number}") for number in range(50)] == [2] * 50
 
 
 @pytest.mark.slow

@@ -26,6 +26,8 @@ MOVE = Shard("move", (), ())  # names the move's datastore connection
 class MoveHost:
     """See cluster.moves.ports.MoveHost."""
 
+    sync_ms = 0
+
     def __init__(self, machine):
         self._machine = machine
         self.monotonic_us, self.wall_us, self.nonce = machine.monotonic_us, machine.wall_us, machine.nonce

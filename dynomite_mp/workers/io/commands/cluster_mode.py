@@ -33,7 +33,8 @@ class ClusterCommands:
         }
 
     def serves(self, name: str) -> bool:
-        return self._sessions.has_slots and name in WITH_SLOTS
+        """A node that is no member refuses these, so that clients ask another one."""
+        return self._sessions.has_slots and name in WITH_SLOTS and self._context.is_member
 
     def _map(self, session: Session) -> SlotMap:
         rack = session.name.removeprefix(RACK_HINT) if session.name.startswith(RACK_HINT) else b""

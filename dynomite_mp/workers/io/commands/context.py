@@ -74,6 +74,7 @@ class CommandContext:
         self.loop = asyncio.get_running_loop()
         self.is_alone = True
         self.has_one_owner = True  # every rack has a single node
+        self.is_member = True
         self.has_moved = False  # keys have been moved between nodes
         self.nodes = 1
         self.near: list[Node] = []  # the nodes of this datacenter

@@ -18,6 +18,7 @@ from dynomite_mp.cluster.moves.mover import Mover
 from dynomite_mp.cluster.moves.ports import MapStore, Stored
 from dynomite_mp.cluster.moves.ranges import Ranges
 from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.config.values import DatastorePersistence
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.proto.log.datastore import Datastore, Exchange, StoreOptions
 from dynomite_mp.store.log_stores import LOG_STORES
@@ -33,6 +34,7 @@ from dynomite_mp.workers.links.peer_link import PeerLink
 log = logging.getLogger("dynomite_mp.io")
 
 OPEN, HELD = 0, -1
+SYNC_MS: Final = 2000  # the longest delay of `appendfsync everysec`
 NO_MEMBER: Final = WIRE_ERRORS["no_member"].code
 UNDECIDED: Final = WIRE_ERRORS["map_undecided"].code
 
@@ -61,6 +63,7 @@ class MoveService:
         self._store_link: StoreLink | None = None
         self._held_s: float | None = None
         self._gate = OPEN
+        self.sync_ms = 0 if context.config.datastore_persistence is DatastorePersistence.NONE else SYNC_MS
         self.refuses = False
         """Something outside the Mover forbids this node to serve keys."""
         self.links = MoveLinks(path, context.config)
