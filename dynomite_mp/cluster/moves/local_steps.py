@@ -78,6 +78,12 @@ class LocalSteps:
         return self._cleaning is not None or (self._intake is not None and bool(self._intake.ranges))
 
     @property
+    def _lacks_log(self) -> bool:
+        stored = self._store.stored
+        has_replicas = stored.map is not None and stored.id in stored.map.voters and stored.map.layout.has_log
+        return has_replicas and self._host.log is None
+
+    @property
     def _replicas(self) -> list[Replica]:
         return list(self._host.log.replicas.values()) if self._host.log is not None else []
 
@@ -230,6 +236,8 @@ class LocalSteps:
 
     def report(self, reports: Mapping[str, Report | None]) -> Report:
         stored, replicas, intake = self._store.stored, self._replicas, self._intake
+        if self._lacks_log:
+            return Report(waits_for="it does not run the replication log", has_failed=True)
         report = Report(is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
         if stored.map is None or not self._takes_part:
             return report._replace(waits_for=self._trouble if stored.has_leftovers else "")

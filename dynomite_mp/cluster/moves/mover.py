@@ -102,12 +102,17 @@ class Mover:
         stored = self.store.stored
         if stored.map is not None:
             return stored.id in stored.map.voters
-        if self._contacts or stored.pinned:
-            return not self._contacts
-        # A node without keys gives way to one that has keys, and to a majority.
-        contradicting = self.contradicting
-        is_outvoted = 2 * len(contradicting) > len(self._peers_reports())
-        return not (is_outvoted or any(self._unmapped[address].is_pinned for address in contradicting))
+        if self._contacts:
+            return False
+        # A node gives way to a majority, and without keys also to one node that has some.
+        contradicting, peers = self.contradicting, len(self._peers_reports())
+        pinned = sum(self._unmapped[address].is_pinned for address in contradicting)
+        return 2 * pinned <= peers + 1 if stored.pinned else not pinned and 2 * len(contradicting) <= peers
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Without a map: whether it has peers, and all of them route by the same tokens."""
+        return 0 < len(self._peers_reports()) == len(self._configured.nodes) - 1 and not self.contradicting
 
     def _peers_reports(self) -> dict[str, Report]:
         return {address: report for address, report in self._unmapped.items() if address in self._configured.ids}

@@ -71,7 +71,7 @@ def test_a_local_cluster_is_resized_and_keeps_its_keys_across_a_restart(tmp_path
             return client.call("mget", *keys) == keys and client.call("dbsize") == len(keys)
 
     keys = [b"key:%d" % number for number in range(100)]
-    with LocalCluster.create(Layout.even(1, 2, 1), tmp_path, {"replication": "log"}) as made:
+    with LocalCluster.create(Layout.even(1, 2, 1), tmp_path) as made:
         made.up()
         try:
             with Resp(made.nodes[0].host, timeout_s=30) as client:

@@ -40,6 +40,7 @@ def test_new_seeds_change_no_tokens_and_the_new_node_can_then_be_added(nodes):
 def test_gossip_adds_no_token_to_a_rack_that_has_keys(nodes):
     members = started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}}, enable_gossip="true")
     values = fill(members[0], 300)
+    wait_for(lambda: all((node.directory / "data" / "cluster-map.json").exists() for node in members), 30)
     place = {"datacenter": "dc1", "rack": "r1", "tokens": HALF, "dyn_seeds": [seed_line(members[0])]}
     new = nodes.start(**PATIENT, **place, enable_gossip="true")
     wait_for(lambda: refuses(new) and all("keeps the stored ones" in alerts(node) for node in members), 30)

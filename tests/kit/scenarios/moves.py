@@ -21,7 +21,7 @@ from tests.kit.operations import Conditions, Outcome, key_of
 from tests.kit.workloads import KINDS, Workloads
 
 PATIENT = {
-    "replication": "log", "datastore_persistence": "none", "hash_tag": '"{}"',
+    "datastore_persistence": "none", "hash_tag": '"{}"',
     "peer_silence_ms": 5000, "timeout": 30_000,
 }  # fmt: skip
 """A busy machine causes no election, and ends no pause."""

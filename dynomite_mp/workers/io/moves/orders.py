@@ -162,6 +162,8 @@ class Orders:
             objection = "its datastore does not answer"
         elif mover.map.cluster not in (0, cluster):
             objection = "it has the map of another cluster; start it with an empty data_dir"
+        elif self._path.owners.fans_out:
+            objection = "it replicates by fan-out, and its `status` says why"
         elif config.stray_script_keys:
             objection = "it has stray_script_keys, and such keys cannot be moved"
         elif config.io_workers > 1 and mover.is_member and self._service.log is None:

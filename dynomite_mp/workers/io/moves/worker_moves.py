@@ -1,6 +1,7 @@
 """What an io worker does about the cluster map besides the moves: it pins its nodes, checks its keys, and reports."""
 
 import logging
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
@@ -8,6 +9,7 @@ from typing import Final
 from dynomite_mp.cluster.moves.pinning import would_hide_keys
 from dynomite_mp.cluster.moves.status import alerts_of
 from dynomite_mp.cluster.topology import LARGEST_TOKEN, Topology
+from dynomite_mp.config.values import SeedProvider
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
@@ -29,6 +31,7 @@ HAS_OTHERS_KEYS: Final = (
 OTHER_HASHING: Final = "its keys were stored with `%s`, so this node serves no keys; restore these settings"
 WITHOUT_LOG: Final = "keys move only with the replication log, and this node uses fan-out; `status` says why"
 WRITES: Final = "client_write_requests"
+CONFIRMED_S, ALONE_S = 3.0, 60.0  # for so long its nodes must not have changed before it pins them
 OTHERS_SHARE: Final = 0.1  # fewer may be left by scripts that write keys which they do not name
 
 Follow = Callable[[], None]
@@ -90,12 +93,15 @@ class MapKeeper:
         self._mover = self.service.mover
         self._alerts: tuple[str, ...] = ()
         self._is_inspecting = self._has_others_keys = False
+        self._changed_s = time.monotonic()
         self._writes = 0  # the count of write requests when the node was last found empty
         # Only a node that starts for the first time can have been put in front of a filled datastore.
         self._is_unchecked = context.node_boot == 1
 
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
+        nodes = self._mover.map.nodes
         self.service.swap(topology, links)
+        self._changed_s = self._changed_s if nodes == self._mover.map.nodes else time.monotonic()
         self._set_refusal()
 
     def close(self) -> None:
@@ -140,14 +146,26 @@ class MapKeeper:
         slab.set_gauge("topology_changing", mover.steps.is_active)
         slab.set_gauge("outside_cluster", is_leaving or self.service.refuses or not mover.is_member)
 
+    @property
+    def _knows_all_nodes(self) -> bool:
+        """Gossip or a seed provider may still find some, also in a cluster that has had keys for long."""
+        config, steady_s = self._context.config, time.monotonic() - self._changed_s
+        has_provider = config.dyn_seed_provider is not SeedProvider.SIMPLE
+        if not (config.enable_gossip or has_provider):
+            return True
+        if config.dyn_seeds or has_provider or len(self._mover.map.nodes) > 1:
+            return self._mover.is_confirmed and steady_s > CONFIRMED_S
+        return steady_s > ALONE_S
+
     def pin(self) -> None:
         mover, node, store = self._mover, self.service.log, self._mover.store
         if not mover.is_member or self.service.refuses:
             return
         has_written = any(one.copy.origins for one in node.replicas.values()) if node is not None else False
+        has_written |= self._context.port.slab.get(WRITES) > self._writes
         if store.stored.map is not None:
             store.save(replace(store.stored, hashing=self._hashing))
-        elif store.stored.pinned or has_written or self._context.port.slab.get(WRITES) > self._writes:
+        elif store.stored.pinned or (has_written and self._knows_all_nodes):
             store.save(replace(store.stored, pinned=mover.map.nodes, id=mover.id, hashing=self._hashing))
 
     async def _inspect(self, may_unpin: bool) -> None:
