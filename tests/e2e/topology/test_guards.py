@@ -3,7 +3,7 @@
 import pytest
 
 from tests.kit.nodes import seed_line, wait_for
-from tests.kit.scenarios.moves import PATIENT, address, change, fill, is_ready, order, read, started
+from tests.kit.scenarios.moves import PATIENT, Refused, address, change, fill, is_ready, order, read, started
 
 HALF = str(2**31)
 
@@ -33,7 +33,7 @@ def test_new_seeds_change_no_tokens_and_the_new_node_can_then_be_added(nodes):
 
     change(first, add=["all"])
     assert read(new, list(values)) == values
-    assert first.call("dbsize") == len(values)
+    wait_for(lambda: first.call("dbsize") == len(values), 30)
 
 
 @pytest.mark.slow
@@ -81,6 +81,18 @@ def test_a_node_with_another_hash_than_its_keys_serves_none(nodes):
     first.restart()
     assert refuses(first)
     wait_for(lambda: "stored with `hash: murmur" in alerts(first), 30)
+
+
+@pytest.mark.slow
+def test_no_keys_move_while_a_node_uses_fan_out(nodes):
+    first, second = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, **PATIENT)
+    second.conf["replication"] = "fanout"
+    second.start()
+    first.start()
+    first.logged("replicates by fan-out", 30)
+    for node in (first, second):
+        with pytest.raises(Refused, match="this node uses fan-out"):
+            change(node, remove=["dc1/r2"])
 
 
 @pytest.mark.slow

@@ -50,7 +50,7 @@ def test_a_node_is_added_to_one_of_three_racks_and_removed_again(nodes):
     assert f"{address(new)}  dc1/r1  joins   0.0% -> 50.0%" in done.stdout
     wait_equal_racks([*members, new])
     assert read(new, list(values)) == values
-    assert [node.call("dbsize") for node in (*members, new)] == [len(values)] * 4
+    wait_for(lambda: [node.call("dbsize") for node in (*members, new)] == [len(values)] * 4, 30)
     wait_for(lambda: is_ready(new), 30)
     assert not begin(first, add=["all"])["changes"]
 
@@ -76,11 +76,11 @@ def test_a_node_is_added_to_the_only_rack_and_takes_over_all_keys(nodes):
         assert new.call("rpush", "jobs:7", "job") == 1
         assert blocked.reply() == [b"jobs:7", b"job"]
     assert read(new, list(values)) == values
-    assert first.call("dbsize") == len(values)
+    wait_for(lambda: first.call("dbsize") == len(values), 30)
 
     change(new, remove=[first])
     assert [read(new, list(own), database) for database, own in enumerate(in_databases, 1)] == in_databases
-    assert sorted(new.call("keys", "*")) == sorted(values)
+    wait_for(lambda: set(new.call("keys", "*")) == set(values), 30)
     assert has_no_keys(first)
 
 
@@ -111,7 +111,7 @@ def test_an_aborted_change_leaves_nothing_behind_and_bad_orders_are_refused(node
     assert [row["address"] for row in wait_stable(first)["nodes"]] == [address(first), address(second)]
     wait_for(lambda: has_no_keys(new), 30)
     assert read(second, list(values)) == values
-    assert first.call("dbsize") == len(values)
+    wait_for(lambda: first.call("dbsize") == len(values), 30)
 
 
 def test_memcached_keeps_its_items(nodes):

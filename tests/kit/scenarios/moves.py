@@ -20,10 +20,7 @@ from tests.kit.nodes import PEER_PORT, STATS_PORT, AddressBlock, Node, Nodes, Re
 from tests.kit.operations import Conditions, Outcome, key_of
 from tests.kit.workloads import KINDS, Workloads
 
-PATIENT = {
-    "datastore_persistence": "none", "hash_tag": '"{}"',
-    "peer_silence_ms": 5000, "timeout": 30_000,
-}  # fmt: skip
+PATIENT = {"datastore_persistence": "none", "hash_tag": '"{}"', "peer_silence_ms": 5000, "timeout": 30_000}
 """A busy machine causes no election, and ends no pause."""
 QUICK = {"peer_silence_ms": 1000, "timeout": 10_000}
 OWN_KEYS = frozenset({"listen", "dyn_listen", "stats_listen", "data_dir", "runtime_dir", "tokens", "dyn_seeds", "join"})
