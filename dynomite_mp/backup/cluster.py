@@ -105,6 +105,9 @@ class Cluster:
         with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
             return dict(zip(self.members, pool.map(ask, self.members), strict=True))
 
+    def record_progress(self, done: int, total: int) -> None:
+        admin_document(self._access, self._admin(self.contact), "POST", f"/backup/progress/{done}/{total}")
+
     def record_backup(self, member: Member, unix_ms: int) -> None:
         admin_document(self._access, self._admin(member), "POST", f"/backup/completed/{unix_ms // 1000}")
 

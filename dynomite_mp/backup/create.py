@@ -10,6 +10,7 @@ import contextlib
 import functools
 import hashlib
 import itertools
+import logging
 import secrets
 import threading
 import time
@@ -33,6 +34,9 @@ from dynomite_mp.cluster.topology import LARGEST_TOKEN
 from dynomite_mp.errors import BackupError
 from dynomite_mp.proto.redis.snapshot import RdbReader
 
+log = logging.getLogger(__name__)
+
+PROGRESS_EVERY_S: Final = 1.0
 STALE_MS: Final = 5000  # a node is stale if a write has waited this long for it
 PAUSE_MS: Final = 30_000  # ends by itself if this process dies
 
@@ -114,7 +118,8 @@ class Creation:
 
     def run(self) -> Manifest:
         self._progress.begin("backing up")
-        missing = [[0, LARGEST_TOKEN]]
+        missing, ended = [[0, LARGEST_TOKEN]], threading.Event()
+        threading.Thread(target=self._report_progress, args=(ended,), daemon=True).start()
         try:
             while missing:
                 missing = self._round(missing)
@@ -125,7 +130,18 @@ class Creation:
             for _, replica in self.replicas.values():
                 replica.connection.close()
             raise
+        finally:
+            ended.set()
         return manifest
+
+    def _report_progress(self, ended: threading.Event) -> None:
+        """Keep the console informed. The backup does not depend on that, and may outlive the contact node."""
+        while not ended.wait(PROGRESS_EVERY_S):
+            status = self._progress.status()
+            try:
+                self._cluster.record_progress(status["done"], status["total"] or 0)
+            except BackupError as error:
+                log.debug("the console was not told the progress: %s", error)
 
     def _round(self, ranges: Ranges) -> Ranges:
         """Save what can be saved of these ranges. Return those whose source failed."""

@@ -68,7 +68,7 @@ def findings_of(survey: Survey) -> list[Finding]:
                 for one in check(survey, name, report)
             ]
     explained = {name for one in causes if one.severity != NOTE for name in one.nodes}
-    found = [*causes, *_replicas(survey, explained), *_ranges(survey), *_versions(survey)]
+    found = [*causes, *_replicas(survey, explained), *_ranges(survey), *_versions(survey), *_notices(survey)]
     return sorted(dict.fromkeys(found), key=lambda one: SEVERITIES.index(one.severity))
 
 
@@ -235,8 +235,13 @@ def _security(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding
     for text in report.mismatches:
         advice = "Compare dyn_seeds, cluster_name, cluster_key and the TLS settings of the two nodes."
         yield Finding(WARNING, "configuration", text, advice)
-    for text in report.alerts:
-        yield Finding(NOTE, "security", text, SEE_LOG)
+
+
+def _membership(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
+    """A node that is not a member sees only itself. A member that is being removed still serves its keys."""
+    if report.is_outside and (len(survey.nodes) == 1 or not report.is_changing):
+        advice = "Run `dynomite-mp topology status` at that node for the reason. Ask a member about the cluster."
+        yield Finding(CRITICAL, "membership", "is not a working member of the cluster, and serves no keys", advice)
 
 
 def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
@@ -249,7 +254,7 @@ def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
 
 
 NODE_CHECKS: Final[tuple[Callable[[Survey, str, NodeReport], Iterator[Finding]], ...]] = (
-    _processes, _datastore, _disk, _remote_lag, _security, _history,
+    _processes, _datastore, _disk, _remote_lag, _security, _membership, _history,
 )  # fmt: skip
 
 
@@ -290,3 +295,13 @@ def _versions(survey: Survey) -> Iterator[Finding]:
     if len(versions) > 1:
         text = f"the nodes run different versions: {', '.join(versions)}"
         yield Finding(NOTE, "version", text, "Finish the upgrade.")
+
+
+def _notices(survey: Survey) -> Iterator[Finding]:
+    """List each alert once, with all the nodes that have it."""
+    by_text: dict[str, list[str]] = {}
+    for name, report in survey.reports.items():
+        for text in report.alerts:
+            by_text.setdefault(text, []).append(name)
+    for text, names in by_text.items():
+        yield Finding(NOTE, "notice", f"{_named(survey, names)}: {text}", "The node's log has more.", tuple(names))

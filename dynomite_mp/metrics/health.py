@@ -107,6 +107,8 @@ def _own_unrest(node: NodeMetrics, now_ns: int) -> Iterator[str]:
     yield from ready(node, now_ns).reasons
     if (state := node_state(node)) is not NodeState.NORMAL:
         yield f"this node is {state.name}"
+    if node.total("topology_changing"):
+        yield "a topology change is running"
     if not node.cluster.members:
         yield "this node has not checked the cluster yet"
 

@@ -76,6 +76,10 @@ class KeyLists:
 class NodeReport:
     version: str = ""
     state: str = "NORMAL"
+    is_outside: bool = False
+    """It is no member of the cluster, is being removed, or refuses to serve keys."""
+    is_changing: bool = False
+    """It takes part in a topology change."""
     started_at_s: float = 0.0
     wall_ms: float = 0.0
     processes: tuple[ProcessHealth, ...] = ()
@@ -97,8 +101,8 @@ class NodeReport:
     latency: tuple[int, ...] = ()
     """The buckets of `Latency`, over all commands that do not block."""
     repair: RepairRow | None = None
-    backup_bytes: tuple[int, ...] = ()
-    """What each running backup or export has read from this node."""
+    backup_progress: tuple[int, ...] = ()
+    """The keys done and the total, while a backup or export that has contacted this node is running."""
     last_backup_s: int = 0
     keys: KeyLists | None = None
 
@@ -125,6 +129,8 @@ def report_of(node: NodeMetrics, topology: Topology, now_ns: int, now_s: float) 
     return NodeReport(
         version=node.identity.version,
         state=node_state(node).name,
+        is_outside=bool(node.total("outside_cluster")),
+        is_changing=bool(node.total("topology_changing")),
         started_at_s=node.identity.started_at_s,
         processes=processes,
         unreached=tuple(unreached.values()),
@@ -134,7 +140,7 @@ def report_of(node: NodeMetrics, topology: Topology, now_ns: int, now_s: float) 
         mismatches=tuple(
             f"{peer.address} {peer.last_error}" for peer in peers if peer.last_error.startswith((REFUSED, DISAGREES))
         ),
-        alerts=node.cluster.alerts,
+        alerts=(*node.cluster.alerts, *(f"replicates by fan-out, because {why}" for why in node.cluster.fanout)),
         unclean_elections=node.total("log_unclean_elections"),
         errors=node.total("client_error_responses"),
         repair=next(iter(node.cluster.repairs), None),

@@ -11,7 +11,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
@@ -27,6 +27,8 @@ from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 
 log = logging.getLogger(__name__)
 
+PROGRESS_S: Final = 3.0
+
 
 class _Relay(asyncio.Protocol):
     """Takes over an HTTP connection. Both connections end together."""
@@ -36,7 +38,6 @@ class _Relay(asyncio.Protocol):
         self._requests = asyncio.StreamReader(READ_BYTES)
         self._is_writable = asyncio.Event()
         self._is_writable.set()
-        self.read_bytes = 0
 
     def start(self, transport: asyncio.Transport) -> asyncio.Task[None]:
         if transport.is_closing():
@@ -69,7 +70,6 @@ class _Relay(asyncio.Protocol):
     async def _forward_replies(self, transport: asyncio.Transport) -> None:
         while (data := await self._reader.read(READ_BYTES)) and not transport.is_closing():
             transport.write(data)
-            self.read_bytes += len(data)
             await self._is_writable.wait()
 
     def data_received(self, data: bytes) -> None:
@@ -110,7 +110,9 @@ def _listed(address: Address | None) -> tuple[str, int, str | None] | None:
 class BackupService:
     def __init__(self, context: WorkerContext) -> None:
         self._context = context
-        self._relays: dict[asyncio.Task[None], _Relay] = {}
+        self._relays: set[asyncio.Task[None]] = set()
+        self._progress: tuple[int, ...] = ()
+        self._progress_s = 0.0
 
     def report(self, view: ClusterView, figures: NodeMetrics) -> dict[str, Any]:
         config, nodes = self._context.config, list(view.topology.nodes())
@@ -148,9 +150,12 @@ class BackupService:
             ],
         }  # fmt: skip
 
-    def read_bytes(self) -> tuple[int, ...]:
-        """Return how much each running backup or export has read from the datastore."""
-        return tuple(relay.read_bytes for relay in self._relays.values())
+    def record_progress(self, done: int, total: int) -> None:
+        self._progress, self._progress_s = (done, total), time.monotonic()
+
+    def progress(self) -> tuple[int, ...]:
+        """Return the keys done and the total of a running backup or export, or nothing if none has reported lately."""
+        return self._progress if time.monotonic() < self._progress_s + PROGRESS_S else ()
 
     def record_backup(self, unix_s: int) -> None:
         """Record the time of a backup, capped at now: a caller's fast clock must not hide that backups have stopped."""
@@ -165,7 +170,7 @@ class BackupService:
 
         def take_over(transport: asyncio.Transport) -> None:
             task = relay.start(transport)
-            self._relays[task] = relay
-            task.add_done_callback(self._relays.pop)
+            self._relays.add(task)
+            task.add_done_callback(self._relays.discard)
 
         return take_over

@@ -63,7 +63,7 @@ class ClusterWatch:
             datastore_error=error,
             disk_free_bytes=disk.free if disk else 0,
             disk_bytes=disk.total if disk else 0,
-            backup_bytes=self._backups.read_bytes(),
+            backup_progress=self._backups.progress(),
             last_backup_s=last_backup.read(data_dir),
             keys=keys,
         )

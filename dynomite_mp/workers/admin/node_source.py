@@ -95,7 +95,8 @@ class SlabSource:
         if report is not None:
             topology = self.view.topology
             shards = shard_health(topology.local_dc, {node_id(topology.local): report}, has_log=has_log)
-            given = replace(given, report=report, coverage=coverage(shards), latencies=self.latencies())
+            covered = {} if report.is_outside else coverage(shards)  # such a node sees only itself
+            given = replace(given, report=report, coverage=covered, latencies=self.latencies())
         return metrics.metrics_text(given), metrics.CONTENT_TYPE
 
     def _system(self, node: NodeMetrics) -> dict[int, SystemMetrics]:

@@ -335,6 +335,13 @@ class RestService:
         except (OSError, DynomiteError) as error:
             return Answer.text(f"the datastore cannot be reached: {error}\n", 503)
 
+    async def backup_progress(self, words: Words) -> Answer:
+        assert self._backups is not None
+        if not all(word.isascii() and word.isdigit() and len(word) <= 15 for word in words.values()):
+            return Answer.text("the progress is two whole numbers of keys\n", 400)
+        self._backups.record_progress(int(words["done"]), int(words["total"]))
+        return Answer.json({})
+
     async def backup_completed(self, words: Words) -> Answer:
         assert self._backups is not None
         if not (words["time"].isascii() and words["time"].isdigit() and len(words["time"]) <= 12):
@@ -469,6 +476,15 @@ ROUTES: Final[tuple[Route, ...]] = (
         RestService.backup_datastore,
         READ_ONLY,
         "turns the connection into a read-only one to the datastore",
+        methods=("POST",),
+        is_for_backups=True,
+    ),
+    Route(
+        "/backup/progress/{done}/{total}",
+        RestService.backup_progress,
+        READ_ONLY,
+        "records the progress of a backup, for the console",
+        {"done": "keys", "total": "keys"},
         methods=("POST",),
         is_for_backups=True,
     ),

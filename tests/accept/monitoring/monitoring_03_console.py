@@ -1,4 +1,4 @@
-"""Drives the web console in headless Chromium while a node is killed and started again.
+"""Drives the web console in headless Chromium while a node is killed and started again, and during a backup and a move.
 
     make accept TOPIC=monitoring_03_console ARGS="--screenshots /tmp/console --plot-seconds 30"
 
@@ -6,18 +6,23 @@ docs/console.png is the screenshot `degraded.png` of that command.
 """
 
 import argparse
+import contextlib
 import random
+import tempfile
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.accept.__main__ import SKIPPED
 from tests.accept.monitoring.traffic import BIG_KEY, HOT_KEY, fill, traffic
+from tests.kit.admin_port import document
 from tests.kit.browser import CHROMIUM, Page, browser_page
 from tests.kit.cluster import LAYOUTS
 from tests.kit.faults import FAULTS, Stage, running_stage
-from tests.kit.nodes import STATS_PORT, wait_for
+from tests.kit.nodes import STATS_PORT, AddressBlock, Nodes, wait_for
 from tests.kit.one_node import Findings
+from tests.kit.scenarios import moves
 
 TOPIC = "monitoring"
 TITLE = "the console marks a killed node as down, and shows a key named <script> as text"
@@ -56,6 +61,32 @@ def check_failure(stage: Stage, page: Page, findings: Findings, shoot: Callable[
     wait_text(page, "#verdict", "HEALTHY")
 
 
+def check_progress(page: Page, findings: Findings, shoot: Callable[[str], None], folder: Path) -> None:
+    """Slow a backup and a move down, so that the page has the time to show them."""
+    with AddressBlock.acquire() as block, contextlib.ExitStack() as stack:
+        nodes = Nodes(block, folder)
+        stack.callback(nodes.destroy)
+        first, *_ = moves.started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}})
+        moves.fill(first, 3000)
+        page.resize(1280, 800)
+        page.call("Page.navigate", url=f"http://{first.host}:{STATS_PORT}/console")
+        with ThreadPoolExecutor(1) as pool:
+            words = "backup", "create", str(folder / "backups"), "--node", first.host, "--rate", "400"
+            backup = pool.submit(first.command, *words, timeout_s=60)
+            wait_text(page, "#progress", "backup or export")
+        findings.check(backup.result().returncode == 0, "a backup shows its progress")
+        (new,) = moves.start_waiting(nodes, first, [("dc1", "r1")])
+        findings.check(document(new, "/health/cluster")["verdict"] == "critical", "a waiting node is not healthy")
+        moves.begin(first, add=[new], rate=10_000)
+        wait_text(page, "#progress", "keys copied")
+        findings.check(moves.address(new) in page.text("#progress"), "a move shows its progress")
+        shoot("move")
+        moves.wait_stable(first, 120)
+        wait_text(page, f"[data-node='{moves.address(new)}'].healthy", "keys")
+        wait_text(page, "#verdict", "HEALTHY")
+        findings.check(not page.reported("Runtime.exceptionThrown"), "after the move, the new node is drawn as healthy")
+
+
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
     parser.add_argument("--screenshots", type=Path, help="a directory for them")
@@ -92,4 +123,6 @@ def main(argv: Sequence[str]) -> int:
         findings.check(not problems, f"dialogs, exceptions and browser warnings: {problems or 'none'}")
         asked.stop()
         wait_text(page, "#verdict", "NO ANSWER")
+    with browser_page() as page, tempfile.TemporaryDirectory() as folder:
+        check_progress(page, findings, shoot, Path(folder))
     return findings.code

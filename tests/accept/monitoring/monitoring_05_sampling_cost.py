@@ -1,7 +1,7 @@
 """Measures the share of an io worker's CPU time that goes to sampling keys and timing commands.
 
-perf attributes the time to the three functions of workers/io/path/samples.pyx. A comparison of two builds could not show
-so small a difference. Pipelined reads at a lone node are the cheapest requests, so the share is highest there.
+perf attributes the time to the three functions of workers/io/path/samples.pyx. A comparison of two builds could not
+show so small a difference. Pipelined reads at a lone node are the cheapest requests, so the share is highest there.
 """
 
 import re

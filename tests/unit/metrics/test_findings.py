@@ -72,6 +72,8 @@ ONE_NODE = {
     "expired": ({"certificates": (CertificateRow("f", "", NOW_S - 1),)}, "critical", "certificate"),
     "other seeds": ({"mismatches": ("a:1 disagrees",)}, "degraded", "configuration"),
     "taken out": ({"unreached": (Unreached(B, is_taken_out=True),)}, "degraded", "state"),
+    "refuses keys": ({"is_outside": True}, "critical", "membership"),
+    "being removed": ({"is_outside": True, "is_changing": True, "alerts": ("changing",)}, "healthy", "notice"),
     "unclean election": ({"unclean_elections": 1}, "healthy", "election"),
 }
 

@@ -121,5 +121,9 @@ def test_not_settled_while_another_replica_is_behind(role: str) -> None:
     assert unrest(replica=replace(FOLLOWER, role=role, lag_ms=1500)) == (f"replica b:1 of shard s: {role}",)
 
 
+def test_not_settled_during_a_topology_change() -> None:
+    assert unrest(replace(IO, cells={"server_up": 1, "topology_changing": 1})) == ("a topology change is running",)
+
+
 def test_not_settled_while_a_node_of_the_datacenter_is_unresponsive() -> None:
     assert unrest(peer=replace(LINKED, is_silent=True)) == ("b:1 is unreachable",)

@@ -17,7 +17,7 @@ def sample(key: bytes, age_ns: int = SECOND, command_id: int = GET, tail_hash: i
 
 def test_a_quiet_worker_is_judged_over_ten_seconds() -> None:
     samples = [sample(b"hot")] * 9 + [sample(b"hot", command_id=SET)] + [sample(b"rare")] * 2
-    old = [sample(b"formerly hot", 11 * SECOND)] * 500
+    old = [sample(b"stale", 11 * SECOND)] * 500
     assert hottest([samples + old], NOW_NS, 5) == [HotKey("hot", 0, "get", SAMPLE_GAP)]
 
 

@@ -11,7 +11,8 @@ const LEVELS = { all: "all replicas", majority: "a majority", one: "DC_ONE only"
 const points = []; // one for each pair of surveys, oldest first
 const nodeRates = new Map(); // requests per second, by address
 const openTables = new Set(); // the datacenters whose list of nodes is unfolded
-let previous = null;
+let previous = null; // the last answer of /health/cluster
+let topology = null; // the last answer of /topology
 
 // ---- elements and formats
 
@@ -193,25 +194,47 @@ function meter(done, total, text) {
   return element("span", {}, element("progress", total ? { max: total, value: Math.min(done, total) } : {}), text);
 }
 
-// A full sync has no exact total, so the leader's number of keys stands for it.
+// A full sync has no exact total. It is estimated from the leaders' keys, as if keys were spread evenly over tokens.
 function syncRows(health) {
   const keysAt = (address) => health.nodes.find((node) => node.address === address)?.report?.datastore?.keys ?? 0;
-  return shardsOf(health).flatMap((shard) => shard.replicas.flatMap(({ node, role, lag_entries, lag_ms }) => {
-    const [done, total] = [keysAt(node), keysAt(shard.replicas.find((one) => one.role === "leader")?.node)];
-    if (role === "full sync") return [["full sync", node, meter(done, total, `${count(done)} of about ${count(total)} keys`)]];
-    return role === "catching up" && lag_ms >= 1000 ? [["catch-up", node, `${count(lag_entries)} entries behind`]] : [];
-  }));
+  const shardsAt = (address) => shardsOf(health).filter((shard) => shard.replicas.some((one) => one.node === address));
+  const keysOf = (shard) => {
+    const leader = shard.replicas.find((one) => one.role === "leader")?.node;
+    return leader ? (keysAt(leader) * shard.share) / sum(shardsAt(leader).map((one) => one.share)) : 0;
+  };
+  return health.nodes.flatMap(({ address }) => {
+    const replicas = shardsAt(address).flatMap((shard) => shard.replicas.filter((one) => one.node === address));
+    if (replicas.some((one) => one.role === "full sync")) {
+      const [done, total] = [keysAt(address), Math.round(sum(shardsAt(address).map(keysOf)))];
+      return [["full sync", address, meter(done, total, `${count(done)} of about ${count(total)} keys`)]];
+    }
+    const behind = replicas.filter((one) => one.role === "catching up" && one.lag_ms >= 1000);
+    const entries = count(sum(behind.map((one) => one.lag_entries)));
+    return behind.length ? [["catch-up", address, `${entries} entries behind`]] : [];
+  });
+}
+
+function moveRows() {
+  if (!topology || topology.state === "stable") return [];
+  const involved = topology.nodes.filter((one) => one.action !== "stays" || one.copied_keys || one.waits_for);
+  return involved.map(({ address, action, copied_keys, copied_bytes, waits_for }) => {
+    const copied = copied_keys ? `${count(copied_keys)} keys copied (${size(copied_bytes)})` : "";
+    return [`move (${topology.state})`, address, [action, copied, waits_for].filter(Boolean).join(" · ")];
+  });
 }
 
 function showProgress(health) {
-  const rows = syncRows(health);
+  const rows = [...syncRows(health), ...moveRows()];
   for (const { address, report } of health.nodes.filter((node) => node.report)) {
     if (report.repair?.state === "running") {
       const { keys_read, keys_differing } = report.repair;
       const text = `${count(keys_read)} keys read, ${count(keys_differing)} differ`;
       rows.push(["repair", address, meter(keys_read, report.datastore?.keys, text)]);
     }
-    if (report.backup_bytes.length) rows.push(["backup or export", address, `${size(sum(report.backup_bytes))} read`]);
+    if (report.backup_progress.length) {
+      const [done, total] = report.backup_progress;
+      rows.push(["backup or export", address, meter(done, total, `${count(done)} of ${count(total)} keys`)]);
+    }
   }
   const newest = Math.max(0, ...health.nodes.map((node) => node.report?.last_backup_s ?? 0));
   const backup = newest ? `The newest backup is ${age(health.time_s - newest)} old.` : "No backup has been taken.";
@@ -291,3 +314,4 @@ document.addEventListener("click", ({ target }) => {
 });
 poll("health/cluster", HEALTH_EVERY_MS, showHealth, showHealthError);
 poll("hotspots", HOTSPOTS_EVERY_MS, showHotspots, showHotspotsError);
+poll("topology", HEALTH_EVERY_MS, (answer) => (topology = answer), () => (topology = null));
