@@ -152,9 +152,9 @@ class Cluster:
         tag, closing, _ = key.partition(marks[:1])[2].partition(marks[1:])
         return tag if tag and closing else key
 
-    def leader_of(self, key: bytes, database: int = 0) -> Node:
+    def leader_of(self, key: bytes, database: int = 0, datacenter: str | None = None) -> Node:
         """Wait until the key's shard has one elected leader in the replication log, and return it."""
-        owners = self.owners(key, database=database)
+        owners = self.owners(key, datacenter, database)
         addresses = {node.conf["dyn_listen"] for node in owners}
 
         def has_won(node: Node) -> bool:

@@ -25,7 +25,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.kit.cluster import Cluster, figures, running_cluster
+from tests.kit.cluster import Cluster, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.load.bare_store import die_with_parent
 from tests.kit.load.disk_store import Engines
@@ -96,21 +96,18 @@ def install() -> None:
 
 
 class Killer:
-    """Of the owners of database 1 it takes the one that has led most since its last look."""
+    """Kills the leader of database 1 and starts it again."""
 
-    def __init__(self, cluster: Cluster, owners: Sequence[Node]) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._led = {node: figures(node)["lead_executed"] for node in owners}
         self._due_s = 0.0
         self.kills = 0
 
     def strike_if_due(self) -> None:
         self._due_s = self._due_s or time.monotonic() + FIRST_KILL_S
         if time.monotonic() > self._due_s:
-            before, self._led = self._led, {node: figures(node)["lead_executed"] for node in self._led}
-            victim = max(before, key=lambda node: self._led[node] - before[node])
-            victim = self._cluster.leader_of(b"", 1) if victim.has_log else victim
-            self._led[victim], self._due_s, self.kills = 0, time.monotonic() + KILL_S, self.kills + 1
+            victim = self._cluster.leader_of(b"", 1, "dc1")
+            self._due_s, self.kills = time.monotonic() + KILL_S, self.kills + 1
             signal_all(victim.processes(), signal.SIGKILL)
             victim.wait()
             victim.start(timeout_s=START_S)
@@ -125,7 +122,7 @@ def run(cluster: Cluster, name: str, jobs: int, folder: Path, with_kills: bool) 
     ledger.touch(), sent.touch()
     owners = cluster.owners(b"", "dc1", 1)
     nodes = [node for node in cluster.nodes if node.conf["datacenter"] == "dc1" and not (with_kills and node in owners)]
-    killer, first, ends, done_bytes = Killer(cluster, owners), 0, 0, 0
+    killer, first, ends, done_bytes = Killer(cluster), 0, 0, 0
     with contextlib.ExitStack() as stack:
         log = stack.enter_context((folder / "log").open("w"))
 

@@ -24,7 +24,7 @@ from pathlib import Path
 from tests.kit.cluster import LAYOUTS, running_cluster
 from tests.kit.faults import replica_of_nothing
 from tests.kit.load.bare_store import BareStore
-from tests.kit.nodes import CLIENT_PORT, REPLICATION, Node, Resp
+from tests.kit.nodes import CLIENT_PORT, Node
 from tests.kit.one_node import Findings
 
 TOPIC = "redis_suite"
@@ -75,24 +75,14 @@ def one_node() -> Iterator[tuple[str, int]]:
 @contextlib.contextmanager
 def six_nodes() -> Iterator[tuple[str, int]]:
     with contextlib.ExitStack() as stack:
-        stores: dict[str, tuple[str, int]] = {}
 
         def prepare(nodes: list[Node]) -> None:
             for node in nodes:
-                stores[node.host] = stack.enter_context(bare_server())
-                node.conf["servers"] = ["{}:{}:1".format(*stores[node.host])]
+                node.conf["servers"] = ["{}:{}:1".format(*stack.enter_context(bare_server()))]
 
         cluster = stack.enter_context(running_cluster(LAYOUTS["3x2"], prepare=prepare, **SETTINGS))
         cluster.wait_leading()
-        with cluster.nodes[0].connect(30) as client:
-            client.call("SELECT", 1)
-            client.call("DEBUG", "SLEEP", 0)  # it goes to the lead
-        yield next(host for host, store in stores.items() if has_slept(*store)), CLIENT_PORT
-
-
-def has_slept(host: str, port: int) -> bool:
-    with Resp(host, port) as store:
-        return b"cmdstat_debug" in store.call("INFO", "commandstats")
+        yield cluster.leader_of(b"", 1).host, CLIENT_PORT
 
 
 def output_of(source: Path, unit: str, server: Server, skipped: Sequence[str]) -> str:
@@ -152,7 +142,7 @@ def main(argv: Sequence[str]) -> int:
         return findings.code
     parts = LISTED.read_text(encoding="utf-8").split(LOG_HEADING)
     listed, with_log = (re.findall(r"`` (.+?) ``", part) for part in parts)
-    with_log = with_log if options.cluster and REPLICATION == "log" else []
+    with_log = with_log if options.cluster else []
     listed, most = listed + with_log, FAILURES_MOST + len(with_log)
     total, failures, unlisted = 0, 0, 0
     with tempfile.TemporaryDirectory() as folder:

@@ -42,8 +42,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from dynomite_mp.enums import Role
-from dynomite_mp.ipc.slab import Slab
 from tests.kit import tls
 from tests.kit.certificates import Authority
 from tests.kit.cluster import LAYOUTS, is_normal, target, targets
@@ -52,7 +50,6 @@ from tests.kit.faults import (
     FAULTS,
     HALTS,
     OFFSET_KEY,
-    OFFSET_MS_MOST,
     PARTITIONS,
     Stage,
     Strike,
@@ -64,7 +61,7 @@ from tests.kit.load.full_load import FullLoad, Tally
 from tests.kit.load.steady import SteadyError, SteadyLoad, SteadyPlan
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import Findings
-from tests.kit.scenarios.full_load import all_differing, counted_wrong, empty
+from tests.kit.scenarios.full_load import CLOCK_OFFSET_MS_MOST, all_differing, counted_wrong, empty, has_caught_up
 
 TOPIC = "chaos"
 TITLE = "a cluster under random faults: nothing wrong, lost or doubled"
@@ -74,8 +71,6 @@ KINDS = (
 )  # fmt: skip
 CONVERGED_WITHIN_S = 60.0
 MEET_S = 1.0  # after a cut, until both sides know what the other one has counted
-MET_AGE_MS = 1000  # at full speed: no missed write is older, by the nodes' own account,
-MET_DOUBTS = 200  # nor have more keys to be published than those that clients write at the same moment
 SUCCESS_SHARE = 0.9999
 POLITE = 2000
 SHOWN = 6
@@ -228,7 +223,7 @@ class Chaos:
         met_s = mended_s
         if self.options.is_full:
             with contextlib.suppress(AssertionError):
-                wait_for(lambda: all(map(has_met, self.stage.cluster.nodes)), self.options.patience, "it", poll_s=0.1)
+                wait_for(lambda: has_caught_up(self.stage.cluster), self.options.patience, "it", poll_s=0.1)
             met_s = self.loads[0].now_s()
         time.sleep(MEET_S + (self.options.calm if self.options.is_full else 0.0))
         return met_s + MEET_S
@@ -392,9 +387,9 @@ def chaos_stage(options: argparse.Namespace) -> Iterator[Stage]:
                 stack.enter_context(tls.TlsStore(node, options.ca, "--appendonly", "no" if kept == "none" else "yes"))
             if options.engines:
                 engines.give(node, options.engines.split(","))
-            node.conf[OFFSET_KEY] = rng.randint(-OFFSET_MS_MOST, OFFSET_MS_MOST)
+            node.conf[OFFSET_KEY] = rng.randint(-CLOCK_OFFSET_MS_MOST, CLOCK_OFFSET_MS_MOST)
 
-    how = {"hint_disks": "fill-disks" in options.kinds, "prepare": prepare, "restart_offset_ms": OFFSET_MS_MOST}
+    how = {"hint_disks": "fill-disks" in options.kinds, "prepare": prepare, "restart_offset_ms": CLOCK_OFFSET_MS_MOST}
     with (
         stack,
         contextlib.closing(engines),
@@ -418,14 +413,6 @@ def _plan(stage: Stage, datacenter: str, options: argparse.Namespace, seed: int)
         is_memcache=options.memcached,
         tls=options.ca.client_context() if options.tls else None,
     )
-
-
-def has_met(node: Node) -> bool:
-    """Whether it says that others have from it what they missed, and that keys with writes of two sides are merged.
-    Keys that its replication process compares do not count: while clients write them, nothing proves them equal."""
-    workers = [process for process in Slab.open(node.slab_name).processes() if process.role == Role.IO]
-    unpublished = sum(process.counters["doubtful_keys"] for process in workers)
-    return unpublished <= MET_DOUBTS and all(row["oldest_ms"] < MET_AGE_MS for row in node.status()["hints"])
 
 
 def place_of(node: Node) -> str:

@@ -4,8 +4,8 @@
     fault:             | broken ... mended |                              ^ equal within EQUAL_S
 
 Every fault comes at a random moment of its load, `--times` times, on three layouts, with all clients at one node and
-spread over all. Then the datastores are compared. Restarts and cuts may take EQUAL_S more for each 500,000 writes that
-were missed. INCR, LPUSH and ZINCRBY are counted as well: what was acknowledged is there, nothing is there twice.
+spread over all. Then the datastores are compared. Anti-entropy is off, so only the log makes them equal.
+INCR, LPUSH and ZINCRBY are counted as well: what was acknowledged is there, nothing is there twice.
 
     make accept TOPIC=full_load_01_faults ARGS="--layout 1x3 --only kill-io,cut --times 3"
 """
@@ -17,9 +17,6 @@ import random
 from collections.abc import Sequence
 from pathlib import Path
 
-from dynomite_mp.errors import DynomiteError
-from dynomite_mp.workers.replication.calls import PeerCalls
-from tests.kit.calls import address_of, with_calls
 from tests.kit.load.full_load import KEYS
 from tests.kit.nodes import Node
 from tests.kit.one_node import Findings
@@ -36,27 +33,6 @@ TITLE = "1: one fault at a time under all writes that the nodes take"
 LAYOUTS = ("1x3", "2x2", "3x2")
 TIMES, SHORT_TIMES = 10, 1
 SHOWN = 6
-KNOWN, STATE_SHOWN = 3, 700  # keys of which nodes are asked what they know, and characters of an answer
-
-
-def known_of(nodes: Sequence[Node], keys: Sequence[bytes]) -> list[str]:
-    """The last writes of the keys, as each node remembers them."""
-    found: list[str] = []
-
-    async def ask(calls: PeerCalls) -> None:
-        for node in nodes:
-            try:
-                rows = await calls.call(address_of(node), "key_states", list(keys))
-            except DynomiteError as error:
-                found.append(f"{node.host} does not say: {error}")
-                continue
-            found.extend(
-                f"{node.host} {key.decode()} {row!r}"[:STATE_SHOWN] for key, row in zip(keys, rows, strict=True)
-            )
-
-    if keys:
-        with_calls(nodes, ask)
-    return found
 
 
 def faults_on(layout: str, options: argparse.Namespace, findings: Findings) -> None:
@@ -72,7 +48,6 @@ def faults_on(layout: str, options: argparse.Namespace, findings: Findings) -> N
                     continue
                 asked = stage.cluster.nodes[:1] if through == "one" else stage.cluster.nodes
                 outcome = run(stage, name, victim_of(stage, name, asked, rng), asked, rng, keys=options.keys)
-                outcome.known = known_of(stage.cluster.nodes, list(outcome.late)[:KNOWN])
                 findings.check(outcome.is_good, f"{layout}, through {through}, {outcome.line()}")
                 for text in details(outcome):
                     print(f"      {text}", flush=True)
@@ -91,7 +66,7 @@ def keep_logs(nodes: Sequence[Node], folder: Path) -> None:
 def details(outcome: Outcome) -> list[str]:
     errors = [f"{count} x {text}" for text, count in outcome.tally.errors.most_common(SHOWN)]
     differences = [f"{key.decode()} {difference}" for key, difference in list(outcome.late.items())[:SHOWN]]
-    return [*errors, *differences, *outcome.known, *outcome.wrong[:SHOWN], *outcome.waiting]
+    return [*errors, *differences, *outcome.wrong[:SHOWN], *outcome.waiting]
 
 
 def main(argv: Sequence[str]) -> int:

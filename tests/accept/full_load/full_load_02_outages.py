@@ -21,12 +21,12 @@ import threading
 import time
 from collections.abc import Sequence
 
-from tests.kit.cluster import Cluster, figures, is_normal, targets
+from tests.kit.cluster import is_normal, targets
 from tests.kit.faults import Stage
 from tests.kit.load.full_load import FullLoad
 from tests.kit.nodes import Node, Resp, wait_for
 from tests.kit.one_node import Findings, pss_mb
-from tests.kit.scenarios.full_load import CASES, all_differing, empty, running_stage
+from tests.kit.scenarios.full_load import CASES, all_differing, empty, has_caught_up, running_stage
 
 TOPIC = "full_load"
 TITLE = "2: what a node missed in ten and sixty seconds of full load"
@@ -89,14 +89,6 @@ class Reads:
                 self.most_mb = max(self.most_mb, pss_mb(self._reader))
 
 
-def waiting(cluster: Cluster, node: Node) -> int:
-    """Writes that others keep for a node."""
-    return sum(
-        row["records"] for other in cluster.nodes if other is not node for row in other.status()["hints"]
-        if node.host in row["name"]
-    )  # fmt: skip
-
-
 def outage(stage: Stage, way: str, seconds: float, goes_on: bool, findings: Findings) -> None:
     cluster = stage.cluster
     rng = random.Random(f"{way} {seconds}")
@@ -105,10 +97,8 @@ def outage(stage: Stage, way: str, seconds: float, goes_on: bool, findings: Find
     with Reads(others[0], victim) as reads, contextlib.ExitStack() as loading:
         load = loading.enter_context(FullLoad(targets(others)))
         time.sleep(1)
-        before = {node.host: figures(node)["missed_writes"] for node in others}
         strike = CASES[way].act(stage, victim, rng)
         time.sleep(seconds)
-        missed = sum(figures(node)["missed_writes"] - before[node.host] for node in others)
         if not goes_on:
             loading.close()
         strike.mend()
@@ -118,14 +108,14 @@ def outage(stage: Stage, way: str, seconds: float, goes_on: bool, findings: Find
         time.sleep(NOTICED_S)
         reads.has_returned.set()
         with contextlib.suppress(AssertionError):
-            wait_for(lambda: is_normal(victim) and not waiting(cluster, victim), PATIENCE * seconds, "it", poll_s=0.1)
+            wait_for(lambda: is_normal(victim) and has_caught_up(cluster), PATIENCE * seconds, "it", poll_s=0.1)
         took_s = time.monotonic() - mended_s
         loading.close()
     tally = load.tally
-    print(f"{way}, {seconds:g} s: {missed} writes missed, {missed / seconds:.0f}/s; {tally.rate:.0f} writes/s in all")
+    print(f"{way}, {seconds:g} s: {tally.acknowledged} writes, {tally.rate:.0f}/s")
     for text, count in tally.errors.most_common(3):
         print(f"      {count} x {text}")
-    findings.check(took_s <= seconds, f"it has them after {took_s:.1f} s, {missed / max(0.1, took_s):.0f}/s")
+    findings.check(took_s <= seconds, f"it has caught up after {took_s:.1f} s")
     findings.check(reads.count > 0 and reads.old == 0, f"{reads.old} of {reads.count} reads through it are old")
     findings.check(reads.most_mb <= MEMORY_MB, f"its processes have {reads.most_mb:.0f} MB at most")
     with contextlib.suppress(AssertionError):

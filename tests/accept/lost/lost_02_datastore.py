@@ -12,7 +12,7 @@ import signal
 import time
 from collections.abc import Sequence
 
-from tests.accept.lost.warm_parts import Watch, cluster_of_racks, fill, wait_alike
+from tests.accept.lost.sync_parts import Watch, cluster_of_racks, fill, wait_alike
 from tests.kit.cluster import is_normal
 from tests.kit.nodes import Node, wait_for
 
@@ -20,17 +20,22 @@ TOPIC = "lost"
 TITLE = "2: only the datastore is killed, under writes; append-only file and no persistence"
 
 
+def gets_writes(writer: Node, replica: Node, key: bytes) -> bool:
+    writer.call("SET", key, 1)
+    with replica.store() as store:
+        return bool(store.call("GET", key) == b"1")
+
+
 def lose(nodes: Sequence[Node], keys: int, persistence: str, outages: int) -> bool:
     first, second, _third = nodes
     good = True
     for _ in range(outages):
-        warmed = second.log().count("warm-up is done")
         with Watch(first, (second,), keys) as watch:
             begun = time.monotonic()
             pid = second.pid_of("datastore")
             os.kill(pid, signal.SIGKILL)
             wait_for(lambda pid=pid: second.pid_of("datastore") not in (0, pid), 60, "a new datastore")
-            wait_for(lambda warmed=warmed: second.log().count("warm-up is done") > warmed, 600, "the warm-up")
+            wait_for(lambda pid=pid: gets_writes(first, second, b"after:%d" % pid), 600, "a write to reach it")
             wait_for(lambda: is_normal(second), 60, "the node to be NORMAL")
             took_s = time.monotonic() - begun
         left = wait_alike(first, second)

@@ -30,7 +30,6 @@ def main(argv: Sequence[str]) -> int:
         outcome = run(options.requests, kills=kills)
         what = "one node killed in the middle" if kills else "no faults"
         print(f"   {what}: {outcome.sent} sent, {outcome.errors.total()} errors, equal in {outcome.settled_s:.1f} s")
-        print(f"      {dict(outcome.figures)}")
         for line in outcome.details():
             print(f"      {line}")
         findings.check(not outcome.problems, f"{what}: all replicas of both datacenters are equal")

@@ -31,8 +31,7 @@ def main(argv: Sequence[str]) -> int:
     outcome = run(options.rounds, options.offset_ms)
     print(
         f"   {outcome.writes} SETs: {outcome.wrong_here} reads wrong where they were acknowledged,"
-        f" {outcome.wrong_there} not there in the end; {outcome.late_reads} copies were not there at the first read,"
-        f" {outcome.restamped} writes stamped anew, {outcome.skipped} skipped as old"
+        f" {outcome.wrong_there} not there in the end; {outcome.late_reads} copies were not there at the first read"
     )
     for example in outcome.examples:
         print(f"      {example}")

@@ -1,4 +1,4 @@
-"""The log of missed writes at its limits: full, torn, damaged, on a full disk.
+"""The hint log of `replication: fanout` at its limits: full, torn, damaged, on a full disk.
 
     a (coordinator) --> b, stopped: a's lane for b fills
 
@@ -55,7 +55,7 @@ def torn_and_damaged(findings: Findings, count: int) -> None:
 
 
 def full_disk(findings: Findings, count: int) -> None:
-    with running_cluster(LAYOUT) as cluster:
+    with running_cluster(LAYOUT, replication="fanout") as cluster:
         near, away = cluster.nodes
         hints = Path(str(near.conf["data_dir"])) / "hints"
         near.stop()

@@ -1,7 +1,7 @@
 """Three racks of two nodes under load; one node, worker or memcached after the other fails.
 
 Each client has keys of its own and knows what they may hold. No value is ever wrong, and none is missed. set, get and
-delete get no error; a command whose lead is lost may have an unknown outcome. FULL_S after a node is back, its
+delete get no error; a command whose leader is lost may have an unknown outcome. FULL_S after a node is back, its
 memcached has every acknowledged item, if only the node had died; else within 30 s. --minutes adds faults at random.
 """
 
@@ -21,7 +21,6 @@ from collections.abc import Callable, Iterator, Sequence
 
 from tests.kit.cluster import Cluster, is_normal, running_cluster
 from tests.kit.faults import (
-    OFFSET_MS_MOST,
     Cuts,
     HintDisks,
     Stage,
@@ -37,6 +36,7 @@ from tests.kit.freezing import freeze
 from tests.kit.load.memcache_client import BareMemcached, Text
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import Findings
+from tests.kit.scenarios.full_load import CLOCK_OFFSET_MS_MOST
 from tests.kit.scenarios.memcached_commands import add_replication_option
 
 TOPIC = "memcached"
@@ -227,7 +227,7 @@ def run(options: argparse.Namespace, replication: str, findings: Findings) -> No
     rng, end_s = random.Random(options.seed), time.monotonic() + options.minutes * 60
 
     def at_random() -> Iterator[tuple[Fault, Node]]:
-        faults = [*FAULTS, *of_chaos(Stage(cluster, cuts, HintDisks(), restart_offset_ms=OFFSET_MS_MOST), rng)]
+        faults = [*FAULTS, *of_chaos(Stage(cluster, cuts, HintDisks(), restart_offset_ms=CLOCK_OFFSET_MS_MOST), rng)]
         faults = [fault for fault in faults if fault.__name__.startswith(options.only)]
         while time.monotonic() < end_s:
             fault = rng.choice(faults)

@@ -42,7 +42,7 @@ TOPIC = "tls"
 TITLE = "usual clients, a switch-over under load and a storm of handshakes"
 LAYOUT = LAYOUTS["3x2"]
 KEYS, STORM_CLIENTS = 100, 2000
-FAILOVER_COUNTERS = ("peer_ejects", "server_ejects", "link_state_changes", "missed_writes")
+FAILOVER_COUNTERS = ("peer_ejects", "server_ejects", "link_state_changes", "log_elections")
 NPM_FOLDER = Path(sys.prefix) / "ioredis"
 WITH_IOREDIS = """
 const [host, port, caFile, keys] = process.argv.slice(1);
@@ -103,8 +103,7 @@ def clients(ca, findings):
 
 
 def failovers(cluster):
-    counted = sum(figures(node)[name] for node in cluster.nodes for name in FAILOVER_COUNTERS)
-    return counted + sum(node.log().count("this node leads no keys") for node in cluster.nodes)
+    return sum(figures(node)[name] for node in cluster.nodes for name in FAILOVER_COUNTERS)
 
 
 def switch(_ca, findings):

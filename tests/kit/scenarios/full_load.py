@@ -15,20 +15,20 @@ import psutil
 from dynomite_mp.enums import Role
 from dynomite_mp.supervisor.restart_policy import LIMITS
 from tests.kit import faults
-from tests.kit.cluster import LAYOUTS, Cluster, figures, lead_first, many, rack_of, targets
-from tests.kit.faults import FAULTS, OFFSET_MS_MOST, Stage, Strike
+from tests.kit.cluster import LAYOUTS, Cluster, figures, is_in_sync, is_normal, many, rack_of, targets
+from tests.kit.faults import FAULTS, Stage, Strike
 from tests.kit.load.full_load import KEYS, PREFIX, FullLoad, Tally
-from tests.kit.nodes import REPLICATION, Node, wait_for
+from tests.kit.nodes import Node, wait_for
 from tests.kit.replica_values import Difference, differing
 
 EQUAL_S = 5.0
-MISSED = 500_000  # writes that may take as long again
 LOOK_ON_S = 60.0
+CAUGHT_UP_MS = 1000
 IDLE_S = 0.3  # without a write
 STEADY_S = LIMITS[Role.IO].steady_ms / 1000
 BEFORE_S = (0.5, 2.0)  # of load, at least and at most
 AFTER_S = 1.0
-LOG_OFFSET_MS_MOST = 450  # with the replication log, a node whose clock is a second off does not lead
+CLOCK_OFFSET_MS_MOST = 450  # a node whose clock is a second off does not lead
 WHOLE_MOST = 1000  # keys; to read more takes so long that others would have been mended meanwhile
 VALUE_OF = {b"count": (b"GET",), b"list": (b"LLEN",), b"zset": (b"ZSCORE", b"member")}
 
@@ -45,9 +45,7 @@ class Case:
     """A fault that hits a node of another rack at the same time."""
     lasts_s: float = 2.7
     victim: str = "replica"
-    """Of the nodes that clients do not ask, if there are any; else `lead` or `asked`."""
-    takes_longer: bool = False
-    """Whether what was missed may take its time."""
+    """Of the nodes that clients do not ask, if there are any; else `leader` or `asked`."""
     ends_load: bool = False
     """No key is written again, which would make its replicas equal."""
 
@@ -69,26 +67,26 @@ CASES: dict[str, Case] = {
     "none": Case("none"),
     "kill-replication": Case("kill-replication"),
     "kill-io": Case("kill-io"),
-    "kill-io-lead": Case("kill-io", victim="lead"),
+    "kill-io-lead": Case("kill-io", victim="leader"),
     "kill-io-asked": Case("kill-io", victim="asked"),
     "stop-io": Case("pause-io"),
     "stop-node": Case("pause-node"),
-    "stop-lead": Case("pause-node", victim="lead"),
+    "stop-lead": Case("pause-node", victim="leader"),
     "stop-datastore": Case("pause-datastore"),
-    "cut": Case("partition", takes_longer=True),
-    "cut-link": Case("partition-link", takes_longer=True),
-    "cut-datacenter": Case("partition-datacenter", takes_longer=True),
-    "restart": Case("term-node", lasts_s=1.0, takes_longer=True),
-    "kill-node": Case("kill-node", lasts_s=1.0, takes_longer=True),
-    "lose-datastore": Case("kill-datastore", takes_longer=True),
-    "full": Case("full", takes_longer=True),
-    "full-lead": Case("full", victim="lead", takes_longer=True),
-    "read-only-lead": Case("read-only", victim="lead", takes_longer=True),
-    "fill-disks": Case("fill-disks", takes_longer=True),
+    "cut": Case("partition"),
+    "cut-link": Case("partition-link"),
+    "cut-datacenter": Case("partition-datacenter"),
+    "restart": Case("term-node", lasts_s=1.0),
+    "kill-node": Case("kill-node", lasts_s=1.0),
+    "lose-datastore": Case("kill-datastore"),
+    "full": Case("full"),
+    "full-lead": Case("full", victim="leader"),
+    "read-only-lead": Case("read-only", victim="leader"),
+    "fill-disks": Case("fill-disks"),
     "kill-io-last": Case("kill-io", lasts_s=0, victim="asked", ends_load=True),
-    "kill-node-last": Case("kill-node", lasts_s=0, victim="asked", takes_longer=True, ends_load=True),
+    "kill-node-last": Case("kill-node", lasts_s=0, victim="asked", ends_load=True),
     "two-kills": Case("kill-io", "kill-replication"),
-    "stop-and-kill": Case("pause-node", "kill-io", takes_longer=True),
+    "stop-and-kill": Case("pause-node", "kill-io"),
 }
 
 
@@ -101,13 +99,10 @@ class Outcome:
 
     text: str
     tally: Tally
-    missed: int = 0
     equal_s: float | None = 0.0  # after the last answer; None: not while it was looked at
-    limit_s: float = EQUAL_S
     late: dict[bytes, Difference] = field(default_factory=dict)  # what differed at the limit
     wrong: list[str] = field(default_factory=list)
-    waiting: list[str] = field(default_factory=list)  # what nodes still have for others
-    known: list[str] = field(default_factory=list)  # what nodes say of keys that differ
+    waiting: list[str] = field(default_factory=list)  # replicas that are behind
 
     @property
     def is_good(self) -> bool:
@@ -119,10 +114,7 @@ class Outcome:
         errors = f", {self.tally.errors.total()} errors" if self.tally.errors else ""
         equal = f"equal after {self.equal_s:.1f} s" if self.equal_s is not None else "never equal"
         wrong = f", {len(self.wrong)} counted wrong" if self.wrong else ""
-        return (
-            f"{self.text}: {self.tally.acknowledged} writes, {self.tally.rate:.0f}/s{errors}, {self.missed} missed; "
-            f"{differ}{equal}{wrong}"
-        )
+        return f"{self.text}: {self.tally.acknowledged} writes, {self.tally.rate:.0f}/s{errors}; {differ}{equal}{wrong}"
 
 
 @functools.lru_cache(8 * KEYS)
@@ -138,15 +130,6 @@ def all_differing(cluster: Cluster, among: Sequence[bytes] | None = None) -> dic
         keys = None if among is None else [key for key in among if nodes[0] is first_owner(cluster, key)]
         found |= differing(nodes, PREFIX, keys, WHOLE_MOST)
     return found
-
-
-def missed_writes(cluster: Cluster) -> dict[str, int]:
-    return {node.host: figures(node)["missed_writes"] for node in cluster.nodes}
-
-
-def missed_since(before: dict[str, int], now: dict[str, int]) -> int:
-    """A node that was restarted counts anew."""
-    return sum(count - before[host] if count >= before[host] else count for host, count in now.items())
 
 
 def counted_wrong(cluster: Cluster, tally: Tally) -> list[str]:
@@ -171,38 +154,31 @@ def run(stage: Stage, name: str, victim: Node, asked: Sequence[Node], rng: rando
     cluster, fault = stage.cluster, CASES[name]
     wait_steady(cluster)
     empty(cluster)
-    before = missed_writes(cluster)
     with FullLoad(targets(asked), seed=rng.randrange(1 << 30), **load) as running:  # type: ignore[arg-type]
         time.sleep(rng.uniform(*BEFORE_S))
         strike = fault.act(stage, victim, rng)
         if not fault.ends_load:
-            missed_far = end(stage, fault, strike)
+            end(fault, strike)
             time.sleep(AFTER_S)
     if fault.ends_load:
-        missed_far = end(stage, fault, strike)
+        end(fault, strike)
     outcome = Outcome(f"{name} at {victim.host} ({strike.text})", running.tally)
-    outcome.missed = missed_far + missed_since(before, missed_writes(cluster))
-    if fault.takes_longer:
-        outcome.limit_s += EQUAL_S * outcome.missed / MISSED
     watch(cluster, outcome)
     return outcome
 
 
-def end(stage: Stage, fault: Case, strike: Strike) -> int:
-    """How many writes other datacenters had missed until then, too."""
+def end(fault: Case, strike: Strike) -> None:
     time.sleep(fault.lasts_s)
-    rows = [row for node in stage.cluster.nodes if node.has_status() for row in node.status()["hints"]]
     strike.mend()
     for node in strike.restarted:
         node.wait_ready(60)
-    return sum(row["records"] for row in rows if row["name"].startswith("datacenter "))
 
 
 def watch(cluster: Cluster, outcome: Outcome) -> None:
     """Until the replicas are equal, or nothing more is to be expected. To read all keys costs CPU that the nodes need,
     so that comes when they are done, or when their time is up."""
     ended_s = outcome.tally.ended_s
-    wait_idle(cluster, ended_s + outcome.limit_s)
+    wait_idle(cluster, ended_s + EQUAL_S)
     left: dict[bytes, Difference] | None = None
     while True:
         began_s = time.monotonic() - ended_s
@@ -211,32 +187,36 @@ def watch(cluster: Cluster, outcome: Outcome) -> None:
         if among and not left:
             left = all_differing(cluster)  # what was equal may have changed since
         looked_s = time.monotonic() - ended_s
-        if not left or began_s > outcome.limit_s + LOOK_ON_S:
+        if not left or began_s > EQUAL_S + LOOK_ON_S:
             break
-        if looked_s > outcome.limit_s:
+        if looked_s > EQUAL_S:
             outcome.late = outcome.late or left
         time.sleep(0.2)
     outcome.equal_s = None if left else began_s
-    outcome.waiting = what_waits(cluster) if left else []
+    outcome.waiting = lagging(cluster) if left else []
     outcome.wrong = [] if left else counted_wrong(cluster, outcome.tally)
 
 
 def wait_idle(cluster: Cluster, until_s: float) -> None:
-    """Until no node writes any more, nor is being filled: a look that began then would outlast the limit."""
+    """Wait until no node writes and no replica is behind. A comparison that began earlier would outlast the limit."""
     written: list[int] = []
     while time.monotonic() < until_s - IDLE_S:
         before, written = written, [figures(node)["write_requests"] for node in cluster.nodes]
-        if before == written and not any(
-            status["node_state"] != "NORMAL" or any(row["records"] for row in status["hints"])
-            for status in map(Node.status, cluster.nodes)
-        ):
+        is_whole = all(is_normal(node) and is_in_sync(node) for node in cluster.nodes)
+        if before == written and is_whole and not lagging(cluster):
             return
         time.sleep(IDLE_S)
 
 
-def what_waits(cluster: Cluster) -> list[str]:
-    rows = [(node.host, row) for node in cluster.nodes for row in node.status()["hints"]]
-    return [f"{host} has {row['records']} writes for {row['name']} {row['dirty']}" for host, row in rows]
+def lagging(cluster: Cluster) -> list[str]:
+    rows = [(node.host, row) for node in cluster.nodes for row in node.status()["replicas"] if row["lag_entries"]]
+    return [f"{host} sees {row['address']} ({row['role']}) {row['lag_entries']} entries behind" for host, row in rows]
+
+
+def has_caught_up(cluster: Cluster) -> bool:
+    """Tell whether every replica follows a leader closely. Under load, a replica is always some entries behind."""
+    rows = [row for node in cluster.nodes for row in node.status()["replicas"]]
+    return all(map(is_in_sync, cluster.nodes)) and all(row["lag_ms"] < CAUGHT_UP_MS for row in rows)
 
 
 def wait_steady(cluster: Cluster) -> None:
@@ -267,18 +247,15 @@ def count(node: Node) -> int:
 
 
 def running_stage(layout: str, disks_wanted: bool, **conf: Any) -> contextlib.AbstractContextManager[Stage]:
-    offset_ms = LOG_OFFSET_MS_MOST if conf.get("replication", REPLICATION) == "log" else OFFSET_MS_MOST
-    return faults.running_stage(LAYOUTS[layout], hint_disks=disks_wanted, restart_offset_ms=offset_ms, **conf)
+    conf = {"anti_entropy_interval_ms": 0, "restart_offset_ms": CLOCK_OFFSET_MS_MOST, **conf}
+    return faults.running_stage(LAYOUTS[layout], hint_disks=disks_wanted, **conf)
 
 
 def victim_of(stage: Stage, name: str, asked: Sequence[Node], rng: random.Random) -> Node:
     nodes = stage.cluster.nodes
     wanted = CASES[name].victim
-    if wanted == "lead" and nodes[0].has_log:
-        return stage.cluster.leader_of(b"%d" % rng.randrange(KEYS))
-    if wanted == "lead" and len(stage.cluster.racks) == len(nodes):
-        here = [node for node in nodes if node.conf["datacenter"] == nodes[0].conf["datacenter"]]
-        return lead_first(here)[0]
+    if wanted == "leader":
+        return stage.cluster.leader_of(b"%d" % rng.randrange(KEYS), datacenter="dc1")
     if wanted == "asked":
         return rng.choice(list(asked))
     return rng.choice([node for node in nodes if node not in asked] or nodes)

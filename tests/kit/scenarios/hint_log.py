@@ -19,7 +19,7 @@ VALUE = "v" * 100
 @contextlib.contextmanager
 def stopped_replica(**conf: Any) -> Iterator[tuple[Node, Node]]:
     """A coordinator, and the replica that misses its writes."""
-    with running_cluster(LAYOUT, **conf) as cluster:
+    with running_cluster(LAYOUT, replication="fanout", **conf) as cluster:
         near, away = cluster.nodes
         stop(cluster)
         yield near, away

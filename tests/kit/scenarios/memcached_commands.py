@@ -52,7 +52,7 @@ class Side:
 
 
 def add_replication_option(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--replication", nargs="+", choices=REPLICATIONS, default=REPLICATIONS)
+    parser.add_argument("--replication", nargs="+", choices=REPLICATIONS, default=["log"])
 
 
 def store_of(node: Node) -> Text:

@@ -1,4 +1,4 @@
-"""Parts of the acceptance scripts about nodes that have to be filled: keys of every type, a load, and the comparison.
+"""Parts of the acceptance scripts about a full sync: keys of every type, a load, and the comparison.
 
 with cluster_of_racks(**conf) as nodes                  three racks of one node
 with racks_and_spares(**conf) as (nodes, spares)        the same, and where further nodes come from
@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from tests.kit.cluster import is_user_key
 from tests.kit.nodes import AddressBlock, Node, Nodes, Resp, wait_for
 
 PAGE = 1000
@@ -149,17 +150,10 @@ def values(store: Resp, keys: list[bytes]) -> list[Any]:
 
 def differing(one: Node, other: Node) -> int:
     """How many keys of either the two datastores do not hold alike."""
-    count = 0
     with one.store() as here, other.store() as there:
-        cursor: Any = 0
-        seen = 0
-        while True:
-            cursor, keys = here.call("SCAN", cursor, "COUNT", PAGE)
-            seen += len(set(keys))
-            count += sum(a != b for a, b in zip(values(here, keys), values(there, keys), strict=True))
-            if int(cursor) == 0:
-                break
-        return count + abs(int(there.call("DBSIZE")) - int(here.call("DBSIZE")))
+        keys = sorted(filter(is_user_key, {*here.call("KEYS", "*"), *there.call("KEYS", "*")}))
+        pages = (keys[first : first + PAGE] for first in range(0, len(keys), PAGE))
+        return sum(a != b for page in pages for a, b in zip(values(here, page), values(there, page), strict=True))
 
 
 def wait_alike(one: Node, other: Node, timeout_s: float = 60.0) -> int:

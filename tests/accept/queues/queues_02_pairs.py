@@ -35,7 +35,7 @@ from tests.kit.scenarios.write_pairs import (
 )
 
 TOPIC = "queues"
-TITLE = "3: every pair of write commands on the same keys, through all nodes at once"
+TITLE = "2: every pair of write commands on the same keys, through all nodes at once"
 SECONDS, SHORT_SECONDS = 180.0, 25.0  # in 15 s some pairs do not come about
 CODES = ("WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP")  # errors whose first word says it
 
@@ -109,7 +109,7 @@ def tell(layout: str, outcome: Outcome, findings: Findings) -> None:
 
 
 def main(argv: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="queues_03_pairs", description=TITLE)
+    parser = argparse.ArgumentParser(prog="queues_02_pairs", description=TITLE)
     parser.add_argument("--short", action="store_true", help=f"{SHORT_SECONDS:g} s of load for each layout")
     parser.add_argument("--seconds", type=float, help=f"of load for each layout (default: {SECONDS:g})")
     parser.add_argument("--only", default="", metavar="CMD[,CMD]",

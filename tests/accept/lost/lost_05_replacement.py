@@ -1,24 +1,23 @@
-"""An empty replacement of a node, under writes: no read through any node is wrong or empty meanwhile, then it holds
-what the other racks hold; and the same when its warm-up is killed in the middle and started again.
+"""An empty node replaces a dead one under writes. No read is wrong meanwhile, and the node gets every key.
 
-The replacement has the rack and token of its predecessor, whose machine is dead, an address of its own, and no data.
+The replacement has the rack and token of the dead node, and an address of its own. In the second run it is killed
+during its full sync and started again.
 """
 
 from __future__ import annotations
 
 import argparse
-import os
 import signal
 import time
 from collections.abc import Sequence
 
-from tests.accept.lost.warm_parts import Watch, fill, racks_and_spares, wait_alike
+from tests.accept.lost.sync_parts import Watch, fill, racks_and_spares, wait_alike
 from tests.kit.cluster import is_normal
 from tests.kit.faults import signal_all
 from tests.kit.nodes import Node, Nodes, seed_line, wait_for
 
 TOPIC = "lost"
-TITLE = "5: an empty replacement node with a million keys under writes; its warm-up killed in the middle"
+TITLE = "5: an empty replacement node with a million keys under writes; killed during its full sync"
 
 
 def replacement(nodes: Sequence[Node], spares: Nodes) -> Node:
@@ -30,23 +29,17 @@ def replacement(nodes: Sequence[Node], spares: Nodes) -> Node:
     return spares.make(**place, enable_gossip=True, dyn_seeds=[seed_line(other) for other in others])
 
 
-def begins_and_ends(node: Node) -> tuple[int, int]:
-    log = node.log()
-    return log.count("warm-up from rack"), log.count("warm-up is done")
-
-
 def replace(nodes: Sequence[Node], third: Node, keys: int, *, is_killed: bool) -> bool:
     first, second = nodes
-    begins, ends = begins_and_ends(third)
     with Watch(first, (first, second, third), keys) as watch:
         begun = time.monotonic()
         third.start(wait=False)
         if is_killed:
-            wait_for(lambda: begins_and_ends(third)[0] > begins, 60, "the warm-up to begin")
-            os.kill(third.pid_of("replication"), signal.SIGKILL)
-            third.stop(60)
+            third.logged("full sync from", 60)
+            signal_all(third.processes(), signal.SIGKILL)
+            third.wait()
             third.start(wait=False)
-        wait_for(lambda: begins_and_ends(third)[1] > ends, 3600, "the end of the warm-up")
+        third.logged("the full sync is complete", 3600)
         wait_for(lambda: is_normal(third), 120, "the node to be NORMAL")
         took_s = time.monotonic() - begun
     left = wait_alike(first, third)
