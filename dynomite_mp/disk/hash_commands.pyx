@@ -6,7 +6,7 @@ Other commands, such as HSCAN, HRANDFIELD and those for expiring fields, load th
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t
 
 from dynomite_mp.disk.hash_records cimport (
-    Field, OpenHash, all_fields, change_field, close_hash, find_field, has_room, open_hash, want_field,
+    Field, OpenHash, all_fields, change_field, close_hash, find_field, has_room, is_cheap, open_hash, want_field,
 )
 from dynomite_mp.disk.record_table cimport Entry, Row
 from dynomite_mp.disk.records cimport KIND_FIELDS, Piece, Records, must_append
@@ -45,8 +45,15 @@ cdef inline bint next_word(ArgWalk* walk, Piece* found) noexcept nogil:
 
 
 cdef bint open_to_add(Records records, Call* call, Entry* entry, OpenHash* hash) except -1:
-    return open_hash(records, entry, word(call, 1), hash) and has_room(
-        records, &hash.head, call.scan.argc // 2, call.scan.pos)
+    cdef ArgWalk walk
+    cdef Piece name, value
+    if not open_hash(records, entry, word(call, 1), hash):
+        return False
+    walk_behind_key(&walk, call.p, call.scan)
+    while next_word(&walk, &name) and next_word(&walk, &value):
+        if not is_cheap(records, hash, name, call.scan.pos):
+            return False
+    return has_room(records, &hash.head, call.scan.argc // 2, call.scan.pos)
 
 
 cdef bint do_hset(Records records, Call* call, Entry* entry) except -1:

@@ -24,6 +24,7 @@ cdef struct OpenHash:
 cdef bint open_hash(Records records, Entry* entry, Piece key, OpenHash* hash) except -1
 cdef int close_hash(Records records, OpenHash* hash) except -1
 cdef bint has_room(Records records, const HashHead* head, size_t fields, size_t size) noexcept
+cdef bint is_cheap(Records records, OpenHash* hash, Piece name, size_t request_size) except -1
 # The pointers in `field` are valid until the hash is changed.
 cdef bint find_field(Records records, OpenHash* hash, Piece name, Field* field) except -1
 # A NULL value deletes the field. Returns whether the field existed.

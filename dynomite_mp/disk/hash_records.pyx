@@ -33,6 +33,7 @@ cdef enum:
     INLINE_BYTES = 2048         # of fields in the key's own record
     PART_BYTES = 512            # the mean, unless that would leave fewer than two fields in a part
     ORDERED_MOST = 512          # the default of hash-max-listpack-entries
+    CHEAP_BYTES = 16384         # of a part that is journaled for a small change
     FIELD_COST = 64             # bytes that a field needs in the helper Valkey beyond its text
     PLAIN_HASH = 4              # the type of a DUMP payload
     PLAIN_FOOTER = 10
@@ -214,6 +215,15 @@ cdef int close_hash(Records records, OpenHash* hash) except -1:
 cdef bint has_room(Records records, const HashHead* head, size_t fields, size_t size) noexcept:
     """Tell whether the hash stays below the limit of value_limit.py, even with so many more fields and bytes."""
     return head.size + <int64_t>size + FIELD_COST * (head.fields + <int64_t>fields) < records.value_bytes_most
+
+
+cdef bint is_cheap(Records records, OpenHash* hash, Piece name, size_t request_size) except -1:
+    """Tell whether a write of this field is cheaper here than in the helper Valkey, which journals only the command.
+
+    It is not if the field shares its part with a value that is much of the hash, such as the data of a job.
+    """
+    cdef size_t size = holder(records, hash.entry, &hash.head, part_of(records, hash.head.parts, name)).size
+    return size <= CHEAP_BYTES + 8 * request_size or 16 * <int64_t>size < hash.head.size
 
 
 cdef bint find_field(Records records, OpenHash* hash, Piece name, Field* field) except -1:

@@ -13,6 +13,7 @@ import contextlib
 import re
 import resource
 import selectors
+import statistics
 import tempfile
 import threading
 import time
@@ -29,7 +30,7 @@ from tests.kit.load.process_tree import cpu_ns, tree
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
 
 PATIENCE_S = 300
-JOBS, CHANGES, CHECKPOINTS, FIELDS_CHANGED = 500, 100, 3, 100
+JOBS, CHANGES, MSETS, CHECKPOINTS, FIELDS_CHANGED = 500, 100, 5, 3, 100
 KEYS_AT_ONCE = 1000
 CACHE_BYTES = 256 << 20
 
@@ -135,11 +136,13 @@ def mset(first: int, count: int) -> bytes:
 
 
 def large_mset(server: Server, size: int) -> Figures:
-    asked, figures = mset(0, size), Figures()
-    with server.connect() as client, longest_wait(server, figures):
-        client.send_raw(asked)
-        assert (reply := client.reply()) == b"OK", reply
-    return figures
+    rounds = [Figures() for _ in range(MSETS)]
+    for number, figures in enumerate(rounds):
+        asked = mset(number * size, size)
+        with server.connect() as client, longest_wait(server, figures):
+            client.send_raw(asked)
+            assert (reply := client.reply()) == b"OK", reply
+    return {what: statistics.median(figures[what] for figures in rounds) for what in rounds[0]}
 
 
 def flush(server: Server, size: int) -> Figures:

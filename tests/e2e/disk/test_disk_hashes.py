@@ -53,6 +53,14 @@ def test_a_write_to_a_large_hash_changes_few_rows(store, write):
     assert fields_of(store.crash(), "hash") == FIELDS | {b"field:7": b"new"}
 
 
+def test_a_small_field_beside_a_large_value_costs_its_own_size(store):
+    store.call("HSET", "job", "data", "x" * 1_000_000)
+    store.checkpoint()
+    assert [store.call("HINCRBY", "job", "tries", 1) for _ in range(3)] == [1, 2, 3]
+    assert int(store.figure("disk_journal").split(",")[1]) < 10_000
+    assert store.crash().call("HGET", "job", "tries") == b"3"
+
+
 def test_a_hash_returns_to_the_fast_path_when_no_other_command_needs_it(store):
     fill(store, "hash")
     assert store.call("HRANDFIELD", "hash") in FIELDS and store.figure("disk_lent_keys") == "1"
