@@ -29,7 +29,7 @@ from tests.kit.load.process_tree import cpu_ns, tree
 from tests.kit.nodes import CLIENT_PORT, AddressBlock, Nodes
 
 CACHE_MIB, KEYS, FIELDS = 16, 500_000, 100
-CONNECTIONS, PIPELINE, REQUESTS, ROUNDS = 50, 16, 160_000, 3
+CONNECTIONS, PIPELINE, REQUESTS, ROUNDS = 50, 16, 48_000, 3
 IDLE_S, IDLE_SHARE = 0.3, 0.05
 GOALS = {"SET": 1.0, "GET": 1.0, "HSET": 1.5, "HGET": 1.5}
 
@@ -59,6 +59,20 @@ def kvrocks(binary: str, directory: Path) -> Iterator[Server]:
         child.stop()
 
 
+def fill(servers: list[Server], rng: random.Random, *, has_hashes: bool) -> None:
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(server.connect()) for server in servers]
+        for number in range(KEYS // FIELDS):
+            names = (f"field:{at}" if has_hashes else f"key:{number * FIELDS + at}" for at in range(FIELDS))
+            head = ("HMSET", f"hash:{number}") if has_hashes else ("MSET",)
+            asked = hiredis.pack_command((*head, *(word for name in names for word in (name, rng.randbytes(50).hex()))))
+            for client in clients:
+                client.send_raw(asked)
+            assert [client.reply() for client in clients] == [b"OK"] * len(clients)
+    for server in servers:
+        cpu_when_idle_ns(server)
+
+
 def pipelines(name: str, numbers: list[int], rng: random.Random) -> list[bytes]:
     def command(number: int) -> bytes:
         key = (f"hash:{number // FIELDS}", f"field:{number % FIELDS}") if name[0] == "H" else (f"key:{number}",)
@@ -77,11 +91,15 @@ def cost_us(server: Server, asked: list[bytes]) -> float:
                 client.send_raw(pipeline)
             for reply in (client.reply() for client, _ in turn for _ in range(PIPELINE)):
                 assert isinstance(reply, bytes | int), reply
+    return (cpu_when_idle_ns(server) - before_ns) / len(asked) / PIPELINE / 1000
+
+
+def cpu_when_idle_ns(server: Server) -> int:
     while True:
         used_ns = cpu_ns(server.pids)
         time.sleep(IDLE_S)
         if cpu_ns(server.pids) - used_ns < IDLE_SHARE * IDLE_S * 1e9:
-            return (used_ns - before_ns) / len(asked) / PIPELINE / 1000
+            return used_ns
 
 
 def run(pattern: str) -> int:
@@ -92,10 +110,8 @@ def run(pattern: str) -> int:
         return 1
     names = [name for name in GOALS if re.search(pattern, name)]
     with tempfile.TemporaryDirectory() as folder, node(Path(folder)) as ours, kvrocks(binary, Path(folder)) as theirs:
-        for name in sorted({name.replace("GET", "SET") for name in names}):
-            asked = pipelines(name, list(range(KEYS)), rng)
-            for server in (ours, theirs):
-                cost_us(server, asked)
+        for has_hashes in {name[0] == "H" for name in names}:
+            fill([ours, theirs], rng, has_hashes=has_hashes)
         print(f"{'':<6}{'dynomite-mp, us':>16}{'Kvrocks, us':>14}{'ratio':>8}{'goal':>6}")
         for name in names:
             loads = (pipelines(name, rng.choices(range(KEYS), k=REQUESTS), rng) for _ in range(ROUNDS))
