@@ -1,5 +1,7 @@
 """Nodes, racks and datacenters are added and removed on real processes, while clients run."""
 
+import itertools
+import random
 import shutil
 import socket
 
@@ -112,6 +114,45 @@ def test_an_aborted_change_leaves_nothing_behind_and_bad_orders_are_refused(node
     wait_for(lambda: has_no_keys(new), 30)
     assert read(second, list(values)) == values
     wait_for(lambda: first.call("dbsize") == len(values), 30)
+
+
+@pytest.mark.slow
+def test_writes_that_span_moving_and_staying_keys_reach_the_new_owner(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 1, "r2": 1}})
+    fill(first, 300)
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    rng = random.Random(1)
+    with first.connect(30) as client:
+        begin(first, add=[new], rate=SLOW_RATE * 4)
+        wait_for(lambda: any(row["copied_keys"] for row in order(first)["nodes"]), 30)
+        assert client.call("eval", "return _G.redis.call('SET', 'unnamed', 1)", 0) == b"OK"
+        for number in itertools.takewhile(lambda _: order(first)["state"] == "copying", itertools.count()):
+            one, other = (f"{rng.randrange(30)}" for _ in "ab")
+            client.call("mset", f"filler:{one}", number, f"filler:{other}", number)
+            client.call("rename", f"filler:{other}", f"filler:{rng.randrange(300)}")
+            client.call("sadd", f"set:{one}", number)
+            client.call("sunionstore", f"set:{other}", f"set:{one}", f"set:{other}")
+            client.call("lpush", f"list:{one}", number)
+            client.call("rpoplpush", f"list:{one}", f"list:{other}")
+            client.call("del", f"filler:{one}", f"set:{rng.randrange(60)}")
+    wait_stable(first)
+    wait_equal_racks([first, new, second])
+    assert "may have written keys that the log does not name" in new.log()
+    assert "full sync" not in new.log()
+
+
+@pytest.mark.slow
+def test_a_removed_node_is_added_again_over_tls(nodes):
+    secured = {"cluster_name": "shop", "cluster_key": "a key that is long enough for this test", "peer_tls": "require"}
+    first, second, third = started(nodes, THREE_RACKS, **secured)
+    values = fill(first, 300)
+    change(first, remove=[third])
+    assert not begin(first, add=["all"])["changes"]
+    deleted = list(values)[:100]
+    assert first.call("del", *deleted) == len(deleted)
+    change(second, add=[third])
+    wait_equal_racks([first, second, third])
+    assert read(third, list(values)) == dict(list(values.items())[100:])
 
 
 def test_memcached_keeps_its_items(nodes):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynomite_mp.cluster.moves.transfer import Transfer
 from tests.sim.log import runs
 from tests.sim.log.move_runs import Plan, Run
 from tests.sim.log.moves import MovingWorld, described
@@ -20,6 +21,11 @@ def test_a_change_keeps_every_write(name):
     run = Run(PLANS[name], 1).go()
     assert run.problems == []
     assert run.has_struck == bool(run.plan.fault)
+
+
+def test_a_copy_that_ignores_the_log_is_caught(monkeypatch):
+    monkeypatch.setattr(Transfer, "_own_part", lambda *_: None)
+    assert any(Run(Plan("replace", think_ms=5), seed).go().problems for seed in range(5))
 
 
 def test_a_moved_home_stays_where_it_is():
