@@ -4,8 +4,7 @@ A key is hashed to a token (token.pyx). Each rack holds all keys and has its own
 rack, the key's owner is the node with the smallest token that is not below the key's; after the largest token the ring
 wraps around. The owners in all racks are the key's replicas.
 
-Nothing moves keys when tokens change. A new topology only replaces this table. A key whose owner has changed stays in
-the old owner's datastore, where requests no longer find it.
+A new topology only replaces this table. cluster.moves brings the keys to their new owners beforehand.
 
 This module does not know which nodes are reachable. The data path knows that, and asks for the next rack's owner.
 
