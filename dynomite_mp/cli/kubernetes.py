@@ -46,11 +46,12 @@ def configure(release: str, initial_layout: str, pod: str, file: Path) -> None:
 @token_option
 @ca_option
 def prepare(release: str, token_file: Path, cacert: Path | None) -> None:
-    """Check the new settings before an upgrade changes anything."""
+    """Before an upgrade: check the new settings, and remove the nodes that it deletes."""
     with reported():
         wanted = Release.parse(release)
         wanted.settings_of(next(iter(wanted.hosts)), wanted)
         click.echo("the settings are valid")
+        rollout_of(wanted, token_file, cacert).remove_nodes()
 
 
 @kubernetes.command()
@@ -58,7 +59,7 @@ def prepare(release: str, token_file: Path, cacert: Path | None) -> None:
 @token_option
 @ca_option
 def rollout(release: str, token_file: Path, cacert: Path | None) -> None:
-    """Restart the outdated pods, one rack at a time."""
+    """After an upgrade: restart the outdated pods one rack at a time, and add new nodes."""
     with reported():
         rollout_of(Release.parse(release), token_file, cacert).run()
 

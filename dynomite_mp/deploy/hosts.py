@@ -31,12 +31,11 @@ DEFAULT_RACKS: Final = 3
 SECRET_NAMES: Final = {
     "cluster_key_file": "cluster.key", "admin_token_file": "admin.token", "requirepass_file": "password",
 }  # fmt: skip
-FROM_HOST_LIST: Final = frozenset({"datacenter", "rack", "tokens", "dyn_listen", "advertise", "dyn_seeds"})
+FROM_HOST_LIST: Final = frozenset({"datacenter", "rack", "tokens", "dyn_listen", "advertise", "dyn_seeds", "join"})
 RECOMMENDED: Final = {
     "data_dir": "/var/lib/dynomite-mp",
     "hash_tag": "{}",
     "replicate_empty_tags": "true",
-    "replication": "log",
     "read_consistency": "DC_QUORUM",
     "write_consistency": "DC_QUORUM",
     "peer_tls": "require",
@@ -163,13 +162,13 @@ def _shared_settings(hosts: Sequence[Host], name: str, given: Mapping[str, str],
     return shared | {key: entries_of(key, value) or value for key, value in given.items()}
 
 
-def own_settings(host: Host, token: int) -> Settings:
+def own_settings(host: Host, token: int | None) -> Settings:
     # A machine often resolves its own name to a loopback address, so a node with a name listens on all addresses.
     bound = host.name if host.is_address else "0.0.0.0"
     return {
         "datacenter": host.datacenter,
         "rack": host.rack,
-        "tokens": str(token),
+        "tokens": "" if token is None else str(token),
         "listen": str(Address(bound, CLIENT_PORT)),
         "dyn_listen": str(Address(bound, PEER_PORT)),
         "stats_listen": str(Address(bound, STATS_PORT)),

@@ -4,6 +4,7 @@ import http.client
 import json
 import os
 import ssl
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -42,6 +43,7 @@ class Pods:
         self._release = release
         self._admin_token = admin_token
         self._context = context
+        self._failures = 0  # after each failure, the next member is asked
         if "KUBERNETES_SERVICE_HOST" not in os.environ:
             raise Refused("this is not a Kubernetes pod", "the jobs of the Helm chart run this command")
         self._api = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
@@ -51,15 +53,18 @@ class Pods:
 
     def list(self) -> dict[str, Pod]:
         """Return the pods of the nodes by name. Raise Unreachable while a StatefulSet's revision is not known."""
-        labels = f"app.kubernetes.io/instance={self._release.instance},app.kubernetes.io/component=node"
-        query = urlencode({"labelSelector": f"app.kubernetes.io/name=dynomite-mp,{labels}"})
         revisions = set()
-        for one in self._call("GET", "/apis/apps/v1", f"statefulsets?{query}")["items"]:
+        for one in self._items("/apis/apps/v1", "statefulsets"):
             if one["status"].get("observedGeneration") != one["metadata"]["generation"]:
                 raise Unreachable(f"Kubernetes has not yet processed the StatefulSet {one['metadata']['name']}")
             revisions.add(one["status"]["updateRevision"])
-        found = (pod_of(one, revisions) for one in self._call("GET", "/api/v1", f"pods?{query}")["items"])
+        found = (pod_of(one, revisions) for one in self._items("/api/v1", "pods"))
         return {pod.name: pod for pod in found}
+
+    def declared(self) -> set[str]:
+        """Return the names of the pods that the StatefulSets ask for now, whether they exist or not."""
+        found = self._items("/apis/apps/v1", "statefulsets")
+        return {f"{one['metadata']['name']}-{number}" for one in found for number in range(one["spec"]["replicas"])}
 
     def delete(self, pod: Pod) -> None:
         """Delete this instance of the pod. A successor with the same name is left alone."""
@@ -69,16 +74,34 @@ class Pods:
         """Ask /health/settled. Like a probe of Kubernetes, the request has no secret and checks no certificate."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        status, body = _request(self._admin_port(pod, context), "GET", "/health/settled")
+        connection = _admin_port(f"{pod.name}.{self._release.domain}", pod.has_tls, context)
+        status, body = _request(connection, "GET", "/health/settled")
         if status == http.HTTPStatus.OK:
             return ()
         return tuple(json.loads(body)["reasons"]) if body.startswith("{") else (f"HTTP status {status}",)
 
-    def _admin_port(self, pod: Pod, context: ssl.SSLContext) -> http.client.HTTPConnection:
-        host = f"{pod.name}.{self._release.domain}"
-        if pod.has_tls:
-            return http.client.HTTPSConnection(host, STATS_PORT, timeout=ANSWER_S, context=context)
-        return http.client.HTTPConnection(host, STATS_PORT, timeout=ANSWER_S)
+    def ask_member(self, pods: Iterable[Pod], method: str, path: str) -> Any:
+        """Send a request with the admin token to a member: a ready pod, or else a node of the value `join`."""
+        members = [(f"{pod.name}.{self._release.domain}", pod.has_tls) for pod in pods if pod.is_ready]
+        members += [(name, self._release.settings.get("stats_tls") == "true") for name in self._release.join]
+        if not members:
+            raise Unreachable("no node is ready")
+        host, has_tls = members[self._failures % len(members)]
+        try:
+            status, body = _request(_admin_port(host, has_tls, self._context), method, path, self._admin_token)
+            if status >= 500:
+                raise Unreachable(f"{host} answers: {body.strip()}")
+        except Unreachable:
+            self._failures += 1
+            raise
+        if status != http.HTTPStatus.OK:
+            raise Refused(f"{host} answers: {body.strip()}")
+        return json.loads(body)
+
+    def _items(self, group: str, kind: str) -> Any:
+        labels = f"app.kubernetes.io/instance={self._release.instance},app.kubernetes.io/component=node"
+        query = urlencode({"labelSelector": f"app.kubernetes.io/name=dynomite-mp,{labels}"})
+        return self._call("GET", group, f"{kind}?{query}")["items"]
 
     def _call(self, method: str, group: str, resource: str, document: object = None) -> Any:
         connection = http.client.HTTPSConnection(*self._api, timeout=ANSWER_S, context=self._api_context)
@@ -104,6 +127,12 @@ def pod_of(document: dict[str, Any], revisions: set[str]) -> Pod:
         is_outdated=metadata["labels"]["controller-revision-hash"] not in revisions,
         has_tls=node["startupProbe"]["httpGet"]["scheme"] == "HTTPS",
     )
+
+
+def _admin_port(host: str, has_tls: bool, context: ssl.SSLContext) -> http.client.HTTPConnection:
+    if has_tls:
+        return http.client.HTTPSConnection(host, STATS_PORT, timeout=ANSWER_S, context=context)
+    return http.client.HTTPConnection(host, STATS_PORT, timeout=ANSWER_S)
 
 
 def _request(

@@ -9,6 +9,7 @@ from typing import Any, Self
 
 from dynomite_mp.deploy.hosts import Host, Settings, check_settings, check_shared, own_settings, seed_of, tokens_of
 from dynomite_mp.errors import ConfigError
+from dynomite_mp.local_cluster.addresses import PEER_PORT
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +21,8 @@ class Release:
     datacenter: str
     racks: list[str]
     nodes_per_rack: int
+    join: list[str]
+    """Host names of nodes outside the release, if it is a further datacenter of their cluster."""
     settings: Settings
 
     @classmethod
@@ -44,14 +47,29 @@ class Release:
         layout = json.loads(text)
         return replace(self, racks=layout["racks"], nodes_per_rack=layout["nodes_per_rack"])
 
+    def address_of(self, pod: str) -> str:
+        return f"{pod}.{self.domain}:{PEER_PORT}"
+
     def settings_of(self, pod: str, initial: "Release") -> Settings:
-        """Return the checked settings of a pod. Tokens follow from the initial layout, never from the current one."""
+        """Return the checked settings of a pod.
+
+        The pods of the initial layout found the cluster, with tokens and seeds that never change. All other pods join
+        it. From the first change on, the cluster map overrules both.
+        """
         tokens = tokens_of(list(initial.hosts.values()), str(self.settings.get("hash") or "murmur"))
-        host = initial.hosts.get(pod)
+        host = (self.hosts | initial.hosts).get(pod)
         if host is None:
             raise ConfigError(f"{pod} is not in the release's layout", "do not scale a StatefulSet with kubectl")
-        settings = {key: value for key, value in (own_settings(host, tokens[host]) | self.settings).items() if value}
-        settings["dyn_seeds"] = [seed_of(other, token) for other, token in tokens.items()]
+        settings = own_settings(host, tokens.get(host)) | self.settings
+        if host in tokens:
+            settings["dyn_seeds"] = [seed_of(other, token) for other, token in tokens.items()]
+        else:
+            first_pods = dict.fromkeys(f"{self.prefix}-{rack}-0" for rack in (*self.racks, *initial.racks))
+            inside = [self.address_of(other) for other in first_pods if other != pod]
+            settings["join"] = [*inside, *(f"{name}:{PEER_PORT}" for name in self.join)]
+            if not settings["join"]:  # the pod would found a second, empty cluster
+                raise ConfigError(f"{pod} has no node to join", "name one in the value `join`")
+        settings = {key: value for key, value in settings.items() if value}
         check_settings(settings)
         return settings
 

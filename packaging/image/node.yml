@@ -9,4 +9,3 @@ dyn_o_mite:
   data_dir: /var/lib/dynomite-mp/node
   hash_tag: "{}"
   replicate_empty_tags: true
-  replication: log

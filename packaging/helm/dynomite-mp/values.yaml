@@ -18,6 +18,8 @@ racks:
   - name: rack2
   - name: rack3
 nodesPerRack: 1
+# Host names of some nodes of a running cluster. The release then becomes a further datacenter of that cluster.
+join: []
 # The DNS domain of the Kubernetes cluster. It cannot change after the installation.
 clusterDomain: cluster.local
 
@@ -27,7 +29,6 @@ clusterDomain: cluster.local
 settings:
   hash_tag: "{}"
   replicate_empty_tags: true
-  replication: log
   read_consistency: DC_QUORUM
   write_consistency: DC_QUORUM
 
@@ -126,3 +127,8 @@ serviceMonitor:
   labels: {}
   # A Secret with the username and password of a user who may run INFO. Default: Prometheus gets the admin token.
   credentialsSecret: ""
+
+prometheusRule:
+  # The alert rules cover every cluster that a Prometheus scrapes, so enable them in one release only.
+  enabled: false
+  labels: {}

@@ -60,7 +60,7 @@ def install_and_run(findings: Findings, python: str, what: Sequence[str], has_co
         findings.check(True, f"installed from {source} in {time.monotonic() - began_s:.0f} s: {versions}")
         subprocess.run([programs / "dynomite-mp", "init", "a", "b", "c"], cwd=place, capture_output=True, check=False)
         findings.check((place / "cluster/dynomite-mp.service").exists(), "init writes the packaged systemd unit")
-        run("dynomite-mp", "cluster", "up", "--directory=local", "--racks=3", "--replication=log")
+        run("dynomite-mp", "cluster", "up", "--directory=local", "--racks=3")
         try:
             nodes = json.loads(run("dynomite-mp", "cluster", "status", "--directory=local", "--json"))["nodes"]
             hosts = [node["listen"].partition(":")[0] for node in nodes]

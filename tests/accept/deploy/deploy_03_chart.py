@@ -9,30 +9,20 @@ import json
 import time
 from collections.abc import Sequence
 
+import yaml
+
 from tests.accept.deploy.containers import IMAGE, obstacle, running_engine
 from tests.accept.deploy.control_plane import program, running_control_plane
 from tests.accept.deploy.kubelet import running_kubelet
-from tests.accept.deploy.release import CHART, NAMESPACE, Release, Tally
+from tests.accept.deploy.release import CHART, COUNTERS, NAMESPACE, Release, Tally
 from tests.kit.certificates import Authority
-from tests.kit.nodes import STATS_PORT, wait_for
+from tests.kit.nodes import REPO, STATS_PORT, wait_for
 from tests.kit.one_node import SKIPPED, Findings
 
 TOPIC = "deploy"
-TITLE = "3: the chart installs, forms a cluster, and upgrades one rack at a time"
-SERVICE_MONITOR = {
-    "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
-    "spec": {
-        "group": "monitoring.coreos.com",
-        "scope": "Namespaced",
-        "names": {"kind": "ServiceMonitor", "plural": "servicemonitors"},
-        "versions": [
-            {
-                "name": "v1", "served": True, "storage": True,
-                "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}},
-            }
-        ],
-    },
-}  # fmt: skip
+TITLE = "3: the chart installs, forms a cluster, upgrades one rack at a time, and scales"
+OF_REMOVED_NODES = "this node is not a member of the cluster"
+ALERTS = REPO / "conf/monitoring/alerts.yml"
 BACKUP_CLAIM = {
     "metadata": {"name": "backups"},
     "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
@@ -54,11 +44,12 @@ def main(argv: Sequence[str]) -> int:
         for step in [STEPS[name] for name in argv if name in STEPS] or STEPS.values():
             began_s = time.monotonic()
             with release.counting(tally):
-                wait_for(lambda: tally.acknowledged, 60, "the first increment")
+                wait_for(lambda: len(tally.acknowledged) == COUNTERS, 60, "the first increments")
                 step(release, findings)
             wrong = release.wrong_counters(tally)
             line = f"{tally.acknowledged.total()} increments are kept after {time.monotonic() - began_s:.0f} s"
-            findings.check(not wrong and not tally.errors, f"{line}; error replies: {dict(tally.errors)} {wrong[:3]}")
+            errors = [text for text in tally.errors if not (step is scaling and OF_REMOVED_NODES in text)]
+            findings.check(not wrong and not errors, f"{line}; error replies: {dict(tally.errors)} {wrong[:3]}")
             tally.errors.clear()
         for pod in release.ready_pods():
             pod.container.stop(0)
@@ -69,13 +60,23 @@ def must(outcome: tuple[bool, str]) -> None:
     assert outcome[0], outcome[1]
 
 
+def definition_of(kind: str) -> dict:
+    """Return a definition of one of the Prometheus Operator's kinds that accepts any content."""
+    group, names = "monitoring.coreos.com", {"kind": kind, "plural": f"{kind.lower()}s"}
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
+    spec = {"group": group, "scope": "Namespaced", "names": names, "versions": versions}
+    return {"metadata": {"name": f"{names['plural']}.{group}"}, "spec": spec}
+
+
 def install(release: Release, findings: Findings) -> None:
     plane = release.plane
     lint = plane.command("helm", "lint", "--strict", CHART)
     findings.check(lint.returncode == 0, f"helm lint: {lint.stdout.splitlines()[-1]}")
     restricted = {"pod-security.kubernetes.io/enforce": "restricted"}
     plane.call("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": restricted}})
-    plane.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", SERVICE_MONITOR)
+    for kind in ("ServiceMonitor", "PrometheusRule"):
+        plane.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition_of(kind))
     plane.call("POST", f"/api/v1/namespaces/{NAMESPACE}/persistentvolumeclaims", BACKUP_CLAIM)
     racks = [{"name": f"rack{number}", "zone": f"zone{number}"} for number in (1, 2, 3)]
     must(release.apply(racks=racks))
@@ -83,23 +84,32 @@ def install(release: Release, findings: Findings) -> None:
     findings.check(len(release.ready_pods()) == 3, f"installed under the Pod Security level `restricted`: {said}")
 
 
+def tls_values(release: Release, authority: Authority) -> dict[str, str]:
+    release.authority, secret = authority, f"{release.name}-tls"
+    cert, key = authority.issue(secret, f"*.{release.domain}", f"{release.prefix}.{NAMESPACE}.svc")
+    files = {"tls.crt": cert, "tls.key": key, "ca.crt": authority.file}
+    release.kubectl("create", "secret", "generic", secret, *(f"--from-file={name}={at}" for name, at in files.items()))
+    return {"existingSecret": secret}
+
+
 def secure(release: Release, findings: Findings) -> None:
     """Turn on TLS, backups and monitoring in one upgrade, which restarts every pod."""
-    release.authority = Authority(release.plane.directory, "nodes-ca")
-    cert, key = release.authority.issue("node", f"*.{release.domain}", f"{release.prefix}.{NAMESPACE}.svc")
-    files = {"tls.crt": cert, "tls.key": key, "ca.crt": release.authority.file}
-    release.kubectl("create", "secret", "generic", "tls", *(f"--from-file={name}={at}" for name, at in files.items()))
+    tls = tls_values(release, Authority(release.plane.directory, "nodes-ca"))
     before, password = release.ready_pods(), release.secret("password")
     backup = {"enabled": True, "existingClaim": "backups", "keep": 1}
-    must(release.apply(tls={"existingSecret": "tls"}, backup=backup, serviceMonitor={"enabled": True}))
+    must(release.apply(tls=tls, backup=backup, serviceMonitor={"enabled": True}, prometheusRule={"enabled": True}))
     is_replaced = len(release.ready_pods()) == len(before) and not set(before) & set(release.ready_pods())
     racks_down = release.kubelet.most_racks_down
     findings.check(is_replaced and racks_down == 1, f"an upgrade to TLS replaces all pods, {racks_down} rack at a time")
+    health = release.ready_pods()[0].execute("dynomite-mp", "health", "--conf=/etc/dynomite-mp/node.yml", "--wait=30")
+    findings.check(health == 0, f"`dynomite-mp health` in a pod exits with {health}")
     findings.check(release.secret("password") == password, "the upgrade keeps the generated secrets")
     (endpoint,) = json.loads(release.kubectl("get", "servicemonitor", release.prefix, "-o=json"))["spec"]["endpoints"]
     token = release.secret(endpoint["authorization"]["credentials"]["key"])
     statuses = [scrape(release, endpoint, headers) for headers in ({}, {"Authorization": f"Bearer {token}"})]
     findings.check(statuses == [401, 200], f"/metrics without and with the ServiceMonitor's credentials: {statuses}")
+    rules = json.loads(release.kubectl("get", "prometheusrule", release.prefix, "-o=json"))["spec"]
+    findings.check(rules == yaml.safe_load(ALERTS.read_text()), "the PrometheusRule has the project's alert rules")
     for name in ("first", "second"):
         release.kubectl("create", "job", f"{release.prefix}-{name}", f"--from=cronjob/{release.prefix}-backup")
         release.kubectl("wait", "--for=condition=complete", "--timeout=120s", f"job/{release.prefix}-{name}")
@@ -136,4 +146,43 @@ def mistakes(release: Release, findings: Findings) -> None:
     findings.check(restarted == {"rack1"}, f"helm rollback restarts only {sorted(restarted)}")
 
 
-STEPS = {"secure": secure, "mistakes": mistakes}
+def scaling(release: Release, findings: Findings) -> None:
+    """The last step brings back a node of the first layout and a later one, whose volumes were kept."""
+    racks = release.values["racks"]
+    for wanted, nodes in ((racks, 2), ([*racks[1:], {"name": "rack4"}], 1), (racks, 2)):
+        must(release.apply(racks=wanted, nodesPerRack=nodes))
+        pods = release.ready_pods()
+        with release.connect(pods[-1]) as client:
+            keys = client.call("DBSIZE")
+        line = f"{[rack['name'] for rack in wanted]} x {nodes}: {len(pods)} pods are ready, DBSIZE is {keys}"
+        findings.check((len(pods), keys) == (3 * nodes, COUNTERS), line)
+
+
+def lost_volume(release: Release, findings: Findings) -> None:
+    """A pod whose claim is deleted returns empty, and copies its keys from the other racks."""
+    pod = release.ready_pods()[-1]
+    release.kubectl("delete", f"pvc/data-{pod.name}", f"pod/{pod.name}")
+    must(release.apply())
+    successor = release.kubelet.pod(pod.name)
+    is_new = successor.is_ready and successor.volumes["data"] != pod.volumes["data"]
+    findings.check(is_new, f"{pod.name} is settled again with a new volume")
+
+
+def datacenter(release: Release, findings: Findings) -> None:
+    """A second release joins the cluster."""
+    other = Release("us", release.plane, release.kubelet)
+    must(
+        other.apply(
+            datacenter="dc2", racks=[{"name": "rack1"}], join=[f"{release.ready_pods()[0].name}.{release.domain}"],
+            auth={"existingSecret": release.prefix}, settings={"cluster_name": f"{release.name}.{NAMESPACE}"},
+            tls=tls_values(other, release.authority) if release.authority else {},
+        )
+    )  # fmt: skip
+    with release.connect(release.ready_pods()[0]) as here, other.connect(other.ready_pods()[0]) as there:
+        keys = there.call("DBSIZE")
+        there.call("SET", "greeting", "hello")
+        wait_for(lambda: here.call("GET", "greeting") == b"hello", 60, "the write of the other datacenter")
+    findings.check(keys == COUNTERS, f"a second datacenter has {keys} keys, and its writes reach the first")
+
+
+STEPS = {step.__name__: step for step in (secure, mistakes, scaling, lost_volume, datacenter)}

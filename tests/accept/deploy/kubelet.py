@@ -59,16 +59,21 @@ class PodRunner:
             self.deleted.wait()
         self._plane.call("DELETE", path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
 
+    def execute(self, *command: str) -> int:
+        """Run a command with the network and the volumes of the pod's container. Return its exit code."""
+        mounts = self._mounts(self.spec["containers"][0])
+        return self._engine.run(f"exec-{self.name}", self.sandbox, command, {}, mounts).process.wait(120)
+
+    def _mounts(self, spec: Document) -> list[Mount]:
+        rows = spec["volumeMounts"]
+        return [Mount(self.volumes[row["name"]], row["mountPath"], row.get("readOnly", False)) for row in rows]
+
     def _run_container(self, spec: Document) -> int:
         environ = {"KUBERNETES_SERVICE_HOST": GATEWAY, "KUBERNETES_SERVICE_PORT": str(API_PORT)}
         environ |= {variable["name"]: self._value(variable) for variable in spec.get("env", ())}
         arguments = [re.sub(r"\$\((\w+)\)", lambda found: environ[found[1]], word) for word in spec["args"]]
-        mounts = [
-            Mount(self.volumes[mount["name"]], mount["mountPath"], mount.get("readOnly", False))
-            for mount in spec["volumeMounts"]
-        ]
         command = [*self._engine.config["Entrypoint"], *arguments]
-        self.container = container = self._engine.run(self.name, self.sandbox, command, environ, mounts)
+        self.container = container = self._engine.run(self.name, self.sandbox, command, environ, self._mounts(spec))
         while container.process.poll() is None and not self.deleted.wait(POLL_S):
             if "readinessProbe" in spec:
                 self._set_ready(self._probe(spec))

@@ -56,7 +56,8 @@ class Release:
         return done.stdout
 
     def secret(self, key: str) -> str:
-        secret = self.plane.call("GET", f"/api/v1/namespaces/{NAMESPACE}/secrets/{self.prefix}")
+        name = self.values.get("auth", {}).get("existingSecret", self.prefix)
+        secret = self.plane.call("GET", f"/api/v1/namespaces/{NAMESPACE}/secrets/{name}")
         return base64.b64decode(secret["data"][key]).decode()
 
     def log(self, pod: str) -> str:

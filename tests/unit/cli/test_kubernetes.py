@@ -1,4 +1,4 @@
-"""The configuration of the chart's pods, and the order in which its job restarts them."""
+"""The configuration of the chart's pods, and the order in which its jobs restart, add and remove them."""
 
 import json
 from dataclasses import replace
@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from dynomite_mp.cli import commands
 from dynomite_mp.config import reading
-from dynomite_mp.deploy.pods import Pod, Unreachable
+from dynomite_mp.deploy.pods import Pod, Refused, Unreachable
 from dynomite_mp.deploy.release import Release
 from dynomite_mp.deploy.rollout import Rollout
 
@@ -18,7 +18,7 @@ STARTING_POLLS, SETTLING_POLLS = 2, 4
 
 
 def release_text(settings=None, **layout):
-    return json.dumps({**NAMES, **LAYOUT, **layout, "settings": settings or {}})
+    return json.dumps({**NAMES, **LAYOUT, "join": [], **layout, "settings": settings or {}})
 
 
 def configure(path, pod, text):
@@ -33,6 +33,15 @@ def test_a_pod_gets_its_token_and_the_names_of_the_others(tmp_path):
     assert (config.rack, config.tokens, str(config.advertise)) == ("b", (8192,), "eu-b-1.nodes.example:8101")
     assert (config.hash_tag, config.io_uring, config.io_ring_bytes) == (b"{}", False, 2**28)
     assert len(config.dyn_seeds) == 5 and not config.has_plain_listener
+
+
+def test_a_larger_layout_changes_no_token_and_its_new_pods_join(tmp_path):
+    for pod in ("eu-b-1", "eu-d-0"):
+        configure(tmp_path / pod, pod, release_text(racks=["b", "d"], nodes_per_rack=3))
+    old, new = (reading.load(tmp_path / pod, {}) for pod in ("eu-b-1", "eu-d-0"))
+    assert (old.tokens, len(old.dyn_seeds), old.join) == ((2**31,), 5, ())
+    assert "tokens" not in (tmp_path / "eu-d-0").read_text() and not new.dyn_seeds
+    assert [address.host for address in new.join] == [f"eu-{rack}-0.nodes.example" for rack in "bac"]
 
 
 @pytest.mark.parametrize(
@@ -64,6 +73,27 @@ class FakePods:
         self.broken = set()
         self.deleted = {}
         self.poll = 0
+        self.members = {"other.example:8101", *map(release.address_of, self.pods)}
+        self.changes = []
+        self.is_aborting = False
+
+    def declared(self):
+        return set(self.pods)
+
+    def ask_member(self, pods, method, path):
+        if method == "POST":
+            self.changes.append((self.poll, path.removeprefix("/topology/apply/")))
+            if not self.is_aborting:
+                self.members ^= {change.partition("=")[2] for change in path.split(",")}
+                for name, pod in self.pods.items():
+                    self.pods[name] = replace(pod, is_ready=self.release.address_of(name) in self.members)
+            return {"warnings": []}
+        is_changing = any(self.poll < since + SETTLING_POLLS for since, _ in self.changes)
+        return {
+            "state": "copying" if is_changing else "stable",
+            "nodes": [{"address": address, "waits_for": ""} for address in self.members],
+            "others": [{"address": self.release.address_of(name)} for name in self.pods],
+        }
 
     def list(self):
         if self.poll == 0:
@@ -116,3 +146,33 @@ def test_current_pods_are_left_alone(pods):
     pods.pods = {name: replace(pod, is_outdated=name == "eu-b-1") for name, pod in pods.pods.items()}
     pods.roll_out()
     assert set(pods.deleted) == {"eu-b-1"}
+
+
+def test_new_nodes_are_added_in_one_change_after_the_restarts(pods):
+    for name in ("eu-a-1", "eu-b-1"):
+        pods.pods[name] = replace(pods.pods[name], is_ready=False, is_outdated=False)
+        pods.members.remove(pods.release.address_of(name))
+    pods.roll_out()
+    assert pods.changes == [(1 + 3 * SETTLING_POLLS, "add=eu-a-1.nodes.example:8101,add=eu-b-1.nodes.example:8101")]
+
+
+def shrink(pods, **layout):
+    Rollout(Release.parse(release_text(**layout)), pods, lambda line: None, pods.sleep).remove_nodes()
+
+
+def test_surplus_nodes_leave_before_their_pods_are_deleted(pods):
+    shrink(pods, racks=["a", "b"], nodes_per_rack=1)
+    assert pods.members == {"other.example:8101", "eu-a-0.nodes.example:8101", "eu-b-0.nodes.example:8101"}
+    assert pods.poll == 1 + SETTLING_POLLS and not pods.deleted
+
+
+def test_an_aborted_removal_fails_the_upgrade_and_is_not_begun_again(pods):
+    pods.is_aborting = True
+    with pytest.raises(Refused, match="aborted"):
+        shrink(pods, nodes_per_rack=1)
+    assert len(pods.changes) == 1
+
+
+def test_an_upgrade_that_deletes_no_pod_waits_for_no_node(pods):
+    shrink(pods, nodes_per_rack=3)
+    assert (pods.poll, pods.changes) == (0, [])

@@ -42,5 +42,6 @@
   "datacenter" .Values.datacenter
   "racks" $racks
   "nodes_per_rack" .Values.nodesPerRack
+  "join" .Values.join
   "settings" (include "dynomite-mp.settings" . | fromJson)) }}
 {{- end }}

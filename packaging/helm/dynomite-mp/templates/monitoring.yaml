@@ -10,8 +10,6 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # The job label is "dynomite-mp".
-  jobLabel: app.kubernetes.io/name
   selector:
     matchLabels: {{- include "dynomite-mp.nodeLabels" . | nindent 6 }}
   endpoints:
@@ -32,7 +30,24 @@ spec:
       authorization:
         credentials: {name: {{ include "dynomite-mp.secret" . }}, key: admin-token}
       {{- end }}
-      # A pod gets a new address at each restart, but keeps its name.
       relabelings:
+        # The alert rules need one job for each cluster.
+        - action: replace
+          targetLabel: job
+          replacement: {{ (include "dynomite-mp.settings" . | fromJson).cluster_name | toStrings | first | quote }}
+        # A pod gets a new address at each restart, but keeps its name.
         - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
+{{- end }}
+{{- if .Values.prometheusRule.enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "dynomite-mp.labels" . | nindent 4 }}
+    {{- with .Values.prometheusRule.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec: {{- .Files.Get "alerts.yml" | fromYaml | toYaml | nindent 2 }}
 {{- end }}

@@ -49,12 +49,12 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   activeDeadlineSeconds: {{ int .Values.rollout.timeoutSeconds }}
-  # A second attempt continues where the first one ended. Wrong settings (exit code 3) fail at once.
-  backoffLimit: 3
+  # The command retries on its own, so a failure is final. After an eviction, a new pod continues the work.
+  backoffLimit: 0
   podFailurePolicy:
     rules:
-      - action: FailJob
-        onExitCodes: {operator: In, values: [3]}
+      - action: Ignore
+        onPodConditions: [{type: DisruptionTarget, status: "True"}]
   template:
     metadata:
       labels:

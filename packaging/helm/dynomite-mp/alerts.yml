@@ -1,0 +1,1 @@
+../../../conf/monitoring/alerts.yml
