@@ -92,7 +92,8 @@ def prepare(directory: Path, layout: "Layout | None", settings: dict[str, str]) 
         layout = layout or Layout.even(1, 3, 1)
         return LocalCluster.create(layout, directory, OF_NEW_CLUSTERS | with_home(layout, settings))
     former = LocalCluster.open(directory)
-    settings = with_home(layout or former.layout, settings)
+    if settings:  # otherwise the cluster keeps its own
+        settings = with_home(layout or former.layout, settings)
     if settings and "replicate_empty_tags" in former.config:  # its keys stay where they are
         settings = {name: former.config[name] for name in OF_NEW_CLUSTERS.keys() & former.config} | settings
     if (layout is None or layout.racks == former.layout.racks) and settings in ({}, former.config):
@@ -103,7 +104,8 @@ def prepare(directory: Path, layout: "Layout | None", settings: dict[str, str]) 
 def with_home(layout: "Layout", settings: dict[str, str]) -> dict[str, str]:
     """Give database 1 a home in the first datacenter, so that queues and locks there are exact."""
     first, *others = layout.racks
-    return {"homes": f"{first} database 1", **settings} if others and settings.get("replication") == "log" else settings
+    has_log = settings.get("replication") != "fanout"
+    return {"homes": f"{first} database 1", **settings} if others and has_log else settings
 
 
 def wanted_layout(options: dict[str, Any]) -> "Layout | None":

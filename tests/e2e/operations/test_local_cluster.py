@@ -204,12 +204,10 @@ def test_up_puts_a_distance_between_datacenters_and_gives_database_1_a_home(tmp_
     refused = cluster_command(directory, "up", "--dc-delay", "far")
     assert refused.returncode and "80ms" in refused.stderr and not directory.exists()
     try:
-        up = cluster_command(
-            directory, "up", "--dcs", "2", "--racks", "1", "--replication", "log", "--dc-delay", "0.2s"
-        )
+        up = cluster_command(directory, "up", "--dcs", "2", "--racks", "1", "--dc-delay", "0.2s")
         assert up.returncode == ExitCode.OK, up.stderr
         made = LocalCluster.open(directory)
-        assert (made.config["replication"], made.config["debug_dc_delay_ms"]) == ("log", "200")
+        assert made.config["debug_dc_delay_ms"] == "200"
         with Resp(made.nodes[0].host, timeout_s=30) as near, Resp(made.nodes[1].host, timeout_s=30) as far:
             wait_for(lambda: near.call("SET", "k", 1) == b"OK", 30, "a first write")
             wait_for(lambda: far.call("GET", "k") == b"1", 30, "the key to be replicated")
