@@ -108,8 +108,8 @@ dyn_o_mite:
   # Limit on the requests that wait for the datastore. Above it, the node stops reading from their clients. Bytes.
   #datastore_budget_bytes: 268435456
 
-  # When to run a full sync from the other racks: auto (if the datastore is empty or was restarted), off, or force
-  # (also at every start).
+  # Only under fan-out: when a repair fills the datastore from the other racks. auto (if the datastore has few keys
+  # or was restarted), off, or force (also at every start).
   #warm_up: auto
 
   # Longest wait for a reply from the datastore. The timeouts for other nodes are derived from it. Milliseconds.
@@ -204,13 +204,13 @@ dyn_o_mite:
   #replicate_empty_tags: false
 
   # How writes reach the other replicas. log: each shard has an elected leader and one ordered log. While the
-  # cluster has a node of Netflix Dynomite or of an earlier release, it uses fan-out, and it switches by itself
+  # cluster has a node of Netflix Dynomite or of an earlier release, it uses fan-out, and it switches to the log
   # afterwards. fanout: never switch, which keeps a rollback possible.
   #replication: log
 
   # Keys whose writes all run in one datacenter, which makes queues and locks exact across datacenters. One
   # `DATACENTER database N`, `DATACENTER prefix TEXT` or `DATACENTER streams` per line; the first that fits applies.
-  # `dynomite-mp home move` overrides the datacenter. It needs `replication: log`, and all nodes must have the same
+  # `dynomite-mp home move` overrides the datacenter. It has no effect under fan-out. All nodes must have the same
   # list. Default: only streams, in the first datacenter by name.
   #homes:
   #- localdc database 1
@@ -221,30 +221,22 @@ dyn_o_mite:
   # How many replicas must store a write before it is acknowledged. The values are those of read_consistency.
   #write_consistency: DC_ONE
 
-  # Run INCR, SADD and other commutative writes at the key's leader, so that no two clients get the same number.
-  # false: run them in every rack at once, as Netflix Dynomite does. That lowers latency, but clients of different
-  # nodes may get the same number, or both be told that they deleted a key.
-  #exact_counts: true
-
   # Send a read to another datacenter if no local rack can answer it. The reply may be stale. A datacenter with one
   # rack always does this.
   #read_other_datacenters: false
 
-  # Repair a key if its replicas give different answers to a read. Both consistency levels must be above DC_ONE.
-  #read_repairs_enabled: false
-
   # Interval between automatic repairs, which compare this node's keys with their replicas. 0: repair only on
-  # request and after hints were dropped. Milliseconds.
+  # request, and under fan-out when a replica has lost writes. Milliseconds.
   #anti_entropy_interval_ms: 0
 
   # Maximum number of keys per second that a repair reads from a datastore. 0: no limit.
   #repair_rate: 20000
 
-  # If another node's clock is ahead by more than this, the node logs it and replaces the timestamps of that node's
-  # writes. Milliseconds.
+  # A node does not lead if its clock differs from most others by more than this, or by more than a second. Under
+  # fan-out, a node replaces the timestamps of writes that are further ahead than this. Milliseconds.
   #max_clock_skew_ms: 5000
 
-  # For tests: add this offset, which may be negative, to the timestamps of this node's writes. Milliseconds.
+  # For tests: add this offset, which may be negative, to the clock that replication uses. Milliseconds.
   #debug_clock_offset_ms: 0
 
   # ---- other nodes -----------------------------------------------------------
@@ -263,8 +255,8 @@ dyn_o_mite:
   # Connections from each io worker to each node of the same datacenter.
   #local_peer_connections: 1
 
-  # Connections to each node of another datacenter. With `replication: log`, 1 means 8, because packet loss slows
-  # each connection down. With fanout there is always one.
+  # Connections to each node of another datacenter. 1 means 8, because packet loss slows each connection down. Under
+  # fan-out there is always one.
   #remote_peer_connections: 1
 
   # Limit on the requests that wait for one connection to another node. Above it, clients wait if that node is in
@@ -284,27 +276,27 @@ dyn_o_mite:
   #conn_msg_rate: 50000
 
   # A node or datastore counts as unresponsive if it owes replies and sends nothing for this long. Requests then
-  # fail over to another rack. Raise it if scripts or datastore forks take longer. Milliseconds.
+  # fail over to another rack. A leader is replaced after this long without a heartbeat. Milliseconds.
   #peer_silence_ms: 500
 
-  # Interval at which the hint logs are synced to disk. A power failure can lose this much. Values below 50 act as
-  # 50. Milliseconds.
+  # Interval at which the replication log, the outbox and the hints are synced to disk. A power failure can lose
+  # this much. Values below 50 act as 50. Milliseconds.
   #hint_sync_ms: 1000
 
-  # Size limit of the hint log for one replica or remote datacenter. The default holds two minutes of 200,000 short
-  # writes per second. Above it, new hints are dropped and a repair runs when the replica returns. With
-  # `replication: log` it limits the log of each shard, and a replica that is further behind gets a full sync.
-  # Bytes.
+  # Size limit of the replication log of each shard. A replica that is further behind gets a full sync. Under fan-
+  # out it limits the hints for each replica and remote datacenter. Above it, new hints are dropped and a repair
+  # runs when the replica returns. Bytes.
   #hint_log_bytes_max: 4294967296
 
-  # Hints older than this are dropped, and a repair runs when the replica returns. 0: no limit. Milliseconds.
+  # Only under fan-out: hints older than this are dropped, and a repair runs when the replica returns. 0: no limit.
+  # Milliseconds.
   #hint_age_ms_max: 10800000
 
-  # Maximum number of hints per second that are replayed to one replica. 0: no limit.
+  # Only under fan-out: maximum number of hints per second that are replayed to one replica. 0: no limit.
   #hint_rate: 0
 
-  # Longest time for which a returning node declines reads. After it the node serves reads, which may be stale if
-  # other nodes still hold hints for it. Milliseconds.
+  # Only during an upgrade: longest wait for the value of a key from a node of the earlier release. After it, the
+  # node logs an error and serves reads, which may be stale. Milliseconds.
   #catch_up_max_ms: 60000
 
   # ---- gossip ----------------------------------------------------------------
@@ -397,7 +389,8 @@ dyn_o_mite:
   # ---- encryption between nodes, as in Netflix Dynomite ----------------------
 
   # Which links between nodes use Netflix Dynomite's encryption: none, datacenter (between datacenters), rack (also
-  # between racks) or all. rack and all turn leaders off, so locks, queues and counters are no longer exact.
+  # between racks) or all. Under fan-out, rack and all make every replica execute each write separately, so locks,
+  # queues and counters are not exact.
   #secure_server_option: none
 
   # RSA private key (PKCS#1, 1024 bits) that all nodes share.
@@ -408,8 +401,9 @@ dyn_o_mite:
 
   # ---- processes, memory and directories -------------------------------------
 
-  # Directory for the node's identity, its hint logs and the managed datastore's files. Default: $STATE_DIRECTORY,
-  # or $XDG_STATE_HOME/dynomite-mp, or ~/.local/state/dynomite-mp; below it <datacenter>.<rack>.<dyn_listen>.
+  # Directory for the node's identity, its replication log, its hints and the managed datastore's files. Default:
+  # $STATE_DIRECTORY, or $XDG_STATE_HOME/dynomite-mp, or ~/.local/state/dynomite-mp; below it
+  # <datacenter>.<rack>.<dyn_listen>.
   #data_dir: /var/lib/dynomite-mp
 
   # Directory for unix sockets and spill files. Keep it short: a socket's path has at most 107 bytes. Default:
@@ -420,7 +414,8 @@ dyn_o_mite:
   # File that holds the pid of the supervisor. Default: none.
   #pid_file: /run/dynomite-mp/node.pid
 
-  # Number of processes that serve clients. The node's keys are divided between them by hash.
+  # Number of processes that serve clients. In a cluster with replicas, the first one does all work on keys.
+  # Otherwise the keys are divided between them by hash.
   #io_workers: 1
 
   # Use io_uring to serve many clients with one system call, if the kernel (5.18 or later) allows it.
@@ -462,8 +457,14 @@ dyn_o_mite:
 
   # ---- obsolete settings, accepted so that old files load --------------------
 
-  # Not used: a datastore that was restarted gets a full sync. Milliseconds.
+  # Not used: the stored position shows which writes a restarted datastore has. Milliseconds.
   #datastore_loss_window_ms: 2000
+
+  # Not used: INCR, SADD and similar writes always run at the leader.
+  #exact_counts: true
+
+  # Not used: the replication log keeps the replicas equal.
+  #read_repairs_enabled: false
 
   # Not used: statistics are read from shared memory when asked for. Milliseconds.
   #stats_interval: 30000

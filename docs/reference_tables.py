@@ -81,7 +81,7 @@ BY_FAMILY: Final = {
 }
 BY_CLASS: Final = {
     "none": "Read: a replica of the key",
-    "overwrite": "Overwrite: every replica at once",
+    "overwrite": "Overwrite: the key's leader",
 }
 
 
@@ -97,8 +97,6 @@ def served_by(row: Command) -> str:
     if row.routing in BY_ROUTING:
         return BY_ROUTING[row.routing]
     where = BY_CLASS.get(row.conflict, "Write: the key's leader")
-    if row.conflict == "overwrite" and row.leader_if:
-        where += ", or the key's leader if the write depends on the old value"
     if row.split != "none":
         return f"{where}. Split if the keys have several owners"
     spec = key_spec(row)

@@ -7,7 +7,6 @@ dyn_o_mite:
   listen: 127.0.1.4:8102
   dyn_listen: 127.0.1.4:8101
   stats_listen: 127.0.1.4:22222
-  replication: log
   dyn_seeds:
   - 127.0.1.1:8101:rack1:dc1:0
   - 127.0.1.2:8101:rack1:dc1:2147483648

@@ -481,10 +481,8 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
     if config.cluster_mode is ClusterMode.SLOTS and not is_by_slot:
         hint = 'clients hash by slot, so it needs hash: redis_slot and hash_tag: "{}", in a new cluster'
         reading.directive(given["cluster_mode"], "cluster_mode", "has an invalid value", hint)
-    if config.read_repairs_enabled and Consistency.DC_ONE in (config.read_consistency, config.write_consistency):
-        reading.notes.append("read_repairs_enabled: no effect while a consistency level is DC_ONE")
     if config.homes and not config.has_log and "replication" not in reading.broken:
-        reading.directive(given["homes"], "homes", "has no effect", "set replication: log")
+        reading.directive(given["homes"], "homes", "has no effect", "remove `replication: fanout`")
     for key, why in conflicts(config).items():
         reading.directive(given[key], key, "has no effect", why)
     reading.warnings += open_port_warnings(config)
@@ -496,7 +494,7 @@ def check_memcache(config: Config, given: Mapping[str, Given], reading: Reading)
     """Refuse settings that, with memcached, would only seem to protect the node or would make replicas differ."""
     why = dict.fromkeys(("requirepass", "aclfile", "datastore_password"), "memcached's text protocol has no login")
     if config.secure_server_option in (SecureServerOption.RACK, SecureServerOption.ALL) and not config.has_log:
-        why["secure_server_option"] = "keys have no lead behind encrypted links; use datacenter"
+        why["secure_server_option"] = "replicas would differ under fan-out; use datacenter, or replication: log"
     for key in sorted(why.keys() & given.keys()):
         reading.directive(given[key], key, "does not go with data_store: memcache", why[key])
 

@@ -204,11 +204,11 @@ class Config:
         unit="bytes", live="workers")
     datastore_loss_window_ms: int = setting(
         "old", milliseconds(0), "2000",
-        "Not used: a datastore that was restarted gets a full sync.", unit="ms", ignored=True)
+        "Not used: the stored position shows which writes a restarted datastore has.", unit="ms", ignored=True)
     warm_up: WarmUpMode = setting(
         "datastore", read.choice(WarmUpMode), "auto",
-        "When to run a full sync from the other racks: auto (if the datastore is empty or was restarted), off, or"
-        " force (also at every start).")
+        "Only under fan-out: when a repair fills the datastore from the other racks. auto (if the datastore has few"
+        " keys or was restarted), off, or force (also at every start).")
     timeout: int = c_number(  # acts in workers/links/target_conn.pyx
         "datastore", "5000",
         "Longest wait for a reply from the datastore. The timeouts for other nodes are derived from it.", unit="ms",
@@ -305,13 +305,13 @@ class Config:
     replication: Replication = setting(
         "consistency", read.choice(Replication), "log",
         "How writes reach the other replicas. log: each shard has an elected leader and one ordered log. While the"
-        " cluster has a node of Netflix Dynomite or of an earlier release, it uses fan-out, and it switches by itself"
+        " cluster has a node of Netflix Dynomite or of an earlier release, it uses fan-out, and it switches to the log"
         " afterwards. fanout: never switch, which keeps a rollback possible.")
     homes: tuple[read.Home, ...] = setting(
         "consistency", read.read_home, None,
         "Keys whose writes all run in one datacenter, which makes queues and locks exact across datacenters. One"
         " `DATACENTER database N`, `DATACENTER prefix TEXT` or `DATACENTER streams` per line; the first that fits"
-        " applies. `dynomite-mp home move` overrides the datacenter. It needs `replication: log`, and all nodes must"
+        " applies. `dynomite-mp home move` overrides the datacenter. It has no effect under fan-out. All nodes must"
         " have the same list.", shape="list", default_doc="only streams, in the first datacenter by name",
         example="localdc database 1")
     read_consistency: Consistency = c_setting(
@@ -323,32 +323,29 @@ class Config:
         "How many replicas must store a write before it is acknowledged. The values are those of read_consistency.",
         live="workers")
     exact_counts: bool = setting(
-        "consistency", read.read_bool, "true",
-        "Run INCR, SADD and other commutative writes at the key's leader, so that no two clients get the same"
-        " number. false: run them in every rack at once, as Netflix Dynomite does. That lowers latency, but clients"
-        " of different nodes may get the same number, or both be told that they deleted a key.")
+        "old", read.read_bool, "true", "Not used: INCR, SADD and similar writes always run at the leader.",
+        ignored=True)
     read_other_datacenters: bool = setting(
         "consistency", read.read_bool, "false",
         "Send a read to another datacenter if no local rack can answer it. The reply may be stale. A datacenter with"
         " one rack always does this.")
     read_repairs_enabled: bool = c_setting(
-        "consistency", read.read_bool, "false",
-        "Repair a key if its replicas give different answers to a read. Both consistency levels must be above"
-        " DC_ONE.", live="workers")
+        "old", read.read_bool, "false", "Not used: the replication log keeps the replicas equal.", live="workers",
+        ignored=True)
     anti_entropy_interval_ms: int = setting(
         "consistency", milliseconds(0), "0",
         "Interval between automatic repairs, which compare this node's keys with their replicas. 0: repair only on"
-        " request and after hints were dropped.", unit="ms")
+        " request, and under fan-out when a replica has lost writes.", unit="ms")
     repair_rate: int = setting(
         "consistency", read.number(), "20000",
         "Maximum number of keys per second that a repair reads from a datastore. 0: no limit.")
     max_clock_skew_ms: int = setting(
         "consistency", milliseconds(), "5000",
-        "If another node's clock is ahead by more than this, the node logs it and replaces the timestamps of that"
-        " node's writes.", unit="ms")
+        "A node does not lead if its clock differs from most others by more than this, or by more than a second."
+        " Under fan-out, a node replaces the timestamps of writes that are further ahead than this.", unit="ms")
     debug_clock_offset_ms: int = setting(
         "consistency", read.read_offset, "0",
-        "For tests: add this offset, which may be negative, to the timestamps of this node's writes.", unit="ms")
+        "For tests: add this offset, which may be negative, to the clock that replication uses.", unit="ms")
     debug_dc_delay_ms: int = setting(
         "peers", milliseconds(0, 2000), "0",
         "For experiments: add this round-trip time to the connections that this node opens to other datacenters."
@@ -365,8 +362,8 @@ class Config:
         "peers", "1", "Connections from each io worker to each node of the same datacenter.")
     remote_peer_connections: int = c_number(
         "peers", "1",
-        "Connections to each node of another datacenter. With `replication: log`, 1 means 8, because packet loss"
-        " slows each connection down. With fanout there is always one.")
+        "Connections to each node of another datacenter. 1 means 8, because packet loss slows each connection down."
+        " Under fan-out there is always one.")
     peer_budget_bytes: int = setting(
         "peers", read.size_bytes(low=64 * KIB), str(64 * MIB),
         "Limit on the requests that wait for one connection to another node. Above it, clients wait if that node is"
@@ -384,27 +381,27 @@ class Config:
     peer_silence_ms: int = setting(
         "peers", milliseconds(10), "500",
         "A node or datastore counts as unresponsive if it owes replies and sends nothing for this long. Requests"
-        " then fail over to another rack. Raise it if scripts or datastore forks take longer.", unit="ms")
+        " then fail over to another rack. A leader is replaced after this long without a heartbeat.", unit="ms")
     hint_sync_ms: int = setting(
         "peers", milliseconds(0), "1000",
-        "Interval at which the hint logs are synced to disk. A power failure can lose this much. Values below 50 act"
-        " as 50.", unit="ms")
+        "Interval at which the replication log, the outbox and the hints are synced to disk. A power failure can lose"
+        " this much. Values below 50 act as 50.", unit="ms")
     hint_log_bytes_max: int = setting(
         "peers", read.size_bytes(), str(4 * GIB),
-        "Size limit of the hint log for one replica or remote datacenter. The default holds two minutes of 200,000"
-        " short writes per second. Above it, new hints are dropped and a repair runs when the replica returns. With"
-        " `replication: log` it limits the log of each shard, and a replica that is further behind gets a full sync.",
-        unit="bytes")
+        "Size limit of the replication log of each shard. A replica that is further behind gets a full sync. Under"
+        " fan-out it limits the hints for each replica and remote datacenter. Above it, new hints are dropped and a"
+        " repair runs when the replica returns.", unit="bytes")
     hint_age_ms_max: int = setting(
         "peers", milliseconds(0), "10800000",
-        "Hints older than this are dropped, and a repair runs when the replica returns. 0: no limit.", unit="ms")
+        "Only under fan-out: hints older than this are dropped, and a repair runs when the replica returns. 0: no"
+        " limit.", unit="ms")
     hint_rate: int = setting(
         "peers", read.number(), "0",
-        "Maximum number of hints per second that are replayed to one replica. 0: no limit.")
+        "Only under fan-out: maximum number of hints per second that are replayed to one replica. 0: no limit.")
     catch_up_max_ms: int = setting(
         "peers", milliseconds(), "60000",
-        "Longest time for which a returning node declines reads. After it the node serves reads, which may be stale"
-        " if other nodes still hold hints for it.", unit="ms")
+        "Only during an upgrade: longest wait for the value of a key from a node of the earlier release. After it,"
+        " the node logs an error and serves reads, which may be stale.", unit="ms")
 
     enable_gossip: bool = c_setting(
         "gossip", read.read_bool, "false",
@@ -478,8 +475,8 @@ class Config:
     secure_server_option: SecureServerOption = c_setting(
         "encryption", read.starts_with(SECURE_OPTIONS), "none",
         "Which links between nodes use Netflix Dynomite's encryption: none, datacenter (between datacenters), rack"
-        " (also between racks) or all. rack and all turn leaders off, so locks, queues and counters are no longer"
-        " exact.")
+        " (also between racks) or all. Under fan-out, rack and all make every replica execute each write separately,"
+        " so locks, queues and counters are not exact.")
     pem_key_file: Path = c_setting(
         "encryption", read.read_path, "conf/dynomite.pem",
         "RSA private key (PKCS#1, 1024 bits) that all nodes share.")
@@ -490,7 +487,7 @@ class Config:
 
     data_dir: Path = setting(
         "processes", read.read_path, None,
-        "Directory for the node's identity, its hint logs and the managed datastore's files.",
+        "Directory for the node's identity, its replication log, its hints and the managed datastore's files.",
         example="/var/lib/dynomite-mp",
         default_doc="$STATE_DIRECTORY, or $XDG_STATE_HOME/dynomite-mp, or ~/.local/state/dynomite-mp; below it"
         " <datacenter>.<rack>.<dyn_listen>")
@@ -505,7 +502,8 @@ class Config:
         default_doc="none", example="/run/dynomite-mp/node.pid")
     io_workers: int = setting(
         "processes", read.number(low=1, high=64), "1",
-        "Number of processes that serve clients. The node's keys are divided between them by hash.")
+        "Number of processes that serve clients. In a cluster with replicas, the first one does all work on keys."
+        " Otherwise the keys are divided between them by hash.")
     io_uring: bool = setting(
         "processes", read.read_bool, "true",
         "Use io_uring to serve many clients with one system call, if the kernel (5.18 or later) allows it.")

@@ -459,7 +459,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/read_repairs/{verb}",
         RestService.read_repairs,
         MUTATING,
-        "turns read repairs on or off",
+        "accepts enable or disable, as Netflix Dynomite does, and has no effect",
         {"verb": "enable|disable"},
     ),
     Route("/repair", RestService.repair, READ_ONLY, "progress of the current or last repair, as JSON"),
