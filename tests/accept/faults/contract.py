@@ -2,19 +2,23 @@
 
     make accept TOPIC=contract ARGS="--seconds 600 --level DC_QUORUM --seed 7"
     make accept TOPIC=contract ARGS="--layout 1x3 --faults kill-node,partition --set io_workers=2"
+    make accept TOPIC=contract ARGS="--short --release /path/to/earlier/.venv/bin/dynomite-mp"
 
 It fails if the history breaks the contract, if a node does not recover, or if the replicas differ at the end. Errors
 and pauses are reported and not judged. The seed fixes the faults and their victims, but not the timing of processes.
+A release without the log must fail, which tests the checker.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 
+from tests.accept.log.earlier_release import earlier_cluster
 from tests.kit.cluster import LAYOUTS, LEVELS
-from tests.kit.faults import FAULTS, running_stage
+from tests.kit.faults import FAULTS, Cuts, HintDisks, Stage, running_stage
 from tests.kit.one_node import SKIPPED, Findings
 from tests.kit.operations import UNKNOWN_TEXT, Outcome
 from tests.kit.scenarios.contract import SETTINGS, Plan, Report, run
@@ -62,14 +66,28 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     add("--patience", type=float, default=30.0, help="seconds for nodes to recover, and for replicas to be equal")
     add("--clock-jump-ms", type=int, default=1000, help="twice this is added to the tolerance for expiry")
     add("--unknown", action="append", default=[], metavar="TEXT", help="errors with this text are not refusals")
+    add("--release", metavar="PROGRAM", help="check this dynomite-mp of an earlier release instead")
     add("--history", type=argparse.FileType("w"), metavar="FILE", help="write all operations there, one on each line")
     return parser.parse_args(list(argv))
 
 
+@contextlib.contextmanager
+def stage_of(options: argparse.Namespace) -> Iterator[Stage]:
+    layout, conf = LAYOUTS[options.layout], {**SETTINGS, **dict(options.set)}
+    if not options.release:
+        with running_stage(layout, hint_disks="fill-disks" in options.faults, **conf) as stage:
+            yield stage
+        return
+    with earlier_cluster(options.release, layout, **conf) as cluster, contextlib.ExitStack() as stack:
+        cuts, disks = Cuts(), HintDisks()
+        disks.is_usable = False
+        stack.callback(cuts.remove)
+        yield Stage(cluster, cuts, disks)
+
+
 def main(argv: Sequence[str]) -> int:
     options = parsed(argv)
-    conf = {**SETTINGS, **dict(options.set)}
-    with running_stage(LAYOUTS[options.layout], hint_disks="fill-disks" in options.faults, **conf) as stage:
+    with stage_of(options) as stage:
         stage.clock_jump_ms = options.clock_jump_ms
         faults = [name for name in options.faults if stage.allows(name)]
         if left_out := [name for name in options.faults if name not in faults]:

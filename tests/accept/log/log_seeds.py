@@ -1,7 +1,7 @@
 """Runs the replication log's simulator over many seeds. Every run must be clean, and every mutant must be caught.
 
-    make accept TOPIC=log_seeds ARGS="--only two-racks --seeds 50"
-    make accept TOPIC=log_seeds ARGS="--only quorum --first 17 --seeds 1"       one run again, with its faults
+make accept TOPIC=log_seeds ARGS="--only two-racks --seeds 50"
+make accept TOPIC=log_seeds ARGS="--only quorum --first 17 --seeds 1"       one run again, with its faults
 """
 
 import argparse

@@ -6,14 +6,14 @@ The clients run SET, INCR, EVAL, MULTI, WATCH, RPUSH and BLPOP. The cluster must
 """
 
 import argparse
-import os
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from tests.accept.log.earlier_release import LEADS_TEXT, add_earlier_option, install_earlier
 from tests.kit.cluster import LAYOUTS, LEVELS, Cluster, keep_logs, make_nodes
 from tests.kit.nodes import PRODUCT, REPO, AddressBlock, Node, Nodes, wait_for
-from tests.kit.one_node import Findings
+from tests.kit.one_node import SKIPPED, Findings
 from tests.kit.scenarios.rolling_upgrade import SETTINGS, is_ready, upgrade
 
 TOPIC = "log"
@@ -32,12 +32,10 @@ def run(earlier: str, layout: str, level: str, io_workers: int, findings: Findin
             levels = {"read_consistency": level, "write_consistency": level}
             cluster = Cluster(make_nodes(nodes, LAYOUTS[layout], io_workers=io_workers, **levels, **SETTINGS))
             for node in cluster.nodes:
-                node.conf.pop("debug_dc_delay_ms", None)
-                node.program = ("-c", f"import os, sys; os.execv({earlier!r}, [{earlier!r}, *sys.argv[1:]])")
-                node.environ = {"PYTHONPATH": ""}
+                install_earlier(node, earlier)
                 node.start(wait=False)
             wait_for(lambda: all(map(is_ready, cluster.nodes)), 60, "the nodes of the earlier release")
-            wait_for(lambda: all("leads its share" in node.log() for node in cluster.nodes), 60, "their leaders")
+            wait_for(lambda: all(LEADS_TEXT in node.log() for node in cluster.nodes), 60, "their leaders")
             ledger, problems = upgrade(cluster, install_this_release, ROUNDS)
         finally:
             nodes.destroy()
@@ -53,14 +51,14 @@ def run(earlier: str, layout: str, level: str, io_workers: int, findings: Findin
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
-    parser.add_argument("--earlier", default=os.environ.get("DYNOMITE_MP_EARLIER"), help="its dynomite-mp program")
+    add_earlier_option(parser)
     parser.add_argument("--layout", choices=LAYOUTS, nargs="+", default=["1x3", "3x2", "2x2"])
     parser.add_argument("--level", type=str.upper, choices=LEVELS, default="DC_ONE")
     parser.add_argument("--io-workers", type=int, default=1)
     options, findings = parser.parse_args(list(argv)), Findings()
     if not options.earlier:
-        print("skipped: give --earlier or DYNOMITE_MP_EARLIER")
-        return 0
+        print("give --earlier or DYNOMITE_MP_EARLIER")
+        return SKIPPED
     for layout in options.layout:
         run(options.earlier, layout, options.level, options.io_workers, findings)
     return findings.code

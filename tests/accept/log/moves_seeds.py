@@ -1,6 +1,6 @@
 """Runs changes of the topology in the simulator. The seed picks the change, the fault, its victim and the state.
 
-    make accept TOPIC=moves_seeds ARGS="--first 17 --seeds 1"
+make accept TOPIC=moves_seeds ARGS="--first 17 --seeds 1"
 """
 
 import argparse
