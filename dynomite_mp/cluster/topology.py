@@ -129,17 +129,6 @@ class Topology:
     def local_rack(self) -> Rack:
         return next(rack for rack in self.local_dc.racks if rack.name == self.local.rack)
 
-    def replica_addresses(self) -> tuple[str, ...]:
-        """Return the addresses of the other nodes of this datacenter. With one rack there are no replicas, so none."""
-        racks = self.local_dc.racks
-        if len(racks) < 2:
-            return ()
-        return tuple(node.address for rack in racks for node in rack.nodes if not node.is_local)
-
-    def far_addresses(self) -> tuple[str, ...]:
-        """Return the addresses of all nodes in remote datacenters."""
-        return tuple(node.address for dc in self.datacenters[1:] for rack in dc.racks for node in rack.nodes)
-
     def nodes(self) -> Iterator[Node]:
         """All nodes, by datacenter and rack."""
         for dc in self.datacenters:

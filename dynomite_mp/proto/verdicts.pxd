@@ -12,11 +12,6 @@ cdef enum:
     EFFECT_WRITTEN = 2          # the requests appended to `out`, one behind the other
     EFFECT_FAILED = -1          # memory is short
 
-    STAND_IN_OK = 0             # reply OK: a success, or the result is unknown
-    STAND_IN_NONE = 1           # a count of zero
-    STAND_IN_READ = 2           # the reply to the read
-    STAND_IN_COUNT = 3          # the same, as an integer
-
     EXPIRY_AS_IS = 0            # no relative expiry, or one that a datastore would refuse
     EXPIRY_ABSOLUTE = 1         # the new request stands in `out`
     EXPIRY_NO_MEMORY = -1

@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 
 from dynomite_mp.enums import DataStore
 from dynomite_mp.store.memcache import Memcache
-from dynomite_mp.store.question import ElementPage, Held, Progress, Question, Requests, Value
+from dynomite_mp.store.question import ElementPage, Held, Question, Requests, Value
 from dynomite_mp.store.redis import Redis
 
 
@@ -25,86 +25,8 @@ class Replies(Protocol):
         """Return the next reply, or False if none is complete yet."""
 
 
-class Follower(Protocol):
-    """Handles what a datastore sends to its replication source, while this node proxies between the two."""
-
-    is_known: bool
-    """The connecting datastore has authenticated."""
-    is_stranger: bool
-    """The connection is not from the expected datastore, and gets nothing."""
-
-    def feed(self, data: bytes) -> tuple[bytes, bytes]:
-        """Return the bytes to answer the datastore with, and the bytes to forward to the source."""
-
-
-class Snapshot(Protocol):
-    """Requests and parses a datastore's snapshot. Send `greeting`, wait for its reply, and then send `wish`."""
-
-    greeting: bytes
-    wish: bytes
-    refusal: bytes
-    offset: int | None
-    """The replication offset of the snapshot, or None until the datastore has sent it."""
-
-    @property
-    def is_over(self) -> bool: ...
-
-    def feed(self, piece: bytes) -> tuple[list[bytes], bytes]:
-        """Return the wanted keys that this piece completes, and one command for each."""
-
-
-class Replication(Protocol):
-    """The datastore's native replication, which a node uses for a full sync."""
-
-    # ---- the source
-
-    def offset(self) -> Question[int]:
-        """Return the replication offset, or -1 if the datastore has none and cannot be a source."""
-
-    def hurry(self) -> Question[bytes]:
-        """Make syncs start at once, without waiting for more replicas. Return the old setting for `unhurry`."""
-
-    def unhurry(self, before: bytes) -> Question[None]:
-        """Restore the setting that `hurry` changed."""
-
-    def snapshot(self, is_wanted: Callable[[bytes], bool]) -> Snapshot: ...
-
-    # ---- the destination
-
-    def settings(self) -> Question[Mapping[str, bytes]]:
-        """Return the current values of the settings that `follow` changes, for `restore`."""
-
-    def follow(self, host: str, port: int, password: str, before: Mapping[str, bytes]) -> Question[None]:
-        """Replicate from the datastore at this address. Its keys replace all local keys."""
-
-    def follower(self, password: str) -> Follower: ...
-    def progress(self) -> Question[Progress]: ...
-    def unfollow(self) -> Question[None]:
-        """Stop replicating, and keep the keys."""
-
-    def restore(self, before: Mapping[str, bytes]) -> Question[None]: ...
-
-    # ---- a staging area, whose keys stay invisible until they replace all others
-
-    def open_aside(self) -> Question[int]:
-        """Reserve a staging area. Raise StoreError if none is free."""
-
-    def put_aside(self, place: int, keys: Sequence[bytes], commands: bytes) -> Question[None]:
-        """Write the output of a Snapshot to the staging area. Raise StoreError if the datastore refuses a key."""
-
-    def swap_aside(self, place: int) -> Question[None]:
-        """Swap the staging area and the live keys atomically."""
-
-    def clear_aside(self) -> Question[None]:
-        """Delete the staging areas that this interface has left, and nothing else."""
-
-
 class Dialect(Protocol):
     """The queries and commands of one kind of datastore."""
-
-    @property
-    def replication(self) -> Replication | None:
-        """None if this kind of datastore has no native replication."""
 
     @property
     def log_files(self) -> Sequence[str]:

@@ -69,7 +69,6 @@ class MemcacheReplies:
 class Memcache:
     """Implements store.dialect.Dialect for memcached."""
 
-    replication = None
     lists_keys_directly = True
     log_files = database_probes = ()
     ping = limits = b"version\r\n"

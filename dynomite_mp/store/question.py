@@ -60,15 +60,6 @@ class Value(NamedTuple):
     """Replaces `content` for a datastore that does not accept the value in one piece."""
 
 
-class Progress(NamedTuple):
-    """The progress of a datastore that replicates from another one."""
-
-    is_following: bool
-    """The initial sync is complete, and the datastore is receiving the source's writes."""
-    offset: int
-    """Its replication offset."""
-
-
 Question = Generator[Requests, list[Any], T]
 """The generator receives replies as the dialect's parser returns them. Errors are among them as values."""
 Exchange = Callable[[Requests], Awaitable[list[Any]]]

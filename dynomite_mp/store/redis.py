@@ -46,7 +46,6 @@ from dynomite_mp.store.redis_asking import (
     told_of,
     within,
 )
-from dynomite_mp.store.redis_replication import RedisReplication
 
 OLDEST: Final = (6, 2)
 """The first version whose SET accepts an absolute expiry."""
@@ -75,7 +74,6 @@ class Redis:
 
     def __init__(self, databases: int = 1) -> None:
         self._databases = databases
-        self.replication = RedisReplication(databases)
         probed = (NO_SUCH_DATABASE, databases - 1, 0) if databases > 1 else ()
         self.database_probes = tuple(request("SELECT", database) for database in probed)
 

@@ -13,7 +13,7 @@ Expiries in the requests are already absolute.
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dynomite_mp.proto.memcache.items import Item, item_in, line_of, peek, put
+from dynomite_mp.proto.memcache.items import Item, item_in, line_of, put
 from dynomite_mp.proto.redis.requests import request
 
 UNCHANGED: Final = (b"NOT_", b"EX", b"NS", b"NF", b"EN", b"CLIENT_ERROR", b"ERROR", b"-")
@@ -25,10 +25,6 @@ Words = Sequence[bytes]
 def effect_of(words: Words, reply: bytes) -> bytes:
     """Return the effect of a request, given its reply. Return b"" if nothing changed."""
     return EFFECTS[words[0]](words, reply) if words[0] in EFFECTS else b""
-
-
-def probe_of(words: Words) -> bytes:
-    return peek(words[1])
 
 
 def effect_of_probe(words: Words, reply: bytes, probed: bytes, now_ms: int) -> bytes | None:

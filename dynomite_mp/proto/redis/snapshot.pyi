@@ -1,4 +1,3 @@
-from collections.abc import Callable, Iterable
 from typing import final
 
 FLAGS_FIELD: bytes
@@ -52,12 +51,3 @@ class RdbReader:
         """Whether a module stored data outside keys. The reader skips it."""
     def feed(self, piece: bytes) -> list[RdbEntry]:
         """Return the keys that this piece completes, of all databases. Raises StoreError."""
-
-class Snapshot:
-    """Turns the wanted keys of database 0 into RESTORE commands."""
-
-    @property
-    def is_over(self) -> bool: ...
-    def __init__(self, is_wanted: Callable[[bytes], bool], databases: Iterable[int] = ()) -> None: ...
-    def feed(self, piece: bytes) -> tuple[list[bytes], bytes]:
-        """Return the wanted keys that this piece completes, and one RESTORE command for each."""

@@ -12,15 +12,12 @@ Invariants: keys are returned in the order of the file, each when it is complete
 large a value is. Memory grows with the bytes received, not with a length that the file announces.
 """
 
-from collections.abc import Callable
-
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memset
+from libc.string cimport memcpy
 
 from dynomite_mp.proto.buffer cimport Buf, buf_append, buf_consume, buf_free, buf_len, buf_ptr
-from dynomite_mp.proto.redis.request_writer cimport put_array, put_bulk, put_integer, put_word
 
 from dynomite_mp.errors import StoreError
 
@@ -525,47 +522,3 @@ cdef class RdbReader:
         entry.database, entry.expires_ms, entry.flags = self.database, self.expires_ms, self.flags
         entry.key = self.string_from(1)
         return entry
-
-
-cdef class Snapshot:
-    """Turns the wanted keys of database 0 into RESTORE commands."""
-
-    cdef RdbReader reader
-    cdef frozenset databases        # databases other than 0 in which any key is an error
-    cdef object is_wanted
-
-    def __cinit__(self, is_wanted: Callable[[bytes], bool], databases=()):
-        self.reader = RdbReader()
-        self.databases = frozenset(databases)
-        self.is_wanted = is_wanted
-
-    @property
-    def is_over(self):
-        return self.reader.is_over
-
-    def feed(self, bytes piece):
-        """Return the wanted keys that this piece completes, and one RESTORE command for each."""
-        cdef list keys = []
-        cdef RdbEntry entry
-        cdef Buf commands
-        memset(&commands, 0, sizeof(commands))
-        try:
-            for entry in self.reader.feed(piece):
-                if entry.database == 0 and self.is_wanted(entry.key):
-                    put_entry(&commands, entry)
-                    keys.append(entry.key)
-                elif entry.database and entry.database in self.databases:
-                    raise StoreError(
-                        f"the snapshot has wanted keys in database {entry.database}, and only 0 can be taken")
-            return keys, buf_ptr(&commands)[:buf_len(&commands)] if keys else b""
-        finally:
-            buf_free(&commands)
-
-
-cdef int put_entry(Buf* out, RdbEntry entry) except -1:
-    if (put_array(out, 6 if entry.expires_ms else 5) < 0 or put_word(out, "RESTORE") < 0
-            or put_bulk(out, entry.key, len(entry.key)) < 0 or put_integer(out, entry.expires_ms) < 0
-            or put_bulk(out, entry.dump, len(entry.dump)) < 0 or put_word(out, "REPLACE") < 0
-            or (entry.expires_ms and put_word(out, "ABSTTL") < 0)):
-        raise MemoryError
-    return 0

@@ -3,18 +3,14 @@
 import contextlib
 import socket
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from dynomite_mp.errors import StoreError
 from dynomite_mp.store import joined_values, probe
 from dynomite_mp.store.question import DatastoreLoading, DatastoreUnreachable, Refused, Value
 from dynomite_mp.store.redis import CHUNK, Redis
-from dynomite_mp.store.redis_asking import MARK
-from dynomite_mp.store.redis_replication import RedisReplication
 from tests.kit.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
 from tests.unit.store.redis_link import Link
 
@@ -55,11 +51,6 @@ def link(request: pytest.FixtureRequest, stores: dict[str, BareStore]) -> Iterat
 @pytest.fixture
 def redis() -> Redis:
     return Redis()
-
-
-@pytest.fixture
-def replication() -> RedisReplication:
-    return RedisReplication()
 
 
 def fill(link: Link, size: int, *, backwards: bool = False) -> None:
@@ -305,69 +296,6 @@ def test_a_value_that_is_refused_is_none(stores: dict[str, BareStore], redis: Re
 # ---- whole datastores
 
 
-def test_one_datastore_becomes_a_copy_of_another_and_leads_again(
-    link: Link, stores: dict[str, BareStore], replication: RedisReplication
-) -> None:
-    source = Link(stores["locked"])
-    with source.sock:
-        source.call("AUTH", PASSWORD)
-        source.call("SET", "key", "value")
-        link.call("SET", "old", "value")
-        waited = source.ask(replication.hurry())
-        assert (waited, source.ask(replication.hurry())) == (b"7", b"")
-        before = link.ask(replication.settings())
-        link.ask(replication.follow(stores["locked"].host, stores["locked"].port, PASSWORD, before))
-        offset = source.ask(replication.offset())
-        until(lambda: (now := link.ask(replication.progress())).is_following and now.offset >= offset)
-        assert link.call("KEYS", "*") == [b"key"]
-        link.ask(replication.unfollow())
-        link.ask(replication.restore(before))
-        assert not link.ask(replication.progress()).is_following
-        assert link.ask(replication.settings()) == before
-        source.ask(replication.unhurry(waited))
-        assert source.call("CONFIG", "GET", "repl-diskless-sync-delay")[1] == b"7"
-
-
-def until(is_so: Callable[[], bool]) -> None:
-    end_s = time.monotonic() + 30
-    while not is_so():
-        assert time.monotonic() < end_s
-
-
-def test_keys_that_gather_aside_take_the_place_of_all_others(link: Link, replication: RedisReplication) -> None:
-    """Databases of somebody else stay what they are."""
-    link.call("SET", "old", "value")
-    link.call("SELECT", 1)
-    link.call("SET", "of somebody else", "value")
-    link.call("SELECT", 0)
-    place = link.ask(replication.open_aside())
-    assert place == 2
-    commands = b"SET new value\r\nSET newer value\r\n"
-    link.ask(replication.put_aside(place, [b"new", b"newer"], commands))
-    assert link.call("KEYS", "*") == [b"old"]
-    with pytest.raises(StoreError, match="refuses b'new'"):
-        link.ask(replication.put_aside(place, [b"new"], b"INCR new\r\n"))
-    link.ask(replication.swap_aside(place))
-    assert sorted(link.call("KEYS", "*")) == [b"new", b"newer"]
-    link.call("SELECT", place)
-    assert sorted(link.call("KEYS", "*")) == sorted([b"old", MARK])
-    link.call("SELECT", 0)
-    link.ask(replication.clear_aside())
-    keyspace = link.call("INFO", "keyspace")
-    assert b"db1:keys=1" in keyspace and b"db2:" not in keyspace
-
-
-def test_where_no_database_is_free_nothing_is_touched(link: Link, replication: RedisReplication) -> None:
-    for number in range(1, 16):
-        link.call("SELECT", number)
-        link.call("SET", "of somebody else", "value")
-    link.call("SELECT", 0)
-    with pytest.raises(StoreError, match="no free database"):
-        link.ask(replication.open_aside())
-    link.ask(replication.clear_aside())
-    assert link.call("INFO", "keyspace").count(b"keys=1") == 15
-
-
 @pytest.mark.parametrize(
     ("version", "getex", "said"),
     [
@@ -422,14 +350,8 @@ def test_one_that_makes_room_for_new_keys_evicts(redis: Redis, link: Link) -> No
         assert link.ask(redis.evicts()) == evicts
 
 
-def test_keys_of_all_served_databases_are_counted_and_none_is_left_to_a_snapshot(link: Link) -> None:
+def test_keys_of_all_served_databases_are_counted(link: Link) -> None:
     for database in (3, 9, 0):
         link.call("SELECT", database)
         link.call("SET", "k", "v")
     assert link.ask(Redis(4).sizes()) == {0: 1, 3: 1} and link.ask(Redis(1).count()) == 1
-    with pytest.raises(StoreError, match="other databases"):
-        link.ask(RedisReplication(4).open_aside())
-    offer = b"+FULLRESYNC id 1\r\n$100\r\nREDIS0010\xfe\x03\x00\x01k\x01v"
-    assert RedisReplication(4).snapshot(lambda _key: False).feed(offer) == ([], b"")
-    with pytest.raises(StoreError, match="database 3"):
-        RedisReplication(4).snapshot(lambda _key: True).feed(offer)
