@@ -191,9 +191,15 @@ class Cluster:
         return time.monotonic() - started
 
     def wait_equal(self, database: int = 0, timeout_s: float = 30.0) -> None:
+        """Twice in a row, because replicas can be equal by chance while writes are on their way."""
+        problems = ["the datastores cannot be read"]
+
+        def is_equal() -> bool:
+            problems[:] = self.replica_problems(database=database) or self.replica_problems(database=database)
+            return not problems
+
         with contextlib.suppress(AssertionError):  # what differs says more
-            wait_for(lambda: not self.replica_problems(database=database), timeout_s, poll_s=0.1)
-        problems = self.replica_problems(database=database)
+            wait_for(is_equal, timeout_s, poll_s=0.1)
         assert not problems, problems[:5]
 
     def replica_problems(self, only_prefix: bytes = b"", database: int = 0) -> list[str]:

@@ -494,8 +494,9 @@ def effect(bytes request, bytes reply):
     cdef RequestScan s
     cdef const CommandRow* row = framed(request, &s)
     cdef ByteBuffer out = ByteBuffer()
-    cdef int made = EFFECT_SAME if row.effect == EFFECT_KEYS else effect_of(
-        row, request, &s, reply, len(reply), &out.buf)
+    if row.effect == EFFECT_KEYS:
+        return b"" if reply.startswith(b"-") else request
+    cdef int made = effect_of(row, request, &s, reply, len(reply), &out.buf)
     if made == EFFECT_FAILED:
         raise MemoryError
     if made == EFFECT_SAME:

@@ -154,9 +154,9 @@ def test_what_is_sorted_by_keys_that_a_replica_lacks_yet_ends_equal(cluster, con
     assert connect(-1, 1).call("LRANGE", "sorted", 0, -1) == [b"8", b"9"]
 
 
-def test_a_script_is_known_at_every_node(connect):
+def test_a_script_is_known_at_every_node_of_its_datacenter(connect):
     assert connect(0).call("EVAL", "return 2", 0) == 2
-    for number in (1, 2, 3, -1):
+    for number in (1, 2, 3):
         assert connect(number, 5).call("EVALSHA", "7f923f79fe76194c868d7e1d0820de36700eb649", 1, "k") == 2
 
 
@@ -216,18 +216,23 @@ def test_who_has_gone_takes_nothing(connect):
     assert last.reply() == [b"l", b"x"]
 
 
-def test_every_subscriber_has_every_message_in_order(connect):
+def test_every_subscriber_has_every_message_in_order(cluster, connect):
+    near = 5 - (cluster.nodes[-1].conf["datacenter"] != "dc1")  # replies count the subscribers of one datacenter
     subscribers = [connect(number) for number in (0, 1, 2, 3, -1)]
     for client in subscribers:
         assert client.call("SUBSCRIBE", "news") == [b"subscribe", b"news", 1]
     by_pattern, publisher = connect(2), connect(1, 1)
     by_pattern.call("PSUBSCRIBE", "n[a-f]w*")
-    wait_for(lambda: publisher.call("PUBSUB", "NUMSUB", "news") == [b"news", 5], 20, "all nodes to answer")
+    wait_for(lambda: publisher.call("PUBSUB", "NUMSUB", "news") == [b"news", near], 20, "all nodes to answer")
     assert publisher.call("PUBSUB", "CHANNELS") == [b"news"] and publisher.call("PUBSUB", "NUMPAT") == 1
-    assert set(replies(publisher, " ; ".join(f"PUBLISH news {number}" for number in range(400)))) == {b":6\r\n"}
+    counts = replies(publisher, " ; ".join(f"PUBLISH news {number}" for number in range(400)))
+    assert set(counts) == {b":%d\r\n" % (near + 1)}
     replies(publisher, """MULTI ; SET k v ; PUBLISH news 400 ; EXEC ; EVAL "redis.call('publish', 'news', 401)" 0""")
-    for client in (*subscribers, by_pattern):
+    for client in (*subscribers[:near], by_pattern):
         assert [int(client.reply()[-1]) for _ in range(402)] == list(range(402))
+    for client in subscribers[near:]:  # messages from a transaction or script reach another datacenter another way
+        heard = [int(client.reply()[-1]) for _ in range(402)]
+        assert [number for number in heard if number < 400] == list(range(400)) and {400, 401} <= set(heard)
 
 
 def test_a_long_list_of_patterns_is_confirmed_in_order_and_ends_with_its_connection(connect):

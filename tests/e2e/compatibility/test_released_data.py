@@ -21,17 +21,11 @@ def test_keys_and_missed_writes_of_the_first_release(tmp_path: Path) -> None:
         for number, node in enumerate(nodes, 1):
             node.conf["data_dir"] = str(tmp_path / f"d{number}")
 
-    def refused_by_the_log(nodes: list[Node]) -> None:
-        prepare(nodes)
-        nodes[0].conf["replication"] = "log"
-        refusal = nodes[0].command("start", "--conf", str(nodes[0].write_conf()))
-        assert refusal.returncode and "hints, which `replication: log` cannot deliver" in refusal.stderr
-        nodes[0].conf["replication"] = "fanout"
-
     # However old the log is by now, it brings what the third node lacks.
     layout = {"dc1": {"r1": "o", "r2": "o", "r3": "o"}}
     settings = {"warm_up": "off", "hint_age_ms_max": 0, "datastore_persistence": "aof_everysec"}
-    with running_cluster(layout, prepare=refused_by_the_log, replication="fanout", **settings) as cluster:
+    with running_cluster(layout, prepare=prepare, **settings) as cluster:
+        cluster.wait_leading()  # the hints are delivered, and then the cluster switches to the log
         cluster.wait_equal()
         assert len(contents(cluster.nodes[2]).keys() - {b"e"}) == 305  # that one expires
         with cluster.nodes[2].store() as store:

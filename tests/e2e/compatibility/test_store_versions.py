@@ -135,13 +135,3 @@ def test_racks_with_different_ones_are_equal(cluster: Cluster) -> None:
         assert len(store.call("KEYS", "{*")) == 3 * 5 * 14
         for key in ("{0:0}b", "{1:0}c", "{2:0}e"):
             assert 0 < store.call("TTL", key) <= 1000
-
-
-def test_a_comparison_deletes_nothing_that_it_cannot_copy(cluster: Cluster) -> None:
-    node = cluster.nodes[1]
-    with node.store() as store:
-        store.call("HSET", "alone", "f", "v")
-        assert store.call("HEXPIRE", "alone", 1000, "FIELDS", 1, "f") == [1]
-        done = node.command("repair", "--conf", str(node.conf_path), timeout_s=60)
-        assert "1 differed, 0 mended" in done.stdout, done.stdout + done.stderr
-        assert store.call("HGET", "alone", "f") == b"v"

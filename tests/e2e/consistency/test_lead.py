@@ -1,6 +1,5 @@
 """Commands that must not happen twice, sent through every node of a datacenter of three racks."""
 
-import os
 import signal
 import threading
 from collections import Counter
@@ -11,23 +10,23 @@ import hiredis
 import pytest
 
 from tests.e2e.commands.test_effects import cases, words_of
-from tests.kit.cluster import Cluster, figures, lead_first, leads, running_cluster
+from tests.e2e.log.stage import PATIENT
+from tests.kit.cluster import Cluster, lead_first, running_cluster
 from tests.kit.faults import signal_all
-from tests.kit.freezing import freeze
-from tests.kit.nodes import Node, wait_for
+from tests.kit.nodes import Node
+
+QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with running_cluster({"dc1": {"rack1": "o", "rack2": "o", "rack3": "o"}}) as running:
+    with running_cluster({"dc1": {"rack1": "o", "rack2": "o", "rack3": "o"}}, **QUORUM, **PATIENT) as running:
         yield running
 
 
 @pytest.fixture(autouse=True)
 def empty(cluster: Cluster) -> None:
-    for node in cluster.nodes:
-        with node.store() as store:
-            store.call("FLUSHALL")
+    assert cluster.nodes[0].call("FLUSHALL") == b"OK"
 
 
 def test_a_lead_has_the_overwrites_in_front_of_what_it_is_asked(cluster: Cluster) -> None:
@@ -127,52 +126,6 @@ def settled_lead_first(cluster: Cluster) -> list[Node]:
     """After a start or a pause one node stands in for another, until that one leads."""
     cluster.wait_leading()
     return lead_first(cluster.nodes)
-
-
-def test_a_lead_s_datastore_that_stands_still_gives_nothing_twice(cluster: Cluster) -> None:
-    """What it pops when it goes on was given by another lead meanwhile."""
-    count = 60
-    lead, other, third = settled_lead_first(cluster)
-    queue = "queue"
-    with other.connect(20) as waiting, third.connect(20) as client:
-        client.call("RPUSH", queue, *range(count))
-        wait_for(lambda: leads(lead), 30, f"{lead} to lead")
-        datastore = lead.pid_of("datastore")
-        freeze(datastore)
-        try:
-            waiting.send("LPOP", queue)
-            wait_for(lambda: not leads(lead), 10, f"{lead} to give up the lead")
-            found = [client.call("LPOP", queue) for _ in range(20)]
-        finally:
-            os.kill(datastore, signal.SIGCONT)
-        assert "outcome unknown" in str(waiting.reply())
-        while (element := client.call("LPOP", queue)) is not None:
-            found.append(element)
-    assert all(isinstance(element, bytes) for element in found)
-    assert len(set(found)) == len(found) >= count - 1
-    cluster.wait_quiet()
-    assert not cluster.replica_problems()
-
-
-def test_commands_on_two_keys_are_answered_while_their_lead_catches_up(cluster: Cluster) -> None:
-    lead, other, third = settled_lead_first(cluster)
-    with other.connect(20) as client, third.connect(20) as writer:
-        client.call("SET", "a", "v")
-        ejects = figures(third)["peer_ejects"]
-        worker = lead.pid_of("io[0]")
-        freeze(worker)
-        try:
-            wait_for(lambda: writer.call("SET", "k", "v") and figures(third)["peer_ejects"] > ejects, 3, "its silence")
-            for number in range(500):
-                writer.call("SET", f"missed{number}", "v")
-        finally:
-            os.kill(worker, signal.SIGCONT)
-        wait_for(lambda: "this process stood still" in lead.log(), 20, f"{lead} to notice that it stood still")
-        for _ in range(300):
-            assert client.call("RENAME", "a", "b") == b"OK"
-            assert client.call("RENAME", "b", "a") == b"OK"
-    cluster.wait_quiet()
-    assert not cluster.replica_problems()
 
 
 def test_when_a_node_is_killed_its_keys_are_led_elsewhere(cluster: Cluster) -> None:

@@ -32,11 +32,11 @@ def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
         cluster.wait_leading()
         assert first.call("INCR", "before") == 1
         cluster.wait_equal()  # the start is over: writes come to the victim
-        pid, before = victim.pid_of("datastore"), figures(victim)["write_requests"]
+        pid = victim.pid_of("datastore")
         freeze(pid)
         with first.connect() as client:
             client.send_raw(b"".join(b"INCR %d\r\n" % number for number in range(20)))
-            wait_for(lambda: figures(victim)["write_requests"] > before)
+            wait_for(lambda: figures(first)["client_write_requests"] > 1)
             os.kill(pid, signal.SIGKILL)
             assert [client.reply() for _ in range(20)] == [1] * 20
         wait_for(lambda: victim.pid_of("datastore") not in (0, pid) and disk_kills.identity_of(victim))

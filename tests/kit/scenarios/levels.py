@@ -5,15 +5,19 @@ from __future__ import annotations
 import itertools
 import os
 import signal
+import tempfile
 import threading
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 import hiredis
 
 from tests.kit.cluster import LEVELS, Cluster, Layout, figures, many, running_cluster
 from tests.kit.nodes import Node, wait_for
+from tests.kit.scenarios.encryption_key import make_key
 
+AS_DYNOMITE = {"replication": "fanout", "secure_server_option": "rack"}  # no primary, so all replicas take part
 A, B, ERROR, MISSING = "A", "B", "E", "-"
 READ_VALUES = {A: b"100", B: b"200"}
 WRONG_TYPE, NOT_A_NUMBER = b"-WRONGTYPE", b"-ERR value is not an integer"
@@ -166,9 +170,9 @@ def check_round(trial: Trial) -> tuple[int, list[str]]:
 def of_racks(racks: int, with_silent: bool = True) -> Iterator[tuple[str, list[str]]]:
     """All racks there; silent datastores; then fewer and fewer racks."""
     layout = {"dc1": {f"r{n}": "o" for n in range(1, racks + 1)}}
-    # A counter that one rack alone counts would say nothing of what the others hold.
-    fanout = {"replication": "fanout", "exact_counts": "false"}  # only there do replicas that differ take part
-    with running_cluster(layout, timeout=TIMEOUT_MS, peer_silence_ms=SILENCE_MS, **fanout) as cluster:
+    with tempfile.TemporaryDirectory() as directory, running_cluster(
+        layout, timeout=TIMEOUT_MS, peer_silence_ms=SILENCE_MS, pem_key_file=make_key(Path(directory)), **AS_DYNOMITE
+    ) as cluster:
         trial = Trial(cluster)
         yield report(racks, "all there", trial)
         for silent in range(1, racks if with_silent else 1):

@@ -253,7 +253,7 @@ cdef class Conversations:
         self.owners.token(key, len(key), &token)
         if self.owners.is_logged:
             return self.log is not None and self.log.leads(key, token)
-        return self.owners.has_primary and self.primary.is_here(token)
+        return self.owners.table.racks == 1 or (self.owners.has_primary and self.primary.is_here(token))
 
     @property
     def is_logged(self):

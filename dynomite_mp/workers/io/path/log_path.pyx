@@ -16,6 +16,7 @@ from libc.string cimport memcmp
 
 from dynomite_mp.cluster.log.gathering cimport Gathered, Gathering
 from dynomite_mp.cluster.route cimport LEVEL_ONE, PLAN_LOCAL, PLAN_ONE_READ
+from dynomite_mp.ipc.counters cimport cell_index
 from dynomite_mp.proto.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_OVERWRITE, CommandRow
 from dynomite_mp.proto.dnode.header cimport DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_MOST, EXTENSION_NOT_EXECUTED
@@ -39,6 +40,9 @@ cdef enum:
     DIRECT_RACKS_MOST = 64
     GATHERING_MS = 1                # the period of the timer
     GATHERING_REST_NS = 120000      # between turns; without it, each returning client would wake this process
+
+cdef int REMOTE_REQUESTS = cell_index("remote_peer_requests")
+cdef int REMOTE_REQUEST_BYTES = cell_index("remote_peer_request_bytes")
 
 # By the levels of cluster.route.
 cdef tuple LOG_LEVELS = (AT_ANY, AT_MAJORITY, AT_MAJORITY, AT_EVERY_DATACENTER)
@@ -204,7 +208,10 @@ cdef class LogPath:
         if slot == NULL:
             raise MemoryError
         slot.kind = SLOT_PROBE                      # nobody waits for its reply
-        self.path.slab.add_one(self.path.cells.peer_requests, self.path.cells.peer_request_bytes, len(request))
+        if conn.same_dc:
+            self.path.slab.add_one(self.path.cells.peer_requests, self.path.cells.peer_request_bytes, len(request))
+        else:
+            self.path.slab.add_one(REMOTE_REQUESTS, REMOTE_REQUEST_BYTES, len(request))
 
     cdef int take_frame(self, PeerInConn peer, const char* p, RequestScan* scan) except -1:
         """The reply only frees the sender's buffer, so it waits for the next tick and saves a system call."""

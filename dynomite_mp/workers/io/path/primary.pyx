@@ -114,7 +114,7 @@ cdef class Primary:
         if self.fanout.forms.done is not None:
             return self.fanout.forms.take_effect(p, n)
         if row.effect == EFFECT_KEYS:               # its reply does not tell the result
-            return p[:n]
+            return b"" if self.protocol.is_error(reply, reply_len) else p[:n]
         request_scan_reset(&scan)
         self.protocol.next_request(p, n, &scan)
         buf_clear(&self.written)
