@@ -198,6 +198,10 @@ class LogNode:
         for coordinator in self._all:
             coordinator.close()
 
+    def set_limits(self, limits: Limits) -> None:
+        """Only the timeout may differ from that at the start."""
+        self._around.limits = limits
+
     def note_order(self) -> None:
         """To be called after a replica's `is_leaving`, `is_resting` or `is_forced` was changed."""
         self._around.has_news = True

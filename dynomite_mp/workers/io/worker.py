@@ -201,6 +201,7 @@ class IoWorker(Worker):
         self._sessions.write_consistency = config.write_consistency
         self._listeners.config = self._dispatcher.context.config = config
         self._path.fanout.set_remote_reads(config.read_other_datacenters)
+        self._log.set_timeout(config.timeout * self._timeout_factor)
         self._path.configure(
             hash_name=config.hash,
             hash_tag=config.hash_tag,

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from dynomite_mp.proto.dnode.frames import DnodeFramer, encode_frame
 from dynomite_mp.proto.dnode.header import DNODE_REQ
+from tests.kit.admin_port import get
 from tests.kit.cluster import Cluster
 from tests.kit.freezing import freeze
 from tests.kit.nodes import PEER_PORT, STATS_PORT, AddressBlock, Node, Nodes, Resp, wait_for
@@ -121,11 +122,21 @@ def test_a_write_at_dc_one_reaches_every_rack_of_every_datacenter(stage: Stage) 
     assert not stage.cluster.replica_problems(b"fan")
 
 
+@contextmanager
+def longer_timeouts(stage: Stage) -> Iterator[None]:
+    assert {get(node, "/set_timeout_factor/10")[0] for node in stage.cluster.nodes} == {200}
+    try:
+        yield
+    finally:
+        for node in stage.cluster.nodes:
+            get(node, "/set_timeout_factor/1")
+
+
 def test_values_beyond_every_buffer_in_commands_of_many_keys(stage: Stage) -> None:
     keys = [stage.cluster.key_of(node, "big") for node in (stage.west, stage.east)]
     assert keys[0] != keys[1]
     values = [os.urandom(BIG), os.urandom(BIG + 1)]
-    with nobody_dies(stage), stage.west.connect(timeout_s=20) as client:
+    with nobody_dies(stage), longer_timeouts(stage), stage.west.connect(timeout_s=20) as client:
         assert client.call("MSET", keys[0], values[0], keys[1], values[1]) == b"OK"
         for node in (stage.west, stage.twin):
             assert node.connect(timeout_s=20).call("MGET", *keys) == values

@@ -222,6 +222,10 @@ class LogService:
             replica.is_resting = is_resting
         self._note_order()
 
+    def set_timeout(self, timeout_ms: int) -> None:
+        self._limits = self._limits._replace(timeout_ms=timeout_ms)
+        self.node.set_limits(self._limits)
+
     def force_election(self) -> None:
         for replica in self.node.replicas.values():
             replica.is_forced = not replica.status().leader

@@ -45,6 +45,7 @@ class WorkerLog:
         self._directory = log_directory(context.data_dir)
         self._service: LogService | None = None
         self._state = NodeState.NORMAL
+        self._timeout_ms = context.config.timeout
         self.is_in_sync = False
         self.seniors: Sequence[str] = ()  # see Limits
         self._tasks: set[asyncio.Task[None]] = set()
@@ -76,6 +77,7 @@ class WorkerLog:
             limits = limits_of(self._context.config)._replace(seniors=self.seniors, is_founder=is_founder)
             self._service = LogService(self._context, path, topology, limits, self._on_readable)
             self._service.set_state(self._state)
+            self._service.set_timeout(self._timeout_ms)
             self._on_start(self._service)
         if self._service is not None:
             service = self._service
@@ -115,6 +117,11 @@ class WorkerLog:
         if key == "home" and self._service is not None:
             verb, datacenter, rule = value.split("\n", 2)
             self._service.move_home(rule, datacenter, is_forced=verb == "force")
+
+    def set_timeout(self, timeout_ms: int) -> None:
+        self._timeout_ms = timeout_ms
+        if self._service is not None:
+            self._service.set_timeout(timeout_ms)
 
     def force_election(self) -> None:
         if self._service is not None:
