@@ -5,10 +5,6 @@ from dynomite_mp.workers.links.peer_cipher import LinkCipher
 from dynomite_mp.workers.links.target_conn import TargetConn
 
 @final
-class LaterReply:
-    """A request that is answered out of order."""
-
-@final
 class PeerOutConn(TargetConn):
     """An outgoing connection to another node. `index` is its position among the connections to that node."""
 
