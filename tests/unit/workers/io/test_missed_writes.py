@@ -124,6 +124,7 @@ async def test_a_silent_replica_is_given_nothing_and_missed_it(tmp_path: Path) -
         client.send("INCR", "k")
         found: list[Any] = []  # the answer to a probe then shows that the first one will get none
         await stage.until(lambda: found.extend(stage.records()) or len(found) == 2)
+        found.sort(key=lambda record: record[1][KIND])
         assert is_hint(found[0], HINT_MISSED, stage.peers[0].address)
         assert is_hint(found[1], HINT_UNKNOWN, stage.peers[0].address)
 
