@@ -105,9 +105,6 @@ class RulesRun:
         while any(abs(one - self._now_ms) < UNSURE_MS for one in self._deadlines[key]):
             self.world.run(0.001)
         at_ms, found = self._now_ms, elements_of(stored(machine, key))
-        if isinstance(found, list) and self._is_causal_order_lost:
-            own = {write.words[-1] for write, datacenter in self.history[key] if datacenter == machine.datacenter}
-            found = [element for element in found if element in own]
         if "S" in line:
             self._deadlines[key].append(at_ms + values["S"])
         if kind.startswith("expiring"):  # a merge may come between the look at the datastore and the write
@@ -136,10 +133,21 @@ class RulesRun:
                     self._check_bounds(key, additions_in(value), deadline_ms)
                 elif rounded(found) not in expected:
                     self._report(key, f"is {rounded(found)}, but the rules give one of {expected}")
-                elif isinstance(value, list | Stream) and (wrong := merge_model.misplaced(writes, elements_of(value))):
+                elif isinstance(value, list | Stream) and (wrong := self._misplaced(key, elements_of(value))):
                     self._report(key, f"has {wrong} out of order in {elements_of(value)}")
                 elif self._ids[key] and not ids_of(value).items() <= self._ids[key].items():
                     self._report(key, f"has other ids than XADD returned: {value}")
+
+    def _misplaced(self, key, elements):
+        """Without causal order, only the elements of one datacenter keep their order."""
+        groups = defaultdict(list)
+        for write, datacenter in self.history[key]:
+            groups[self._is_causal_order_lost and datacenter].append(write)
+        wrong = []
+        for writes in groups.values():
+            own = {write.words[-1] for write in writes}
+            wrong += merge_model.misplaced(writes, [element for element in elements if element in own])
+        return wrong
 
     def _check_bounds(self, key, held, deadline_ms):
         required, allowed, expected_ms = merge_model.bounds([write for write, _ in self.history[key]], self._now_ms)
