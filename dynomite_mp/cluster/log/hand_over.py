@@ -22,7 +22,9 @@ from dynomite_mp.proto.log.messages import AT_ANY, MERGE, VALUES, Replies
 
 log = logging.getLogger("dynomite_mp.io")
 
-REQUESTS_IN_FLIGHT: Final = 1024
+BYTES_IN_FLIGHT: Final = 128 << 10
+"""The leader decodes all that is in flight in one turn of its event loop, and must not miss a heartbeat for it."""
+WRITE_BYTES: Final = 100  # for the fields of a write beside its command
 VALUES_IN_FLIGHT: Final = 4
 KEYS_AT_ONCE: Final = 100
 NEVER_EARLY: Final = (AT_QUORUM, FROM_REMOTE, FROM_REMOTE_VALUE)  # their senders send them again
@@ -47,6 +49,7 @@ class HandOver:
         self._values.aim(leader, epoch)
         after = max(fork, ballot.unmerged_from - 1) if ballot.unmerged_from else copy.log.last
         self._pages: Iterator[list[Entry]] | None = None if self._is_following else copy.log.pages(after)
+        self._flying_bytes = 0
         self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
         self._wanted: dict[bytes, None] = {}
         self._has_overflowed = after + 1 < copy.log.first and copy.has_position
@@ -74,6 +77,7 @@ class HandOver:
             stream.send([])
 
     def _merged(self, pending: Pending, reply: bytes | None) -> None:
+        self._flying_bytes -= pending.size_bytes
         if self._copy.has_position:  # else the datastore does not have the whole values
             operations = pending.payload[1]
             unknown = (key for operation in operations for write in operation[4] for key in write[2])
@@ -81,7 +85,7 @@ class HandOver:
 
     def next_job(self) -> Job[None] | None:
         if self._pages is not None:
-            return self._send_entries() if len(self._entries) < REQUESTS_IN_FLIGHT else None
+            return self._send_entries() if self._flying_bytes < BYTES_IN_FLIGHT else None
         if self._entries or len(self._values) >= VALUES_IN_FLIGHT:
             return None
         return self._send_values() if self._wanted or self._cursor is not None else None
@@ -94,7 +98,9 @@ class HandOver:
             if operations := [_whole(one) for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
                 self._written |= {key: one[2] for one in operations for write in one[4] for key in write[2]}
                 payload = self._source, operations, entry.present
-                fresh.append(Pending(MERGE, AT_ANY, 0, payload, since=self._fork, number=entry.seq))
+                size = sum(WRITE_BYTES + len(write[3]) for one in operations for write in one[4])
+                fresh.append(Pending(MERGE, AT_ANY, 0, payload, size_bytes=size, since=self._fork, number=entry.seq))
+                self._flying_bytes += size
                 self._entries.take(fresh[-1])
         self._entries.send(fresh)
         self._pages = self._pages if page else None

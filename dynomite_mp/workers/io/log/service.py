@@ -38,7 +38,9 @@ from dynomite_mp.workers.links.peer_link import PeerLink
 log = logging.getLogger("dynomite_mp.io")
 
 SKEW_MS_MOST: Final = 1000  # the default of max_clock_skew_ms is too wide for locks that expire
-COLLECT_EVERY: Final = 50_000  # objects: an entry has thousands for a moment, and no cycles
+COLLECT_EVERY: Final = 50_000, 1, 60
+"""Thresholds of the garbage collector. An entry has thousands of objects for a moment, and no cycles. The second
+generation stays small, because collecting it delays heartbeats."""
 TICKS_LEAST: Final = 11  # in `peer_silence_ms`: about two for each heartbeat, unless the log is busy
 POLL_S: Final = 0.002
 LEAVE_S: Final = 1.0
@@ -97,7 +99,7 @@ class LogService:
         self.publish: Callable[[Sequence[Sequence[bytes]]], None] = lambda _messages: None
         path.log.await_id = self._kind.await_id
         path.conversations.log = self
-        gc.set_threshold(COLLECT_EVERY)
+        gc.set_threshold(*COLLECT_EVERY)
         self._begin(topology)
 
     def _begin(self, topology: Topology) -> None:

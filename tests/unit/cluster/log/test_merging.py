@@ -6,6 +6,9 @@ depend only on the order in time.
 
 import pytest
 
+from dynomite_mp.cluster.log.stream import Stream
+from dynomite_mp.proto.log.entries import pack
+from dynomite_mp.proto.log.messages import MERGE
 from tests.kit.operations import Error
 from tests.sim.log.runs import ask, differences, partition, settle, started
 from tests.sim.log.scripts import leader_first, stored
@@ -83,3 +86,24 @@ def test_racks_that_were_all_isolated_are_all_merged(racks):
     settle(world)
     assert differences(world) == []
     assert (stored(machine, "n"), len(stored(machine, "set"))) == (b"%d" % racks, racks)
+
+
+def test_a_long_partition_is_merged_in_parts_of_bounded_size(monkeypatch):
+    flying, send = [], Stream.send
+
+    def noting(stream, fresh):
+        flying.append(sum(len(pack(one.payload)) for one in stream.sent.values() if one.kind == MERGE))
+        send(stream, fresh)
+
+    monkeypatch.setattr(Stream, "send", noting)
+    world = started()
+    minority = leader_first(world)[1]
+    heal = partition(world, [minority.member])
+    world.run(2)
+    for at in range(300):
+        assert ask(minority, "RPUSH", "k", f"{at:10000}") == at + 1
+    heal()
+    settle(world)
+    assert differences(world) == []
+    assert [int(element) for element in stored(leader_first(world)[0], "k")] == list(range(300))
+    assert 0 < max(flying) < 500_000
