@@ -192,6 +192,7 @@ class Batches:
         work = self._executor.prepare_writes(writes)
         if losing := self._overwrites.newer_among(work.keys, origin, since, timestamp):
             work = self._executor.prepare_writes([write for write in writes if write[2][0] not in losing])
+        timestamp = min(timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         batch.add(work, origin, number, timestamp, b"", AT_ONE)
         self._overwrites.note_keys(work.keys, timestamp, origin)
 

@@ -5,12 +5,14 @@
 
 Invariants:
 - a request that is refused was never sent. One that was sent and is given up gets "outcome unknown";
-- this node reads directly only from replicas that have every write that it has been answered.
+- this node reads directly only from replicas that have every write that it has been answered;
+- no request fails over to another datacenter while the outbox has an overwrite of its key.
 """
 
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from itertools import chain, repeat, takewhile
 from typing import Any, Final
 
@@ -82,6 +84,8 @@ class Coordinator:
         self._is_remote = outboxes is None
         self._outboxes = outboxes = outboxes or Outboxes()
         self.forwarding = Forwarding(around, self, remote) if remote else None
+        # Keys in the outbox cannot fail over, so overwrites for a sole replica on another node are not blind.
+        self._is_sole_elsewhere = bool(remote) and len(shard.members) == 1 and around.me not in shard.members
         self._after: Sequence[int] = ()
         self._is_filling = False
         self._statuses = statuses
@@ -204,7 +208,7 @@ class Coordinator:
         run, room = self._run, OUTBOX_WRITES_MOST - self._blind_writes
         if self._stream.unsent or room <= 0 or self._blind_bytes >= OUTBOX_BYTES_MOST:
             return 0
-        if run is None and (self._status is None or self._status.is_full or self._earlier):
+        if run is None and (self._status is None or self._status.is_full or self._earlier or self._is_sole_elsewhere):
             return 0
         timestamp = self._leader_time_us() if run is None else run.timestamp
         each = map(self._commands.blind, commands[:room] if timestamp else (), repeat(timestamp // 1000))
@@ -274,10 +278,36 @@ class Coordinator:
                 self._reply_all(pending, self._commands.error("no_majority"))
         stream.send(fresh)
         if self._leaderless_ms is not None and stream.unsent:
-            has_no_data = self._is_filling or len(self.shard.members) == 1
-            while stream.unsent and self.forwarding and self.forwarding.stand_in(stream.unsent[0], has_no_data):
-                stream.unsent.popleft()
+            if self.forwarding is not None:
+                self._fail_over(self.forwarding)
             self._refuse_if_hopeless()
+
+    def _fail_over(self, forwarding: Forwarding) -> None:
+        unsent, has_no_data = self._stream.unsent, self._is_filling or len(self.shard.members) == 1
+        if not (has_no_data or self._around.limits.reads_remote):
+            return
+        runs = chain(self._blind, *(stream.sent.values() for stream in self._earlier))
+        held = {key for run in runs for write in run.payload for key in write[2]}
+        waiting = []
+        while unsent:
+            keys = forwarding.keys_of(unsent[0])
+            if not held.isdisjoint(keys):
+                held.update(keys)
+                waiting.append(unsent.popleft())
+            elif forwarding.stand_in(unsent[0], keys, has_no_data):
+                unsent.popleft()
+            else:
+                break
+        unsent.extendleft(reversed(waiting))
+
+    def _withdraw_sent(self) -> None:
+        """Later requests are about to fail over, so these must not be sent again behind them. Reads fail over too."""
+        stream, self._shape = self._stream, None
+        for pending in [one for one in stream.sent.values() if one.kind == WRITE]:
+            self._give_up(pending)
+        for pending in reversed([one for one in stream.sent.values() if one.kind == READ]):
+            del stream.sent[pending.number]
+            stream.unsent.appendleft(replace(pending, number=0))
 
     def _log_outbox(self, run: Pending) -> None:
         assert self._outbox is not None
@@ -349,6 +379,8 @@ class Coordinator:
         if status is None:
             self._set_in_sync(() if filling else self.in_sync)
             stream.aim("", 0)
+            if self._is_sole_elsewhere and not statuses and self.forwarding and self.forwarding.has_stand_in:
+                self._withdraw_sent()
             self._leaderless_ms = self._around.now_ms if self._leaderless_ms is None else self._leaderless_ms
             return
         if self.forwarding is not None and status.remote:

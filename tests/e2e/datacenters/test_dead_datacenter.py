@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.e2e.log.stage import PATIENT
 from tests.kit.cluster import Cluster, many, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.load import process_tree
@@ -12,7 +13,6 @@ from tests.kit.nodes import Node, Resp
 from tests.kit.one_node import MB, own_pids
 from tests.kit.scenarios.dead_datacenter import LAYOUT, here, there
 
-KIB = 1024
 VALUE = b"v" * 4096
 BATCH = 100
 
@@ -20,8 +20,8 @@ BATCH = 100
 @pytest.fixture(params=[signal.SIGKILL, signal.SIGSTOP], ids=["killed", "stopped"])
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Two racks here; of the datacenter there every process has been sent a signal."""
-    conf = {"replication_ring_bytes": 64 * KIB, "lane_overflow_bytes": 64 * KIB, "peer_budget_bytes": 256 * KIB}
-    with running_cluster(LAYOUT, **conf) as running:
+    with running_cluster(LAYOUT, **PATIENT) as running:
+        running.wait_leading()
         processes = [process for node in there(running) for process in node.processes()]
         signal_all(processes, request.param)
         yield running
@@ -29,18 +29,19 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 
 def write(node: Node, count: int) -> None:
-    """Every write is answered OK."""
+    """Every write is answered OK. INCR waits for the leader, so the outbox never holds more than one batch."""
     with Resp(node.host, timeout_s=30.0) as client:
         for start in range(0, count, BATCH):
             for number in range(start, start + BATCH):
                 client.send(b"SET", b"key:%d" % (number % BATCH), VALUE)
             for _ in range(BATCH):
                 assert client.reply() == b"OK"
+            assert isinstance(client.call("INCR", "batches"), int)
 
 
 def test_it_costs_the_other_one_no_memory(cluster: Cluster) -> None:
     node = here(cluster)[0]
-    write(node, 1500)  # more than may be kept
+    write(node, 1500)  # fills the buffers
     before = process_tree.pss_bytes(own_pids(node))
     write(node, 5000)
     grown = process_tree.pss_bytes(own_pids(node)) - before

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import itertools
+import tempfile
 from dataclasses import dataclass, field
+from pathlib import Path
 
-from tests.kit.cluster import figures, running_cluster
-from tests.kit.nodes import Node, Resp
+from tests.kit.cluster import LAYOUTS, Cluster, make_nodes
+from tests.kit.nodes import AddressBlock, Node, Nodes, Resp
 
 WRITES_A_KEY = 20
 SETTLE_READS = 2000
@@ -18,28 +20,11 @@ class Outcome:
     wrong_here: int = 0  # a read through the node that acknowledged it gave another value
     wrong_there: int = 0  # the other node did not come to hold it
     late_reads: int = 0
-    restamped: int = 0
-    skipped: int = 0
     examples: list[str] = field(default_factory=list)
 
     def note(self, text: str) -> None:
         if len(self.examples) < 5:
             self.examples.append(text)
-
-
-def offsets(offset_ms: int, skew_max_ms: int) -> list[dict[str, int]]:
-    """For racks r1, r2 and r3; the third one's clock is right."""
-    return [
-        {"debug_clock_offset_ms": shift_ms, "max_clock_skew_ms": skew_max_ms} for shift_ms in (offset_ms, -offset_ms, 0)
-    ]
-
-
-def prepare(offset_ms: int, skew_max_ms: int) -> object:
-    def set_clocks(nodes: list[Node]) -> None:
-        for node, conf in zip(nodes, offsets(offset_ms, skew_max_ms), strict=True):
-            node.conf.update(conf)
-
-    return set_clocks
 
 
 def alternate(first: Node, second: Node, rounds: int) -> Outcome:
@@ -54,6 +39,7 @@ def alternate(first: Node, second: Node, rounds: int) -> Outcome:
             if got != value:
                 outcome.wrong_here += 1
                 outcome.note(f"{key} is {got!r} where {value} was acknowledged")
+            here.call("WAIT", 1, 20_000)  # until the leader has it, an overwrite through another node is concurrent
             if number % WRITES_A_KEY == WRITES_A_KEY - 1:
                 settle(there, key, value, outcome)
     return outcome
@@ -75,19 +61,24 @@ def text(reply: object) -> str:
     return reply.decode() if isinstance(reply, bytes) else str(reply)
 
 
-def run(rounds: int, offset_ms: int, skew_max_ms: int = 10_000) -> Outcome:
-    """max_clock_skew_ms is above the difference of the two clocks: nobody promises anything beyond it."""
-    with running_cluster(
-        {"dc1": {"r1": "o", "r2": "o", "r3": "o"}},
-        prepare=prepare(offset_ms, skew_max_ms),  # type: ignore[arg-type]
-    ) as cluster:
-        first, second, _third = cluster.nodes
-        outcome = alternate(first, second, rounds)
-        cluster.wait_quiet()
-        for problem in cluster.replica_problems():
-            outcome.wrong_there += 1
-            outcome.note(problem)
-        for node in cluster.nodes:
-            outcome.restamped += figures(node)["restamped_writes"]
-            outcome.skipped += figures(node)["skipped_writes"]
-        return outcome
+def run(rounds: int, offset_ms: int) -> Outcome:
+    """The first node's clock is ahead by `offset_ms`, the second one's is behind, and the third one's is right."""
+    with tempfile.TemporaryDirectory(prefix="dmp-clocks-") as directory, AddressBlock.acquire() as block:
+        nodes = Nodes(block, Path(directory))
+        try:
+            cluster = Cluster(make_nodes(nodes, LAYOUTS["1x3"], datastore_persistence="none", peer_silence_ms=5000))
+            for node, shift_ms in zip(cluster.nodes, (offset_ms, -offset_ms, 0), strict=True):
+                node.conf["debug_clock_offset_ms"] = shift_ms
+                node.start(wait=False)
+            for node in cluster.nodes:
+                node.wait_ready()  # a node with a wrong clock serves, but does not become NORMAL
+            cluster.wait_connected()
+            cluster.leader_of(b"clock")
+            outcome = alternate(cluster.nodes[0], cluster.nodes[1], rounds)
+            cluster.wait_quiet()
+            for problem in cluster.replica_problems():
+                outcome.wrong_there += 1
+                outcome.note(problem)
+            return outcome
+        finally:
+            nodes.destroy()

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 import hiredis
 
-from tests.kit.cluster import Cluster, figures, running_cluster
+from tests.kit.cluster import Cluster, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.nodes import Node, Resp, wait_for
 
@@ -82,7 +82,6 @@ class Outcome:
     settled_s: float
     problems: list[str]
     wrong_counts: list[str]
-    figures: Counter[str]
 
     def details(self) -> list[str]:
         return [*self.errors, *self.problems[:5], *self.wrong_counts[:5]]
@@ -111,7 +110,7 @@ def race(cluster: Cluster, requests: int, *, kills: bool, settle_s: float = SETT
     unknown = sum((racer.unknown for racer in racers), Counter[str]())
     return Outcome(
         sum(racer.sent for racer in racers), racers[0].errors + racers[1].errors, settled_s, problems,
-        wrong_counts(cluster, counted, unknown), totals(cluster),
+        wrong_counts(cluster, counted, unknown),
     )  # fmt: skip
 
 
@@ -133,15 +132,6 @@ def wrong_counts(cluster: Cluster, counted: Counter[str], unknown: Counter[str])
             if not least <= value <= least + unknown[key]:
                 wrong.append(f"{key} is {value}, {least} increments were acknowledged")
     return wrong
-
-
-def totals(cluster: Cluster) -> Counter[str]:
-    names = ("skipped_writes", "restamped_writes", "missed_writes", "key_copies_received")
-    found: Counter[str] = Counter()
-    for node in cluster.nodes:
-        now = figures(node)
-        found.update({name: now.get(name, 0) for name in names})
-    return found
 
 
 def run(requests: int, *, kills: bool, io_workers: int = 2, settle_s: float = SETTLE_S) -> Outcome:

@@ -93,12 +93,23 @@ class Forwarding:
         while self._moved:
             self._around.host.reply(self._moved.pop().askers[0], self._commands.error("no_home"))
 
-    def stand_in(self, pending: Pending, has_no_data: bool) -> bool:
-        """Of a request that has no leader here. Returns whether another datacenter has taken it."""
-        if pending.then is not None or not (has_no_data or (self._around.limits.reads_remote and pending.kind == READ)):
-            return False
+    @property
+    def has_stand_in(self) -> bool:
+        return any(one.leader for one, _ in self._remote)
+
+    def keys_of(self, pending: Pending) -> list[bytes]:
+        """Of a client's request; a request of the node itself has none."""
+        if pending.kind not in (READ, WRITE):
+            return []
         commands = pending.payload if len(pending.askers) > 1 else [pending.payload]
-        keys = [key for command in commands for key in self._commands.keys_of(command)]
+        return [key for command in commands for key in self._commands.keys_of(command)]
+
+    def stand_in(self, pending: Pending, keys: Sequence[bytes], has_no_data: bool) -> bool:
+        """Of a request that has no leader here. Returns whether another datacenter has taken it."""
+        if pending.then is not None or pending.kind not in (READ, WRITE):
+            return False
+        if not (has_no_data or (self._around.limits.reads_remote and pending.kind == READ)):
+            return False
         for one, owns in self._remote:
             if one.leader and all(map(owns, keys)):
                 one.enqueue(pending)

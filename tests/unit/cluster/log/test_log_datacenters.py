@@ -6,7 +6,7 @@ from dynomite_mp.cluster.log.datacenters import exchange
 from dynomite_mp.cluster.log.ports import Limits
 from tests.kit.operations import Error
 from tests.sim.log.datacenters import RemotePlan, RemoteRun, datacenter_of, remote_differences, settle_all
-from tests.sim.log.runs import FAULTS, ask, partition, started
+from tests.sim.log.runs import FAULTS, ask, partition, send, started
 from tests.sim.log.world import UNIX_START_US, World
 
 PLANS = {
@@ -119,6 +119,55 @@ def test_another_datacenter_stands_in_for_the_absent_node_of_a_single_rack():
     restart()
     settled(world)
     assert ask(asked, "GET", key) == b"2"
+
+
+def one_rack():
+    """Returns the world, a node, the other node of its rack, and a key of that other node."""
+    world = started(0, 1, 2, remote=[(1, 1)])
+    asked, owner, _ = world.machines.values()
+    key = next(key for key in map(str, range(99)) if world.shard_index(key.encode()) == 1)
+    assert ask(asked, "SET", key, "first") == b"OK"
+    settled(world)
+    return world, asked, owner, key
+
+
+def test_an_overwrite_that_fails_over_does_not_lose_to_an_earlier_one():
+    world, asked, owner, key = one_rack()
+    heal = partition(world, [owner.member])
+    is_acknowledged = ask(asked, "SET", key, "earlier") == b"OK"
+    world.run(3)
+    assert ask(asked, "GET", key) == (b"earlier" if is_acknowledged else b"first")
+    assert ask(asked, "SET", key, "later") == b"OK"
+    heal()
+    settled(world)
+    assert ask(asked, "GET", key) == b"later"
+
+
+def test_a_request_does_not_fail_over_ahead_of_an_overwrite_of_its_key_in_the_outbox():
+    world, machine, _ = datacenters()
+    assert ask(machine, "SET", "k", "first") == b"OK"
+    settled(world)
+    machine.pause_store(True)
+    assert ask(machine, "SET", "k", "acknowledged") == b"OK"
+    machine.stop_store()
+    machine.pause_store(False)
+    world.run(3)
+    assert "nothing was executed" in ask(machine, "GET", "k").text
+    assert ask(machine, "INCR", "other") == 1
+    machine.start_store()
+    settled(world)
+    assert ask(machine, "GET", "k") == b"acknowledged"
+
+
+def test_requests_in_flight_do_not_wait_for_the_absent_node_of_a_single_rack():
+    world, asked, owner, key = one_rack()
+    partition(world, [owner.member])
+    replies = {}
+    for words in ((b"APPEND", key.encode(), b"x"), (b"GET", key.encode())):
+        send(asked, words, "DC_QUORUM", lambda _, reply, name=words[0]: replies.update({name: reply}))
+    assert world.run(2, lambda: len(replies) == 2)
+    assert "outcome unknown" in replies[b"APPEND"].text
+    assert replies[b"GET"] == b"first"
 
 
 @pytest.mark.parametrize("fault", ["store_empty", "new_machine"])
