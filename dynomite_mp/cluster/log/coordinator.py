@@ -87,6 +87,8 @@ class Coordinator:
         # Keys in the outbox cannot fail over, so overwrites for a sole replica on another node are not blind.
         self._is_sole_elsewhere = bool(remote) and len(shard.members) == 1 and around.me not in shard.members
         self._after: Sequence[int] = ()
+        self.last_written: Sequence[int] = ()
+        """Of another datacenter's shard: the position in its log that includes every write that it has answered."""
         self._is_filling = False
         self._statuses = statuses
         patience_ms = 2 * around.limits.silence_ms if self._is_remote else 0
@@ -124,8 +126,16 @@ class Coordinator:
         """Whether the first request that waits may go now."""
         if not self._stream.unsent or self._status is None or any(self._earlier):
             return False
+        if self.forwarding is not None and self._is_held():
+            return False
         barrier = self._stream.unsent[0].barrier
         return not (barrier and self._outboxes.tokens and self._outboxes.has_earlier(barrier, self))
+
+    def _is_held(self) -> bool:
+        """Whether requests wait, because the shard is about to fail over or is failing back."""
+        if self.forwarding is None or self._status is None:
+            return False
+        return self.forwarding.has_failed_over or (len(self.shard.members) == 1 and not self._status.can_lead)
 
     def lacks(self, serial: int) -> bool:
         """Whether the leader has not yet confirmed an overwrite up to that one."""
@@ -210,6 +220,8 @@ class Coordinator:
             return 0
         if run is None and (self._status is None or self._status.is_full or self._earlier or self._is_sole_elsewhere):
             return 0
+        if run is None and self._is_held():
+            return 0
         timestamp = self._leader_time_us() if run is None else run.timestamp
         each = map(self._commands.blind, commands[:room] if timestamp else (), repeat(timestamp // 1000))
         found: list[Any] = list(takewhile(bool, each))
@@ -254,6 +266,10 @@ class Coordinator:
     def flush(self) -> None:
         """Sends what has come in this turn."""
         stream, fresh = self._stream, [] if self._run is None else [self._run]
+        if self.forwarding is not None and self.forwarding.has_failed_over and self._status is not None:
+            for pending in self.forwarding.fail_back():
+                stream.take(pending)
+                stream.is_due = True
         if not (fresh or stream.unsent or stream.is_due or self._earlier or self._delayed):
             return
         self._run = self._shape = None
@@ -296,6 +312,7 @@ class Coordinator:
                 waiting.append(unsent.popleft())
             elif forwarding.stand_in(unsent[0], keys, has_no_data):
                 unsent.popleft()
+                self._set_in_sync(self.in_sync)  # after a write, no replica here may answer reads
             else:
                 break
         unsent.extendleft(reversed(waiting))
@@ -335,6 +352,9 @@ class Coordinator:
                 self._unmerged_at = sender if message.is_early else self._unmerged_at
                 self._set_in_sync(message.in_sync)
                 self._after = message.after
+                if message.after:  # replies overtake each other
+                    is_same_log = tuple(message.after[:1]) == tuple(self.last_written[:1])
+                    self.last_written = max(tuple(message.after), tuple(self.last_written) if is_same_log else ())
                 stream.on_replies(message)
                 self._after = ()
         if self._blind:
@@ -350,8 +370,8 @@ class Coordinator:
         elif reply is None or len(pending.askers) <= 1:
             self._reply_all(pending, self._commands.error("outcome_unknown") if reply is None else reply)
         else:
-            give = self._host.reply
-            for asker, own in zip(pending.askers, unpack(reply), strict=True):
+            askers, pending.askers, give = pending.askers, [], self._host.reply
+            for asker, own in zip(askers, unpack(reply), strict=True):
                 give(asker, own)
 
     def _drop_confirmed(self) -> None:
@@ -365,7 +385,7 @@ class Coordinator:
     def choose_leader(self) -> None:
         statuses, stream = self._statuses(), self._stream
         filling = [
-            one for one, status in statuses.items() if status.remote and known(RemoteStatus, status.remote).is_filling
+            one for one, status in statuses.items() if status.remote and not known(RemoteStatus, status.remote).serves
         ]
         taking = {member: status for member, status in statuses.items() if status.term and member not in filling}
         self._is_filling = bool(filling)
@@ -394,6 +414,8 @@ class Coordinator:
                 self._give_up(pending)
 
     def _set_in_sync(self, members: Sequence[str]) -> None:
+        if self.forwarding is not None and self.forwarding.has_failed_over:
+            members = ()
         if members != self.in_sync and not self._is_remote:
             self.in_sync = members
             self._host.allow_reads(self.shard, members)

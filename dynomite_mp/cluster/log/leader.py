@@ -109,8 +109,13 @@ class Leader:
         self.is_leaving = False
 
     @property
+    def is_sole(self) -> bool:
+        """Whether only another datacenter can take over from it."""
+        return self.exchange is not None and not self._followers
+
+    @property
     def is_idle(self) -> bool:
-        return not any(self._waiting)
+        return not (any(self._waiting) or (self.exchange and self.is_sole and self.exchange.has_unconfirmed))
 
     @property
     def is_busy(self) -> bool:
@@ -119,7 +124,7 @@ class Leader:
     @property
     def readable(self) -> tuple[str, ...]:
         """The replicas that may answer reads by themselves, this one first."""
-        is_empty = self.exchange is not None and (self.exchange.is_filling or not self._first)
+        is_empty = self.exchange is not None and not (self.exchange.serves and self._first)
         return () if is_empty else self.in_sync
 
     def lags(self) -> list[tuple[str, int, int]]:

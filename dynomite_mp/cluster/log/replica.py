@@ -65,7 +65,7 @@ class Replica:
         self._leaderless_ms = around.now_ms
         self._may_stand_ms: float | None = None
         self._votes: dict[str, Status] | None = None
-        self._campaign_ends_ms = self._leave_ms = 0.0
+        self._campaign_ends_ms = self._leave_ms = self._can_lead_ms = 0.0
         self._clock_error_us = self._ahead_us = 0
         self._trusted_ms = 0.0
         self._has_foreign_log = False
@@ -341,6 +341,7 @@ class Replica:
 
     def tick(self) -> None:
         if self.role is not None:
+            self._around.has_news |= self.is_leaving and isinstance(self.role, Leader) and self.role.is_sole
             self._guarded(self.role.tick)
 
     def reconsider(self) -> None:
@@ -374,7 +375,7 @@ class Replica:
         can_lead = self._is_open and not (self.is_leaving or self.is_resting or is_stalled or self._has_foreign_log)
         can_lead = can_lead and not self._clock_error_us and now_ms >= self._trusted_ms
         if can_lead != self._can_lead:
-            self._can_lead, self._around.has_news = can_lead, True
+            self._can_lead, self._can_lead_ms, self._around.has_news = can_lead, now_ms, True
 
     def _watch_clock(self) -> None:
         """A datastore expires keys by its machine's clock, so one that was ahead lacks keys for as long again."""
@@ -455,6 +456,8 @@ class Replica:
             return True
         if self._job is not None and not self.is_leaving and not any(one.can_lead for one in statuses.values()):
             return True
+        if self.is_leaving and role.is_sole and now_ms < self._can_lead_ms + self._around.heartbeat_ms / 2:
+            return True  # no other leader could answer the requests that are still on their way
         if not role.is_leaving:  # it hands over when its followers have all that it has executed
             role.is_leaving, self._leave_ms = True, now_ms + self._around.heartbeat_ms
         return now_ms < self._leave_ms and (self._job is not None or not role.is_idle)

@@ -64,6 +64,14 @@ class RemoteStatus(NamedTuple):
     is_filling: bool
     """It has started empty and is getting their keys, so it serves no client."""
     reaches_all: bool
+    sent: int = 0
+    """The number of its last entry for them."""
+    is_behind: bool = False
+    """It is a sole replica that has not yet merged the writes of its absence, so it serves no client."""
+
+    @property
+    def serves(self) -> bool:
+        return not (self.is_filling or self.is_behind)
 
 
 class Status(NamedTuple):

@@ -3,9 +3,8 @@
     client --SET k 1--> a (clock + offset)     --SET k 2--> b (clock - offset)     --SET k 3--> a ...
            --GET k----> a, then b: each reads what was acknowledged last
 
-Both nodes own the key, each in its rack; DC_ONE, so each answers from its own copy. After every write it is read where
-it was acknowledged; after every twentieth, which is the last to its key, through the other node too, as soon as the
-copy has arrived there; in the end all three racks are compared.
+The level is DC_ONE. Every write is read at the node that acknowledged it, and WAIT then orders it before the next one.
+The last write of each key is also read through the other node. In the end all three racks are compared.
 """
 
 from __future__ import annotations

@@ -62,6 +62,8 @@ class Exchange:
         self._was_empty = self._has_begun = False
         self.is_filling = not (copy.has_position and remote_origins(copy.origins))  # until `begin` has looked
         self._began_ms = 0.0
+        self.is_behind = len(shard.members) == 1
+        self._missed: dict[int, int] = {}  # by origin: its last entry when this leader first heard of it
 
     @property
     def origin(self) -> int:
@@ -92,16 +94,23 @@ class Exchange:
 
     def status(self) -> RemoteStatus:
         origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET}
-        return RemoteStatus(self.origin, origins, self.is_filling, all(one.status for one in self.shippers))
+        sent = number_of(self._copy.log, self.last_sent)
+        reaches_all = all(one.status for one in self.shippers)
+        return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, self.is_behind)
+
+    @property
+    def serves(self) -> bool:
+        return not (self.is_filling or self.is_behind)
 
     # ---- sending
 
     def find_receivers(self) -> None:
-        before = self.is_filling, [bool(one.status) for one in self.shippers]
+        before = self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]
         for shipper in self.shippers:
             shipper.find_receiver()
         self.is_filling = self._lacks_keys()
-        if before != (self.is_filling, [bool(one.status) for one in self.shippers]):
+        self.is_behind = self.is_behind and self._lacks_writes()
+        if before != (self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]):
             self._around.has_news = True
         self.ship()
 
@@ -111,11 +120,21 @@ class Exchange:
         for status in (one.status for one in self.shippers if one.status):
             if sync_of(origins, status.origin) is Sync.FILLS or (self._was_empty and status.origin not in origins):
                 return True
-        peers = self._around.peers.all
-        silent = (peers[member] for one in self.shippers if not one.status for member in one.remote.shard.members)
         is_early = self._around.now_ms < self._began_ms + MEET_SILENCES * self._around.limits.silence_ms
         self._was_empty = self._was_empty and not remote_origins(origins)
-        return self._was_empty and is_early and not all(peer.has_ended for peer in silent)
+        return self._was_empty and is_early and self._may_hear_more()
+
+    def _lacks_writes(self) -> bool:
+        """Whether a datacenter that can stand in for this shard has writes from before this leader's start."""
+        for status in (one.status for one in self.shippers if one.status and one.status.serves):
+            self._missed[status.origin] = missed = min(status.sent, self._missed.get(status.origin, status.sent))
+            if self._copy.origins.get(status.origin, 0) < missed:
+                return True
+        return self._around.now_ms < MEET_SILENCES * self._around.limits.silence_ms and self._may_hear_more()
+
+    def _may_hear_more(self) -> bool:
+        silent = (member for one in self.shippers if not one.status for member in one.remote.shard.members)
+        return not all(self._around.peers.all[member].has_ended for member in silent)
 
     def on_commit(self, *, is_urgent: bool) -> None:
         """While a request is on its way, entries gather until the next tick. Larger frames compress better."""
@@ -133,6 +152,11 @@ class Exchange:
     @property
     def has_unsent(self) -> bool:
         return any(one.has_unsent for one in self.shippers)
+
+    @property
+    def has_unconfirmed(self) -> bool:
+        """Whether a reachable datacenter lacks a committed entry."""
+        return any(one.status and one.confirmed < self._copy.commit for one in self.shippers)
 
     def send_now(self, seq: int) -> tuple[int, ...]:
         """A client in another datacenter waits for that entry. Returns Replies.after for it."""
@@ -232,7 +256,7 @@ class Exchange:
         """The log has the transaction that ended with this request."""
         self._seen_by[place_of(origin)] = request[4][3]
         self._window.note(self.origin, entry)
-        if self.is_filling:
+        if not self.serves:
             self.find_receivers()
 
     def forget_old(self) -> None:

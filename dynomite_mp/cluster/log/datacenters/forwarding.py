@@ -3,8 +3,11 @@
     a write whose key has its home there       the reply waits until this datacenter has merged the write, so the
     a write at DC_EACH_SAFE_QUORUM             client can read it here; the first datacenter orders these
     any request while this shard has no data   its only replica is away, or it is still being filled
+
+Invariant: after writes have failed over, this node sends the shard's leader no request until it has merged them.
 """
 
+from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -22,6 +25,7 @@ class Sender(Protocol):
     """A coordinator."""
 
     shard: Shard
+    last_written: Sequence[int]
 
     @property
     def leader(self) -> str: ...
@@ -39,6 +43,11 @@ class Forwarding:
         self.homes = Homes(around, local.shard)
         self.moves: dict[int, int] = {}
         self._moved: list[Pending] = []  # their home has said that it no longer is, or not yet
+        self._failed_over: deque[tuple[Sender, Pending]] = deque()  # writes that may be unanswered
+        self._stand_ins: list[Sender] = []  # they have writes that the shard's leader has not been asked to await
+        self._awaits = 0
+        self.has_failed_over = False
+        """The shard's leader may lack writes that another datacenter has taken from this node."""
 
     def note_status(self, status: RemoteStatus) -> None:
         self.moves |= moves_in(status.origins)
@@ -113,5 +122,31 @@ class Forwarding:
         for one, owns in self._remote:
             if one.leader and all(map(owns, keys)):
                 one.enqueue(pending)
+                if pending.kind == WRITE:
+                    self._drop_answered()
+                    self._failed_over.append((one, pending))
+                    self._stand_ins += [] if one in self._stand_ins else [one]
+                    self.has_failed_over = True
                 return True
         return False
+
+    def _drop_answered(self) -> None:
+        writes = self._failed_over
+        while writes and not (writes[0][0].leader and writes[0][1].askers):
+            writes.popleft()
+
+    def fail_back(self) -> list[Pending]:
+        """The shard has a leader again. Returns the requests that it answers when it has the failed-over writes."""
+        self._drop_answered()
+        if self._failed_over:
+            return []
+        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        positions, self._stand_ins = [one.last_written for one in self._stand_ins if one.last_written], []
+        self._awaits += len(positions)
+        self.has_failed_over = self._awaits > 0
+        return [Pending(AWAIT, AT_ANY, 0, one, deadline_ms=deadline_ms, then=self._on_merged) for one in positions]
+
+    def _on_merged(self, _reply: bytes, _after: Sequence[int]) -> None:
+        self._awaits -= 1
+        self.has_failed_over = bool(self._awaits or self._stand_ins)
+        self._around.has_news = True

@@ -170,6 +170,36 @@ def test_requests_in_flight_do_not_wait_for_the_absent_node_of_a_single_rack():
     assert replies[b"GET"] == b"first"
 
 
+@pytest.mark.parametrize("level", ["DC_ONE", "DC_QUORUM"])
+def test_a_counter_has_no_gap_and_no_error_while_the_node_of_a_single_rack_restarts(level):
+    world, asked, owner, key = one_rack()
+    assert ask(asked, "DEL", key) == 1
+    counts = []
+
+    def count(_outcome=None, reply=0):
+        counts.append(reply)
+        world.at(1000, send, asked, (b"INCR", key.encode()), level, count)
+
+    count()
+    world.run(0.1)
+    restart = FAULTS["term"](world, owner)
+    world.run(1)
+    while_away = len(counts)
+    restart()
+    world.run(2)
+    assert counts == list(range(len(counts)))
+    assert len(counts) > while_away + 100, "the node executes the increments again"
+
+
+def test_the_node_of_a_single_rack_reads_the_writes_of_its_absence_as_soon_as_it_returns():
+    world, asked, owner, key = one_rack()
+    restart = FAULTS["kill"](world, owner)
+    world.run(0.1)
+    assert ask(asked, "SET", key, "second") == b"OK"
+    restart()
+    assert ask(owner, "GET", key) == b"second"
+
+
 @pytest.mark.parametrize("fault", ["store_empty", "new_machine"])
 def test_a_single_rack_that_has_lost_its_data_is_filled_and_serves_no_miss(fault):
     world, one, other = datacenters()
