@@ -39,7 +39,6 @@ class Layout:
     racks: tuple[int, ...]
     level: str
     counts_stores: bool = False  # CPU is that of the datastores, too: a bare one is measured beside them
-    settings: tuple[tuple[str, str], ...] = ()  # of the nodes that have them; the others do it this way already
 
 
 class NodeWithStore(Node):
@@ -61,9 +60,7 @@ class NodeWithStore(Node):
 class ClusterPeer:
     """A running cluster."""
 
-    def __init__(
-        self, name: str, version: str, layout: Layout, factory: Callable[..., Node], directory: Path, **settings: str
-    ) -> None:
+    def __init__(self, name: str, version: str, layout: Layout, factory: Callable[..., Node], directory: Path) -> None:
         self.name = name
         self.version = version
         self._open = contextlib.ExitStack()
@@ -73,7 +70,7 @@ class ClusterPeer:
             self._open.callback(nodes.destroy)
             self._nodes = [
                 nodes.make(factory=factory, datacenter="dc1", rack=f"rack{rack}", tokens=str(TOKENS // count * place),
-                           read_consistency=layout.level, write_consistency=layout.level, **settings)
+                           read_consistency=layout.level, write_consistency=layout.level)
                 for rack, count in enumerate(layout.racks, 1)
                 for place in range(count)
             ]  # fmt: skip
@@ -81,7 +78,7 @@ class ClusterPeer:
                 node.conf["dyn_seeds"] = [seed_line(other) for other in self._nodes if other is not node]
             cluster = Cluster(self._nodes)
             cluster.start()
-            if name == NODE and len(layout.racks) > 1 and self._nodes[0].has_log:
+            if name == NODE and len(layout.racks) > 1:
                 cluster.wait_leading()
                 leader = cluster.leader_of(b"any")
                 self._nodes.sort(key=lambda node: node is not leader)
@@ -174,7 +171,7 @@ def node_of_tree(tree: Path) -> Callable[..., Node]:
 def start_ours(directory: Path, layout: Layout) -> ClusterPeer:
     """Nodes of this tree."""
     version = first_line([*node_command(), "version"])
-    return ClusterPeer(NODE, version, layout, NodeWithStore, directory, **dict(layout.settings))
+    return ClusterPeer(NODE, version, layout, NodeWithStore, directory)
 
 
 def start_dynomite_c(directory: Path, layout: Layout) -> ClusterPeer:
@@ -188,9 +185,7 @@ def start_dynomite_c(directory: Path, layout: Layout) -> ClusterPeer:
 def start_other_tree(directory: Path, layout: Layout) -> ClusterPeer:
     """Nodes of another checkout of this project."""
     tree = other_tree()
-    described = (tree / "conf" / "dynomite.yml").read_text()
-    settings = {name: value for name, value in layout.settings if f"{name}:" in described}
-    return ClusterPeer(OTHER_TREE, str(tree), layout, node_of_tree(tree), directory, **settings)
+    return ClusterPeer(OTHER_TREE, str(tree), layout, node_of_tree(tree), directory)
 
 
 def start_redis(directory: Path, layout: Layout) -> Peer:

@@ -135,15 +135,6 @@ SCENARIOS = {
                 Layout("3 racks DC_ONE", (1, 1, 1), "DC_ONE"),
             ),
             Part(
-                (Load("3 racks INCR at once", "INCR", 50, 1, 50_000, 10_000),),
-                Layout(
-                    "3 racks DC_ONE, a number may be given twice",
-                    (1, 1, 1),
-                    "DC_ONE",
-                    settings=(("exact_counts", "false"),),
-                ),
-            ),
-            Part(
                 (
                     Load(QUORUM_PLAIN, "SET", 50, 1, 50_000, 10_000),
                     Load("3 racks DC_QUORUM INCR", "INCR", 50, 1, 50_000, 10_000),
