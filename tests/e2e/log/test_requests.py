@@ -8,7 +8,8 @@ import pytest
 
 from dynomite_mp.proto.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, is_error, leader_first, log_stage, stored, total
-from tests.kit.cluster import LEVELS, many, rest
+from tests.kit.cluster import LEVELS, many, rest, running_cluster
+from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.encryption_key import make_key
 
@@ -239,3 +240,19 @@ def test_many_clients_share_entries_and_each_keeps_its_order(cluster, place):
                 counts.append(replies.pop(2))
                 assert replies == [b"OK", number + 1, b"OK", b"%d" % (number + 1)]
         assert sorted(counts) == list(range(1, rounds * len(clients) + 1))
+
+
+def test_debug_finds_a_key_of_the_clients_database_at_every_node():
+    options = ("--enable-debug-command", "yes")
+    with BareStore(options=options) as first, BareStore(options=options) as second:
+
+        def prepare(nodes):
+            for node, store in zip(nodes, (first, second), strict=True):
+                node.conf["servers"] = [f"{store.host}:{store.port}:1"]
+
+        with running_cluster({"dc1": {"r1": "o", "r2": "o"}}, prepare=prepare, admin_commands="true") as own:
+            own.wait_leading()
+            for node in own.nodes:
+                with node.connect(30) as client:
+                    assert [client.call("SELECT", 1), client.call("RPUSH", node.host, "a")] == [b"OK", 1]
+                    assert client.call("DEBUG", "OBJECT", node.host).startswith(b"Value at")

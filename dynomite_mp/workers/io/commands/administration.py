@@ -28,6 +28,9 @@ FOR_ONE: Final = (
     *("replicaof", "slaveof"),
 )
 PASSED_ON: Final = frozenset({*FOR_ONE, "config|set", "sync", "migrate"})
+DEBUG_ON_KEYS: Final = frozenset(
+    {b"object", b"sdslen", b"listpack", b"quicklist", b"ziplist", b"digest-value", b"htstats-key", b"populate"}
+)
 UNREAD_BYTES: Final = 4 << 20  # limit for a SYNC client; further data waits in the datastore
 READ_ON_S, GONE_S = 0.01, 1.0
 
@@ -69,14 +72,15 @@ class Administration:
         """Run an admin command that makes no log entry.
 
         Through the log it would run in a transaction, where Redis refuses SAVE and postpones BGSAVE. It therefore goes
-        through the log only to reach its database's leader on another node.
+        through the log only to reach its database's leader on another node, or to run in the client's database.
         """
         context, asked = self._context, request(*words)
         is_led_elsewhere = session.database and not context.conversations.leads(anchor(session.database))
-        if is_led_elsewhere and words[0].lower() != b"save":
+        is_on_keys = words[0].lower() == b"debug" and b"".join(words[1:2]).lower() in DEBUG_ON_KEYS
+        if (is_led_elsewhere and words[0].lower() != b"save") or (is_on_keys and session.database):
             return await context.read_at_leader(session, context.keys_of(session, asked), asked)
         await context.until_logged()
-        return await context.send(session, asked, 0 if is_led_elsewhere else session.database)
+        return await context.send(session, asked)
 
     async def _migrate(self, session: Session, words: list[bytes]) -> bytes:
         """Run MIGRATE. In a cluster, the leader's datastore sends copies, and an ordinary DEL then removes the keys."""
