@@ -289,6 +289,10 @@ _LATER: tuple[Row, ...] = (
         "keep all keys of the script in one database from 1 up",
     ),
     (
+        "script_swaps_databases",
+        "-ERR dynomite-mp: SWAPDB in a script would not reach the other datacenters; move the keys with MOVE instead",
+    ),
+    (
         "datastore_ignores_select",
         "-ERR dynomite-mp: the datastore has only database 0 and ignores SELECT; use database 0, or a datastore that "
         "has databases",

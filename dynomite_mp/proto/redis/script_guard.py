@@ -7,6 +7,9 @@ runs at the time of the call, so a script that only contains such a call in an u
 Two cases are correct on one node and stay allowed: a database from 1 up, which one node holds whole, and a pattern with
 the hash tag of the script's first key.
 
+Datacenters exchange only writes that have keys. So with several datacenters, `flushing_by_key` turns a script's FLUSHDB
+or FLUSHALL into one UNLINK for each key, and its SWAPDB into an error.
+
 Only a script that names one of these commands in its text or arguments is changed. This prevents mistakes and is no
 access control: a script that builds the name from parts is not noticed.
 """
@@ -17,9 +20,11 @@ from functools import lru_cache
 from typing import Final
 
 from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.proto.log.entries import RESERVED
 
 ONE_DATABASE: Final = frozenset({b"keys", b"scan", b"dbsize", b"randomkey", b"flushdb"})
 OTHER_DATABASES: Final = frozenset({b"flushall", b"swapdb", b"move", b"copy"})
+WITHOUT_KEYS: Final = frozenset({b"flushdb", b"flushall", b"swapdb"})
 NAMES: Final = ONE_DATABASE | OTHER_DATABASES | {b"select"}
 NAME_BYTES: Final = max(map(len, NAMES))
 QUOTED_NAME: Final = re.compile(rb"""['"\[](%b)['"\]]""" % b"|".join(sorted(NAMES)), re.IGNORECASE)
@@ -53,13 +58,36 @@ local redis = (function(real, home, open, close)
 end)(redis, %d, '%b', '%b') local server = redis;
 """.split()
 )
+BY_KEY: Final = b" ".join(
+    b"""
+local redis = (function(real, db, reserved)
+  local function clear()
+    for _, key in ipairs(real.call('keys', '*')) do
+      if key:sub(1, #reserved) ~= reserved then real.call('unlink', key) end
+    end
+  end
+  local function instead(name, ...)
+    name = tostring(name):lower()
+    if name == 'select' then db = tonumber((...)) or db
+    elseif name == 'swapdb' then return {err = '%b'}
+    elseif name == 'flushdb' then clear() return {ok = 'OK'}
+    elseif name == 'flushall' then
+      local each = 0
+      while not real.pcall('select', each).err do clear() each = each + 1 end
+      return real.call('select', db)
+    end
+  end
+  return setmetatable({
+    call = function(...) local r = instead(...) if r and r.err then error(r) end return r or real.call(...) end,
+    pcall = function(...) return instead(...) or real.pcall(...) end}, {__index = real})
+end)(redis, %d, '%b') local server = redis;
+""".split()
+)
 
 
 def needs_guard(text: bytes, args: Sequence[bytes], database: int) -> bool:
     """Return whether the script or function library may call a command that needs keys of other nodes."""
-    names, has_computed_call = (_names_in if len(text) <= CACHED_BYTES else _names_in.__wrapped__)(text)
-    if has_computed_call:
-        names |= NAMES.intersection(word.lower() for word in args if len(word) <= NAME_BYTES)
+    names = _may_call(text, args)
     if names & OTHER_DATABASES:
         return True
     return bool(names & ONE_DATABASE) and (not database or b"select" in names)
@@ -70,8 +98,30 @@ def guarded(text: bytes, database: int, hash_tag: bytes) -> bytes:
     tables = (b",".join(b"%b=1" % name for name in sorted(names)) for names in (ONE_DATABASE, OTHER_DATABASES))
     error = WIRE_ERRORS["script_needs_all_nodes"].text[1:].replace("{name}", "%s").encode()
     marks = [b"\\%03d" % byte for byte in hash_tag] or [b"", b""]
+    return _behind(GUARD % (*tables, error, database, *marks), text)
+
+
+def may_flush(text: bytes, args: Sequence[bytes]) -> bool:
+    """Return whether the script may call a write that has no keys."""
+    return bool(_may_call(text, args) & WITHOUT_KEYS)
+
+
+def flushing_by_key(text: bytes, database: int) -> bytes:
+    """Return the script with flushes that delete each key. `text` may have the guard, which then decides first."""
+    error = WIRE_ERRORS["script_swaps_databases"].text[1:].encode()
+    return _behind(BY_KEY % (error, database, b"".join(b"\\%03d" % byte for byte in RESERVED)), text)
+
+
+def _behind(code: bytes, text: bytes) -> bytes:
     begin = text.find(b"\n") + 1 if text.startswith(b"#!") else 0
-    return text[:begin] + GUARD % (*tables, error, database, *marks) + text[begin:]
+    return text[:begin] + code + text[begin:]
+
+
+def _may_call(text: bytes, args: Sequence[bytes]) -> frozenset[bytes]:
+    names, has_computed_call = (_names_in if len(text) <= CACHED_BYTES else _names_in.__wrapped__)(text)
+    if has_computed_call:
+        names |= NAMES.intersection(word.lower() for word in args if len(word) <= NAME_BYTES)
+    return names
 
 
 @lru_cache(256)

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.kit.cluster import contents, running_cluster
+from tests.kit.nodes import wait_for
 
 from .stage import PATIENT, stored
 
@@ -39,3 +40,22 @@ def test_a_datastore_that_refuses_flushdb_is_emptied_key_by_key():
             assert stored(node, "ACL", "SETUSER", "default", "-flushdb") == b"OK"
         with cluster.nodes[0].connect(30) as client:
             assert [client.call("MSET", *PAIRS), client.call("FLUSHDB"), client.call("DBSIZE")] == [b"OK", b"OK", 0]
+
+
+def test_a_flush_in_a_script_reaches_the_other_datacenter():
+    with running_cluster({"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o"}}, **PATIENT) as cluster:
+
+        def keys_everywhere():
+            return [{tuple(sorted(contents(node, database=at))) for node in cluster.nodes} for at in range(3)]
+
+        cluster.wait_leading()
+        with cluster.nodes[0].connect(30) as client:
+            for database in (0, 1, 2):
+                assert [client.call("SELECT", database), client.call("MSET", "a", 1, "b", 2)] == [b"OK", b"OK"]
+            assert client.call("EVAL", "return redis.call('flushdb')", 0) == b"OK"
+            wait_for(lambda: keys_everywhere() == [{(b"a", b"b")}, {(b"a", b"b")}, {()}], 30)
+            assert "would not reach the other" in str(client.call("EVAL", "return redis.call('swapdb', 0, 1)", 0))
+            script = "redis.call(ARGV[1]) return redis.call('set', KEYS[1], 1)"
+            assert client.call("EVAL", script, 1, "later", "FLUSHALL") == b"OK"
+            wait_for(lambda: keys_everywhere() == [{()}, {()}, {(b"later",)}], 30)
+        assert not [node for node in cluster.nodes if "needs a full sync" in node.log()]

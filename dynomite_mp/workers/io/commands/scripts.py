@@ -13,7 +13,7 @@ from dynomite_mp.enums import ClusterMode
 from dynomite_mp.proto.redis import script_rights, transactions
 from dynomite_mp.proto.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.script_guard import guarded, needs_guard
+from dynomite_mp.proto.redis.script_guard import flushing_by_key, guarded, may_flush, needs_guard
 from dynomite_mp.proto.redis.script_notes import name_of, says_no_writes
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.functions import Functions
@@ -73,14 +73,21 @@ class Scripts:
 
     def _guarded(self, words: list[bytes], database: int) -> list[bytes]:
         """Add the guard (proto.redis.script_guard) to a script or function that needs it. Otherwise return `words`."""
-        config = self._context.config
+        context, config = self._context, self._context.config
         # With slots, KEYS and SCAN are about one node outside scripts too, as in Redis Cluster.
-        if self._context.has_one_owner or config.cluster_mode is ClusterMode.SLOTS:
+        is_sharded = not (context.has_one_owner or config.cluster_mode is ClusterMode.SLOTS)
+        has_remote = len(context.near) < context.nodes and context.conversations.is_logged
+        if not (is_sharded or has_remote):
             return words
         script = self._functions.as_any_script(words) if words[0].lower().startswith(b"fcall") else words
-        if script[0].lower() not in (b"eval", b"eval_ro") or not needs_guard(script[1], script[3:], database):
+        if script[0].lower() not in (b"eval", b"eval_ro"):
             return words
-        return [script[0], guarded(script[1], database, config.hash_tag or b""), *script[2:]]
+        text = script[1]
+        if is_sharded and needs_guard(text, script[3:], database):
+            text = guarded(text, database, config.hash_tag or b"")
+        if has_remote and may_flush(script[1], script[3:]):
+            text = flushing_by_key(text, database)
+        return words if text is script[1] else [script[0], text, *script[2:]]
 
     def _with_rights(self, session: Session, words: list[bytes]) -> bytes:
         """Return the request for a script, limited to the client's permissions, or an error."""
