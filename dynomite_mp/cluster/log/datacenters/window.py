@@ -119,8 +119,8 @@ class KeyWindow:
                 conflicts.note(clock, write, False)
                 if (clock, source) > latest.get(label, (0, 0)):
                     latest[label] = clock, source
-            elif is_write and write[0] in (OVERWRITE, MODIFY):
-                conflicts.outdate(clock, write)
+            elif (is_write and write[0] in (OVERWRITE, MODIFY)) or (write[0] == OVERWRITE and not latest):
+                conflicts.outdate(clock, write)  # a whole value replaces the earlier deadline too
             found.read += 1
             yield
 

@@ -38,6 +38,11 @@ def test_random_writes_and_faults_leave_all_datacenters_equal(name):
     assert run.problems == [], run.events
 
 
+@pytest.mark.parametrize("seed", [5, 31])
+def test_an_increment_after_a_whole_value_does_not_expire_with_the_value_before_it(seed):
+    assert RemoteRun(PLANS["three"], seed).go().problems == []
+
+
 @pytest.mark.parametrize(
     ("before", "earlier", "later", "read", "expected"),
     [
