@@ -18,6 +18,7 @@ from tests.kit.nodes import Node, Nodes, seed_line, wait_for
 
 TOPIC = "lost"
 TITLE = "5: an empty replacement node with a million keys under writes; killed during its full sync"
+LOG_BYTES = 1 << 20  # a new node replays the log if that still has its first entry
 
 
 def replacement(nodes: Sequence[Node], spares: Nodes) -> Node:
@@ -25,7 +26,7 @@ def replacement(nodes: Sequence[Node], spares: Nodes) -> Node:
     *others, dead = nodes
     signal_all(dead.processes(), signal.SIGKILL)
     dead.wait()
-    place = {name: dead.conf[name] for name in ("datacenter", "rack", "tokens")}
+    place = {name: dead.conf[name] for name in ("datacenter", "rack", "tokens", "hint_log_bytes_max")}
     return spares.make(**place, enable_gossip=True, dyn_seeds=[seed_line(other) for other in others])
 
 
@@ -34,12 +35,12 @@ def replace(nodes: Sequence[Node], third: Node, keys: int, *, is_killed: bool) -
     with Watch(first, (first, second, third), keys) as watch:
         begun = time.monotonic()
         third.start(wait=False)
+        third.logged("full sync from", 60)
         if is_killed:
-            third.logged("full sync from", 60)
             signal_all(third.processes(), signal.SIGKILL)
             third.wait()
             third.start(wait=False)
-        third.logged("the full sync is complete", 3600)
+        third.logged("the full sync is complete", 600)
         wait_for(lambda: is_normal(third), 120, "the node to be NORMAL")
         took_s = time.monotonic() - begun
     left = wait_alike(first, third)
@@ -55,10 +56,10 @@ def replace(nodes: Sequence[Node], third: Node, keys: int, *, is_killed: bool) -
 
 def main(argv: Sequence[str] = ()) -> int:
     parser = argparse.ArgumentParser(prog=__name__, description=__doc__)
-    parser.add_argument("--keys", type=int, default=1_000_000)
+    parser.add_argument("--keys", type=int, default=1_000_000, help="enough to fill two files of the log")
     keys: int = parser.parse_args(argv).keys
     good = []
-    with racks_and_spares(enable_gossip=True) as (nodes, spares):
+    with racks_and_spares(enable_gossip=True, hint_log_bytes_max=LOG_BYTES) as (nodes, spares):
         fill(nodes[0], keys)
         wait_alike(nodes[0], nodes[2], 120)
         for is_killed in (False, True):
