@@ -118,6 +118,12 @@ class ClusterMap(NamedTuple):
         """By address."""
         return _ids_of(self.nodes + self.target)
 
+    def next_peers(self, one: str) -> list[MapNode]:
+        """The other live nodes of that node's datacenter after the next switch. Empty if it is not a member then."""
+        nodes = self.next_layout.nodes if self.target else {}
+        own = nodes.get(one)
+        return [node for node in nodes.values() if own and node.dc == own.dc and node.id not in (one, *self.lost)]
+
     # ---- the next version
 
     def begun(self, target: Nodes, lost: Sequence[str], rate: int, nonce: int) -> "ClusterMap":

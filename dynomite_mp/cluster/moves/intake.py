@@ -25,6 +25,7 @@ FOLLOW_MS: Final = 20  # between two pulls that ask only for entries
 AGAIN_MS: Final = 200  # until a pull is repeated
 KEY_BYTES: Final = 256  # each key counts so much more against the rate, for the CPU time that it takes
 DELETED_KEYS: Final = 500
+SCANNED_BYTES: Final = 64  # so much counts each key that a deletion scans
 FULL: Final = "its datastore is out of memory; raise maxmemory, or abort the change"
 
 
@@ -36,6 +37,11 @@ def delete_keys(store: Datastore, cursor: int) -> Job[int]:
     return cursor
 
 
+def deletion_ms(rate: int) -> float:
+    """The time that the rate demands between two pages of a deletion."""
+    return 1000 * DELETED_KEYS * SCANNED_BYTES / rate if rate else 0.0
+
+
 @dataclass(slots=True)
 class Source:
     transfer: Transfer
@@ -43,6 +49,8 @@ class Source:
     """The shard's replicas. The first one is asked."""
     pull: Pull | None = None
     pulled: Pulled | None = None
+    """The answer to `pull`, until it is being taken."""
+    is_taking: bool = False
     sent_ms: float = 0.0
     answered_ms: float = 0.0
 
@@ -69,6 +77,7 @@ class Intake:
         self._store = host.datastore(NAME, self.ranges)
         self._sources = self._find_sources(failures)
         self._has_begun = False
+        self._leftovers = 0  # the cursor of their deletion
         self._patience_ms = max(limits.timeout_ms, 4 * limits.silence_ms) * (1 + failures)  # a value may be huge
         self._scanning_ms = -math.inf  # when it last had pages to copy
         self._page_ms = 0.0  # when the rate allows the next page
@@ -116,7 +125,7 @@ class Intake:
         found = []
         for source in self._sources:
             transfer = source.transfer
-            if transfer.position is None or transfer.is_scanning or transfer.dirty or source.pulled is not None:
+            if transfer.position is None or transfer.is_scanning or transfer.dirty or source.pulled or source.is_taking:
                 return None
             found.append((transfer.key, transfer.position))
         return found if self._has_begun else None
@@ -130,12 +139,17 @@ class Intake:
         """Sends the pulls that are due. In a pause, `ends` has the positions that replicas have reported."""
         for source in self._sources if self._has_begun else ():
             transfer, node = source.transfer, source.nodes[0]
+            if source.is_taking:
+                continue
             source.answered_ms = source.answered_ms or now_ms
             if source.pull is not None:
                 if now_ms > source.answered_ms + self._patience_ms:
                     raise Interrupted(f"its source {node.address} does not answer")
-                # The first one is lost if its source has not started the log yet. The waits double.
-                if source.pulled is None and now_ms > 2 * source.sent_ms - source.answered_ms + AGAIN_MS:
+                # The first one is lost if its source has not started the log yet. A late page is more likely slow than
+                # lost, and a repeated pull makes the source read it twice. The waits double.
+                is_page = transfer.position is not None and source.pull.cursor is not None
+                again_ms = max(AGAIN_MS, self._limits.silence_ms) if is_page else AGAIN_MS
+                if source.pulled is None and now_ms > 2 * source.sent_ms - source.answered_ms + again_ms:
                     source.sent_ms = now_ms
                     self._send(node, source.pull)
                 continue
@@ -150,35 +164,45 @@ class Intake:
 
     def next_job(self, now_ms: float) -> Job[None] | None:
         if not self._has_begun:
-            return self._begin()
+            return self._begin(now_ms) if now_ms >= self._page_ms else None
         source = min((one for one in self._sources if one.pulled), key=lambda one: one.sent_ms, default=None)
         return self._take(source, now_ms) if source is not None else None
 
-    def _begin(self) -> Job[None]:
-        for shard in self._shards:
-            self._host.disk(shard.name)  # its directory tells the cleanup which record to delete
-        yield from self._store_records({shard.name: next_logs.empty_record(self._map) for shard in self._shards})
-        yield from self._store.save(RECORD)
-        cursor = (yield from delete_keys(self._store, 0)) if self.ranges else 0
-        while cursor:
-            cursor = yield from delete_keys(self._store, cursor)
-        self._has_begun = True
+    def _begin(self, now_ms: float) -> Job[None]:
+        """Deletes one page of leftovers. Before the first page, it stores the records."""
+        if not self._leftovers:
+            for shard in self._shards:
+                self._host.disk(shard.name)  # its directory tells the cleanup which record to delete
+            yield from self._store_records({shard.name: next_logs.empty_record(self._map) for shard in self._shards})
+            yield from self._store.save(RECORD)
+        self._leftovers = (yield from delete_keys(self._store, self._leftovers)) if self.ranges else 0
+        if self._leftovers:
+            self._page_ms = now_ms + deletion_ms(self._map.rate)
+        else:
+            self._has_begun = True
 
     def _take(self, source: Source, now_ms: float) -> Job[None]:
         pull, pulled = source.pull, source.pulled
         assert pull is not None and pulled is not None
-        source.answered_ms = math.inf
+        source.pull, source.pulled, source.is_taking = None, None, True
         if pulled.entries or pulled.writes:
             self.prepared = None
         if pulled.writes and self._map.rate:
             cost_bytes = sum(len(write[3]) + KEY_BYTES for write in pulled.writes)
             self._page_ms = max(self._page_ms, now_ms - FOLLOW_MS) + 1000 * cost_bytes / self._map.rate
+        if now_ms >= self._page_ms and not self._is_full:
+            source.pull = source.transfer.pull_after(pull, pulled, self._host.nonce())
+        if source.pull is not None:
+            self._send(source.nodes[0], source.pull)
         yield from source.transfer.take(self._store, pull, pulled)
         if self._is_full:  # a write shows whether that still holds
             yield from self._store.save(RECORD)
+        taken_ms = self._host.monotonic_us() / 1000
         if pull.cursor is not None:
-            self._scanning_ms = self._host.monotonic_us() / 1000
-        source.pull = source.pulled = None
+            self._scanning_ms = taken_ms
+        if source.pull is not None:
+            source.sent_ms = source.answered_ms = taken_ms
+        source.is_taking = False
 
     def prepare(self, paused: ClusterMap, homes: dict[int, int]) -> Job[None]:
         """Stores the first state of each new log. Raises Interrupted."""

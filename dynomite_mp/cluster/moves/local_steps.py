@@ -20,7 +20,7 @@ from dynomite_mp.cluster.log.ports import Limits
 from dynomite_mp.cluster.log.replica import Replica
 from dynomite_mp.cluster.moves import next_logs
 from dynomite_mp.cluster.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.cluster.moves.intake import NAME, Intake, delete_keys
+from dynomite_mp.cluster.moves.intake import NAME, Intake, delete_keys, deletion_ms
 from dynomite_mp.cluster.moves.ports import MapStore, MoveHost
 from dynomite_mp.cluster.moves.ranges import union, without
 from dynomite_mp.cluster.moves.transfer import Interrupted, is_exact
@@ -30,7 +30,6 @@ from dynomite_mp.proto.log.moves import Pull, Pulled, Report
 
 log = logging.getLogger("dynomite_mp.io")
 
-CLEAN_MS: Final = 5  # between two pages of the cleanup, if the rate is limited
 NO_LEADER: Final = "shard %s has no elected leader; if most of its replicas are lost, request /election/force"
 
 
@@ -221,7 +220,7 @@ class LocalSteps:
                 yield from self._cleaning[0].open()
             store, cursor = self._cleaning
             cursor = yield from delete_keys(store, cursor)
-            self._cleaning, self._next_ms = (store, cursor), self._now_ms + CLEAN_MS * bool(cluster_map.rate)
+            self._cleaning, self._next_ms = (store, cursor), self._now_ms + deletion_ms(cluster_map.rate)
             if cursor:
                 return
         current = {shard.name for shard in layout.shards[layout.nodes[me].dc]} if me in layout.nodes else set()
@@ -262,7 +261,7 @@ class LocalSteps:
         return [*own, *copies]
 
     def _waits_for(self, cluster_map: ClusterMap) -> str:
-        """A pause is short only if every log is nearly up to date."""
+        """A pause is short only if every log is nearly up to date, and the future peers are connected."""
         if self._intake is None:
             return self._trouble or "its datastore is not connected"
         lost = [cluster_map.layout.members[one] for one in cluster_map.lost]
@@ -274,4 +273,7 @@ class LocalSteps:
                 return replica.trouble or f"its replica of shard {name} is not in sync"
             if isinstance(role, Leader) and (behind := next_logs.lagging(role, lost, self._limits.silence_ms)):
                 return f"{behind} is behind in shard {name}"
-        return self._intake.waits_for(self._now_ms)
+        if waits_for := self._intake.waits_for(self._now_ms):
+            return waits_for
+        address = self._host.unconnected()
+        return f"it is not connected to {address} yet" if address else ""

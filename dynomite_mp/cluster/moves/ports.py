@@ -99,6 +99,9 @@ class MoveHost(Protocol):
     def send(self, address: str, frame: bytes) -> None:
         """Best effort."""
 
+    def unconnected(self) -> str:
+        """The address of one of ClusterMap.next_peers that the node has yet to connect to, or an empty string."""
+
     def follow(self) -> None:
         """The node's role, its nodes or their generation have changed. Routes by the map, and starts its logs."""
 

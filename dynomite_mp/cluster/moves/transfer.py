@@ -10,7 +10,7 @@ Invariant: apart from dirty keys and keys that the scan has not reached, the cop
 `position`.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
@@ -67,7 +67,7 @@ def serve(
     if pull.cursor is not None:
         after, found = yield from replica.copy.datastore.scan(pull.cursor, pull.page_keys)
         keys |= dict.fromkeys(filter(owns, found))
-    writes = yield from replica.copy.datastore.values(keys, pull.is_portable, now_ms)
+    writes = yield from replica.copy.datastore.page_values(keys, pull.is_portable, now_ms)
     return pulled._replace(writes=writes, cursor=after or None)
 
 
@@ -105,6 +105,20 @@ class Transfer:
         cursor = self._cursor if wants_page and len(keys) < self._page_keys else None
         return Pull(number, self._shard, self.position, self.ranges, keys, cursor, self._page_keys, self._is_portable)
 
+    def pull_after(self, pull: Pull, pulled: Pulled, number: int) -> Pull | None:
+        """The pull for the next page, which the replica can read while `pulled` is being taken. There is none if
+        dirty keys wait, so that they get their turn."""
+        if pull.cursor is None or pulled.cursor is None or pulled.writes is None or self.dirty or self.trouble:
+            return None
+        page_keys = self._keys_after(pulled.writes)
+        return self.pull(number, wants_page=True)._replace(
+            position=pulled.position, cursor=pulled.cursor, page_keys=page_keys
+        )
+
+    def _keys_after(self, page: Sequence[Write]) -> int:
+        is_large = sum(len(write[3]) for write in page) > self._bytes_most
+        return max(1, self._page_keys // 2) if is_large else min(2 * self._page_keys, self._keys_most)
+
     def take(self, store: Datastore, pull: Pull, pulled: Pulled) -> Job[None]:
         """Raises Interrupted."""
         if pulled.position is None:
@@ -116,22 +130,19 @@ class Transfer:
             applied = yield from store.apply(entries, self.dirty, RECORD, self.is_scanning)
             self.dirty |= dict.fromkeys(applied.dirty)
         if pulled.writes:
-            yield from self._put(store, pulled.writes)
+            yield from self._put(store, pulled.writes, pull.is_portable)
         if pulled.writes is not None and pull.cursor is not None:
-            self._cursor = pulled.cursor
-            is_large = sum(len(write[3]) for write in pulled.writes) > self._bytes_most
-            self._page_keys = max(1, self._page_keys // 2) if is_large else min(2 * self._page_keys, self._keys_most)
+            self._cursor, self._page_keys = pulled.cursor, self._keys_after(pulled.writes)
         self.position, self.is_behind = pulled.position, pulled.writes is None
 
-    def _put(self, store: Datastore, writes: Iterable[Write]) -> Job[None]:
-        writes = list(writes)
-        applied = yield from store.apply([Entry(0, 0, 0, [(0, 0, 0, None, writes, 0)])], (), RECORD, False)
+    def _put(self, store: Datastore, writes: Sequence[Write], are_portable: bool) -> Job[None]:
+        applied = yield from store.apply([Entry(0, 0, 0, [(0, 0, 0, None, list(writes), 0)])], (), RECORD, False)
         keys = {write[2][0] for write in writes}
         self.dirty = {key: None for key in self.dirty if key not in keys} | dict.fromkeys(applied.dirty)
         self.copied_keys += len(keys)
         self.copied_bytes += sum(len(write[3]) for write in writes)
         self.trouble = ""
-        if applied.dirty and self._is_portable:
+        if applied.dirty and are_portable:
             self.trouble = f"it cannot take the value of {next(iter(applied.dirty))!r:.200}: {applied.refusal}"
         self._is_portable = self._is_portable or bool(applied.dirty)
 

@@ -124,7 +124,7 @@ class IoWorker(Worker):
         self._is_serving = False
         self._listen_to_path()
         self._mode.on_remote_link = lambda link: self._moves.on_link(link)
-        self._moves = WorkerMoves(context, self._path, views, self._log, self._on_map)
+        self._moves = WorkerMoves(context, self._path, self._mesh, views, self._log, self._on_map)
         for sender, ring in context.port.inbound:
             if sender.role is Role.IO:
                 self._path.shards.connect(sender.index, self._shard_link(sender, ring))

@@ -42,6 +42,7 @@ def test_a_node_is_added_to_one_of_three_racks_and_removed_again(nodes):
     members = started(nodes, THREE_RACKS)
     first = members[0]
     values, in_database = fill(first, 600), fill(first, 50, database=1)
+    assert {first.call("expire", key, 3600) for key in list(values)[:20]} == {1}  # deadlines move too
     (new,) = start_waiting(nodes, first, [("dc1", "r1")])
     assert "not a member" in str(new.call("get", "filler:1"))
     assert not is_ready(new)

@@ -44,6 +44,9 @@ class MoveHost:
         event = target.happen, target.life, lambda: target.mover.on_frame(frame)
         machine.world.carry(machine.name, target.name, *event, size_bytes=len(frame))
 
+    def unconnected(self):
+        return ""
+
     def has_requests(self):
         return False
 

@@ -108,6 +108,12 @@ def _get(keys: Keys, key: bytes) -> bytes:
     return NIL[keys.protocol] if value is None else bulk(value)
 
 
+@command("MGET")
+def _mget(keys: Keys, *names: bytes) -> bytes:
+    values = (bulk(value) if isinstance(value, bytes) else NIL[keys.protocol] for value in map(keys.get, names))
+    return b"*%d\r\n" % len(names) + b"".join(values)
+
+
 @command("SET")
 def _set(keys: Keys, key: bytes, value: bytes, *options: bytes) -> bytes:
     names = [option.upper() for option in options]

@@ -127,6 +127,9 @@ class MemcacheStore:
         items = (item_in(reply, now_ms // 1000) for reply in replies)
         return [(OVERWRITE, 0, (key,), put(key, item), b"", 0) for key, item in zip(keys, items, strict=True)]
 
+    def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        return self.values(keys, is_portable, now_ms)
+
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         found: list[Write] = []
         for write in writes:

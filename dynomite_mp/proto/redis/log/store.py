@@ -25,6 +25,8 @@ from dynomite_mp.proto.redis.transaction_commands import words_in
 
 CURSOR_BITS: Final = 4  # the database
 ELEMENTS_AT_ONCE: Final = 1000
+PERSISTENT: Final = b":-1\r\n"
+SET: Final = b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n%b"  # takes the value as a bulk string
 ELEMENTS: Final = {
     b"+string\r\n": (b"SET", b"GET", ()),
     b"+list\r\n": (b"RPUSH", b"LRANGE", (0, -1)),
@@ -189,6 +191,26 @@ class RedisStore:
             writes.append((OVERWRITE, database, (name,), commands[0], b"", deadline))
             writes += [(MODIFY, database, (name,), command, b"", 0) for command in commands[1:]]
         return writes
+
+    def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        """Reads the strings of database 0 with MGET, because DUMP would compress and checksum each of them."""
+        left = dict.fromkeys(keys)
+        names = [name for name in left if not split_name(name)[0]]
+        writes: list[Write] = []
+        if names and self._has_expiretime and not is_portable:
+            steps = [*about_each(b"PEXPIRETIME", names), (0, request(b"MGET", *names))]
+            *expiries, found = yield from self._transactions.one_by_one(steps, 2)
+            for name, expiry, value in () if is_error(found) else zip(names, expiries, elements_of(found), strict=True):
+                if value in NULLS or is_error(expiry):
+                    continue
+                del left[name]
+                if expiry == PERSISTENT:
+                    writes.append((OVERWRITE, 0, (name,), SET % (len(name), name, value), b"", 0))
+                else:
+                    deadline = int(expiry[1:])
+                    command = request(b"SET", name, text_of(value), b"PXAT", deadline)
+                    writes.append((OVERWRITE, 0, (name,), command, b"", deadline))
+        return writes + (yield from self.values(left, is_portable, now_ms))
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
         """A value as ordinary commands. What those cannot express is restored from the oldest form that it has."""

@@ -17,16 +17,12 @@ from dynomite_mp.enums import SecureServerOption
 from dynomite_mp.proto.dnode.questions import move_request
 from dynomite_mp.workers.io.log.remote_mesh import NO_PLACE
 from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.io.peer_mesh import StrangerLink
 from dynomite_mp.workers.links.peer_cipher import node_key
 from dynomite_mp.workers.links.peer_link import PeerLink
 
 UNUSED_S: Final = 10.0
 WAITING_FRAMES: Final = 4
-
-
-class StrangerLink(PeerLink):
-    def _hear_place(self, reply: bytes) -> None:
-        """Its node has no place in the topology."""
 
 
 @dataclass(slots=True)

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from dynomite_mp.cluster.log.node import LogNode
+from dynomite_mp.cluster.moves.cluster_map import MapNode
 from dynomite_mp.cluster.moves.mover import Mover
 from dynomite_mp.cluster.moves.ports import MapStore, Stored
 from dynomite_mp.cluster.moves.ranges import Ranges
@@ -29,6 +30,7 @@ from dynomite_mp.workers.io.log.service import keys_in, limits_of
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.moves.links import MoveLinks
 from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.io.peer_mesh import PeerMesh
 from dynomite_mp.workers.links.peer_link import PeerLink
 
 log = logging.getLogger("dynomite_mp.io")
@@ -46,12 +48,14 @@ class MoveService:
         self,
         context: WorkerContext,
         path: RequestPath,
+        mesh: PeerMesh,
         topology: Topology,
         log_node: Callable[[], LogNode | None],
         follow: Callable[[], None],
     ) -> None:
         self._context = context
         self._path = path
+        self._mesh = mesh
         self._log_node = log_node
         self.follow = follow
         self._loop = asyncio.get_running_loop()
@@ -63,6 +67,7 @@ class MoveService:
         self._store_link: StoreLink | None = None
         self._held_s: float | None = None
         self._gate = OPEN
+        self._next_peers: list[MapNode] = []
         self.sync_ms = 0 if context.config.datastore_persistence is DatastorePersistence.NONE else SYNC_MS
         self.refuses = False
         """Something outside the Mover forbids this node to serve keys."""
@@ -114,6 +119,7 @@ class MoveService:
         try:
             while self._events:
                 self._events.popleft()()
+            self._expect_peers()
             self.mover.act()
             self._set_gate()
             if self.mover.steps.is_active:
@@ -121,6 +127,11 @@ class MoveService:
         finally:
             self._is_due = False
             self._timer = self._loop.call_later(0 if self._events else self.mover.tick_ms / 1000, self._run)
+
+    def _expect_peers(self) -> None:
+        if (peers := self.mover.map.next_peers(self.mover.id)) != self._next_peers:
+            self._next_peers = peers
+            self._mesh.expect([node.node() for node in peers])
 
     def _set_gate(self) -> None:
         gate = OPEN
@@ -156,6 +167,9 @@ class MoveService:
     def _may_connect(self, address: str) -> bool:
         """Without a map, a peer that has no ordinary link is of a cluster that does not run the log."""
         return bool(self.mover.map.version) or address not in self.mover.map.ids
+
+    def unconnected(self) -> str:
+        return self._mesh.unconnected()
 
     def hold(self, is_held: bool) -> None:
         if not is_held and self._held_s is not None:

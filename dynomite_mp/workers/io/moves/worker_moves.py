@@ -16,6 +16,7 @@ from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.orders import Orders
 from dynomite_mp.workers.io.moves.service import NO_MEMBER, OPEN, MoveService
 from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.io.peer_mesh import PeerMesh
 from dynomite_mp.workers.links.peer_link import PeerLink
 
 log = logging.getLogger("dynomite_mp.io")
@@ -44,12 +45,18 @@ class WorkerMoves:
     """
 
     def __init__(
-        self, context: WorkerContext, path: RequestPath, views: ClusterViews, logs: WorkerLog, follow: Follow
+        self,
+        context: WorkerContext,
+        path: RequestPath,
+        mesh: PeerMesh,
+        views: ClusterViews,
+        logs: WorkerLog,
+        follow: Follow,
     ) -> None:
         self._path = path
         self._views = views
         has_keeper = context.index == 0 and context.config.has_log
-        self._keeper = MapKeeper(context, path, views, logs, follow) if has_keeper else None
+        self._keeper = MapKeeper(context, path, mesh, views, logs, follow) if has_keeper else None
 
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
         if self._keeper is not None:
@@ -83,12 +90,18 @@ class WorkerMoves:
 
 class MapKeeper:
     def __init__(
-        self, context: WorkerContext, path: RequestPath, views: ClusterViews, logs: WorkerLog, follow: Follow
+        self,
+        context: WorkerContext,
+        path: RequestPath,
+        mesh: PeerMesh,
+        views: ClusterViews,
+        logs: WorkerLog,
+        follow: Follow,
     ) -> None:
         self._context = context
         self._told: Callable[[], Topology] = lambda: logs.known(views.told.topology)
         self._hashing = f"hash: {context.config.hash}, hash_tag: {(context.config.hash_tag or b'').decode('latin-1')!r}"
-        self.service = MoveService(context, path, views.view.topology, lambda: logs.node, follow)
+        self.service = MoveService(context, path, mesh, views.view.topology, lambda: logs.node, follow)
         self.orders = Orders(context, path, self.service)
         self._mover = self.service.mover
         self._alerts: tuple[str, ...] = ()

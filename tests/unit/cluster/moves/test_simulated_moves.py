@@ -5,7 +5,7 @@ import pytest
 from dynomite_mp.cluster.moves.transfer import Transfer
 from tests.sim.log import runs
 from tests.sim.log.move_runs import Plan, Run
-from tests.sim.log.moves import MovingWorld, described
+from tests.sim.log.moves import MoveHost, MovingWorld, described
 
 PLANS = {
     "shrink": Plan("shrink", "DC_ONE"),
@@ -40,3 +40,30 @@ def test_a_moved_home_stays_where_it_is():
     world.run(1)
     assert [one.node.homes() for one in world.members] == [{"streams": {"dc2"}}] * 3
     assert runs.ask(first, "SET", "k", "v") == b"OK"
+
+
+def test_clients_are_not_paused_until_the_future_peers_are_connected(monkeypatch):
+    world = MovingWorld(1, 2)
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    with monkeypatch.context() as patch:
+        patch.setattr(MoveHost, "unconnected", lambda _: "n9:1")
+        begun, mover = world.change(add=[("dc1", "r0")]), world.members[0].mover
+        assert not world.run(3, lambda: world.map != begun)
+        assert mover.reports[mover.id].waits_for == "it is not connected to n9:1 yet"
+    assert world.run(30, world.is_settled), described(world)
+
+
+def test_the_next_page_is_asked_for_while_one_is_stored(monkeypatch):
+    ahead, pull_after = [], Transfer.pull_after
+    monkeypatch.setattr(Transfer, "pull_after", lambda *given: ahead.append(pull_after(*given)) or ahead[-1])
+    world = MovingWorld(1, 2)
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    first = world.members[0]
+    for number in range(200):
+        assert runs.ask(first, "SET", f"k{number}", "v") == b"OK"
+    world.change(add=[("dc1", "r2")])
+    assert world.run(30, world.is_settled), described(world)
+    assert any(ahead)
+    assert [len(keys) for keys in world.contents(None).values()] == [200] * 3
