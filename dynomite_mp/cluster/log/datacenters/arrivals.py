@@ -8,7 +8,7 @@ with the latest of those writes is asked for its whole value:
     a write builds on a key that is missing here      WANTED as needed, to its sender
     WANTED arrives                                    PUBLISHED: the whole value, to all datacenters
     PUBLISHED arrives and has seen all writes here    it replaces the key; if it is only an offer, WANTED as a whole
-    PUBLISHED has not seen them                       it is ignored, or if it is needed they are repeated on top of it
+    PUBLISHED has not seen them                       it is ignored; the one that needs it repeats them on top of it
     a write arrives that has not seen PUBLISHED       WANTED, to its sender
 
 A large value is offered first, so it does not travel again and again while both sides still write the key.
@@ -230,8 +230,9 @@ class Arrivals:
         return value.number > entry.seen.get(value.origin, 0) and value.clock > entry.clock
 
     def _take_value(
-        self, entry: Arrived, key: bytes, is_needed: bool, writes: Sequence[Write], contains: Seen
+        self, entry: Arrived, key: bytes, needed_at: int | None, writes: Sequence[Write], contains: Seen
     ) -> list[Merged]:
+        is_needed = needed_at == place_of(self.own)
         window = self.window.keys.get(key) or KeyWindow()
         seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
         unseen = list(window.unseen(entry.origin, seen))
@@ -298,7 +299,7 @@ class Arrivals:
                 contains = (self.window.keys.get(key) or KeyWindow()).contains
                 is_needed, form = self.to_publish[key]
                 is_offer = form == OFFER and sum(len(write[3]) for write in own) > OFFERED_BYTES
-                writes.append(published(key, () if is_offer else own, is_needed, contains))
+                writes.append(published(key, () if is_offer else own, sender if is_needed else None, contains))
         for key, wish in self._to_want.items():
             self.host.count("log_merge_conflicts")
             writes.append(wanted(key, wish))

@@ -191,7 +191,7 @@ class Shipper:
         for operation in entry.operations:
             own = operation[4]
             if own and own[0][0] == RESTATE:
-                writes += [published(key, values, False, {}) for key, values in by_first_key(own).items()]
+                writes += [published(key, values, None, {}) for key, values in by_first_key(own).items()]
             elif operation[5] not in (FROM_REMOTE, FROM_REMOTE_VALUE):
                 writes += [write for write in own if write[2] and write[0] != CANCELLED]
         if self._owns is None:
@@ -231,8 +231,8 @@ def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:
     return values
 
 
-def published(key: bytes, writes: Sequence[Write], is_needed: bool, contains: Mapping[int, int]) -> Write:
+def published(key: bytes, writes: Sequence[Write], needed_at: int | None, contains: Mapping[int, int]) -> Write:
     """Without writes it is an offer.
-    `is_needed`: the receiver lacks the key, so it takes the value even if it has written the key meanwhile.
+    `needed_at`: the place that lacks the key. Only that one takes the value even if it has written the key meanwhile.
     `contains`: see KeyWindow."""
-    return PUBLISHED, 0, (key,), b"", pack((is_needed, writes, contains)), 0
+    return PUBLISHED, 0, (key,), b"", pack((needed_at, writes, contains)), 0

@@ -186,6 +186,12 @@ def test_keys_that_expire_in_two_datacenters_stay_within_the_bounds_of_the_model
     assert [problem for seed in range(4) for problem in RulesRun(seed, (kind,), 40, count=2).go().problems] == []
 
 
+@pytest.mark.parametrize("seed", [10, 20])
+def test_a_value_that_one_datacenter_needs_does_not_replace_the_renewed_key_of_a_third(seed):
+    run = RulesRun(seed, tuple(READS)).go()
+    assert run.problems + run.deviations == []
+
+
 @pytest.mark.parametrize(
     ("steps", "expected"),
     [
