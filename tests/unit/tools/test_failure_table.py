@@ -57,7 +57,7 @@ def test_every_failure_has_a_test_that_exists() -> None:
     [
         ("::test_clients_notice_nothing", "::test_clients_notice"),
         ("#540, #509", "#509"),
-        ("`tests/unit/tools/test_sim.py::test_scenario_of_nodes`", "nothing"),
+        ("::test_clients_notice_nothing`", "nothing`"),
         ("| relative |", "| other |"),
     ],
 )
@@ -65,6 +65,6 @@ def test_the_table_cannot_rot(old: str, new: str) -> None:
     text = TABLE.read_text("utf-8")
     assert old in text
     broken = text.replace(old, new)
-    if new == "nothing":
-        broken = "\n".join(re.sub(r"`[^`]+`", new, line) if new in line else line for line in broken.splitlines())
+    if new == "nothing`":
+        broken = "\n".join(re.sub(r"`[^`]+`", "", line) if new in line else line for line in broken.splitlines())
     assert complaints(broken)
