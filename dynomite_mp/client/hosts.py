@@ -57,7 +57,8 @@ def described(document: bytes | str, asked: Host) -> Topology:
         topology = _flat(found) if isinstance(found, list) else _nested(found, asked)
     except (KeyError, TypeError, IndexError, AttributeError) as problem:
         raise ValueError(f"{asked.address} describes no cluster: {problem!r}") from problem
-    if len(topology.hosts) == 1:  # a lone node has no address for others, and may stand behind a mapped port
+    is_member = isinstance(found, list) or found.get("is_member", True)  # a removed node describes only the others
+    if len(topology.hosts) == 1 and is_member:  # a lone node has no address for others, and may be behind a mapped port
         lone = replace(topology.hosts[0], host=asked.host, port=asked.port, secure_port=asked.secure_port)
         return replace(topology, hosts=(lone,))
     return topology

@@ -44,6 +44,7 @@ class ClusterDocument:
                 for dc in self._view.topology.datacenters
             ],
             **({"cluster_mode": "slots"} if self._who.has_slots else {}),
+            **({} if any(node.is_local for node in self._view.topology.nodes()) else {"is_member": False}),
         }
 
     def _server(self, node: Node) -> dict[str, Any]:

@@ -41,6 +41,9 @@ def test_the_python_client_gets_no_error_from_a_removed_node(nodes, racks):
         assert [client.incr(f"counter:{number}") for number in range(50)] == [1] * 50
         change(first, remove=[second])
         assert [client.incr(f"counter:{number}") for number in range(50)] == [2] * 50
+    wait_for(lambda: second.call("dyno", "topology").count(b'"client_port"') == 2 * racks - 1, 30)
+    with DynoRedis.from_url(f"dyno://{second.host}/?rack=r0&dc=dc1") as client:  # the removed node is its seed
+        assert [client.incr(f"counter:{number}") for number in range(50)] == [3] * 50
 
 
 @pytest.mark.slow
