@@ -43,6 +43,30 @@ class NodeState(IntEnum):
     UNKNOWN = 12
 
 
+class Missing(IntEnum):
+    """What a node that is catching up may be missing. Only programs written against 0.1.0 or 0.2.0 use it."""
+
+    KEYS = -1
+    """No writes, except for some known keys. For all other keys it can be the source of a copy."""
+    NOTHING = 0
+    MOMENT = 1
+    """About a second of writes, from a pause."""
+    WRITES = 2
+    """Some recent writes. A stale answer is better than none."""
+    EVERYTHING = 3
+    """The datastore may be empty. An error is better than its answer."""
+
+
+class Lead(IntEnum):
+    """Whether a node is the leader of the keys for which it is the preferred leader. Only programs written against
+    0.2.0 use it."""
+
+    NO = 0
+    YES = 1
+    ASKS = 2
+    """It will become leader if all replicas agree."""
+
+
 class Consistency(IntEnum):
     """How many replicas must answer before the client gets its reply."""
 
