@@ -170,9 +170,10 @@ def test_small_writes_to_a_key_of_two_megabytes_do_not_send_the_key(cluster, cli
     rng = random.Random(0)
     clients[0].call("HSET", "large", *(word for field in range(2000) for word in (field, rng.randbytes(1000))))
     wait_for(lambda: in_both(clients, "HLEN", "large") == [2000] * 2, 30, "the key")
-    before = wait_for(lambda: (sent := total(cluster, "peer_request_bytes")) > 2_000_000 and sent, 10, "the counter")
+    counter = "remote_peer_request_bytes"
+    before = wait_for(lambda: (sent := total(cluster, counter)) > 2_000_000 and sent, 10, "the counter")
     for number in range(120):
         in_both(clients, "HSET", "large", f"new:{number % 60}", number)
     cluster.wait_quiet()
     cluster.wait_equal()
-    assert total(cluster, "peer_request_bytes") - before < 1_000_000
+    assert total(cluster, counter) - before < 1_000_000

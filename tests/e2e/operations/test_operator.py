@@ -127,6 +127,7 @@ def test_a_level_set_by_rest_is_that_of_new_connections_also_after_a_restart(sta
         assert can_write(old)
         tell(node, "/set_consistency/write/dc_safe_quorum")
         assert "Write Consistency: DC_SAFE_QUORUM" in ask(node, "/get_consistency")[1]
+        wait_for(lambda: is_error(node.call("SET", key_of("level", east=False), "x")), 30, "the io worker to follow")
         assert can_write(old)
         with node.connect(30) as new:
             assert not can_write(new)

@@ -28,7 +28,7 @@ def stopped_replica(**conf: Any) -> Iterator[tuple[Node, Node]]:
 def stop(cluster: Cluster) -> None:
     near, away = cluster.nodes
     signal_all(away.processes(), signal.SIGSTOP)
-    near.call("SET", "first", VALUE)
+    write(near, 1, "first")  # if the stopped node is the primary, this write waits for `timeout` and fails
 
 
 def write(node: Node, count: int, prefix: str = "key") -> list[str]:
