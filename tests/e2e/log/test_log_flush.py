@@ -59,3 +59,16 @@ def test_a_flush_in_a_script_reaches_the_other_datacenter():
             assert client.call("EVAL", script, 1, "later", "FLUSHALL") == b"OK"
             wait_for(lambda: keys_everywhere() == [{()}, {()}, {(b"later",)}], 30)
         assert not [node for node in cluster.nodes if "needs a full sync" in node.log()]
+
+
+def test_a_flush_fails_only_the_watches_of_keys_that_it_deletes():
+    with running_cluster({"dc1": {"r1": "o", "r2": "o"}}, **PATIENT) as cluster:
+        cluster.wait_leading()
+        with cluster.nodes[0].connect(30) as client, cluster.nodes[1].connect(30) as other:
+            for database, flushed, key, expected in (
+                (0, 0, "absent", [b"PONG"]), (0, 0, "k", None), (1, 1, "k", None), (1, 0, "k", [b"PONG"]),
+            ):  # fmt: skip
+                for words in (("SELECT", database), ("SET", "k", 1), ("WATCH", key)):
+                    assert client.call(*words) == b"OK"
+                assert [other.call("SELECT", flushed), other.call("FLUSHDB"), client.call("MULTI")] == [b"OK"] * 3
+                assert [client.call("PING"), client.call("EXEC")] == [b"QUEUED", expected]

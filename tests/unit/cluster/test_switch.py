@@ -1,4 +1,4 @@
-"""The switch from fan-out to the log, with nodes whose reports are late, and who crash or are cut off."""
+"""The switch from fan-out to the log, with nodes whose reports are late, and that crash or are partitioned."""
 
 import random
 

@@ -84,6 +84,8 @@ class Plan:
 class Watch:
     since_ms: int
     keys: set[bytes] = field(default_factory=set)
+    databases: set[int] = field(default_factory=set)
+    """Those in which a watched key exists. Only their flush changes a key."""
     times: int = 0
     deadline: float = float("inf")
     has_changed: bool = False
@@ -329,6 +331,8 @@ class RedisExecutor:
         for key in set(work.plan.probed) - watch.keys:
             watch.keys.add(key)
             self._watchers.setdefault(key, []).append(watch)
+            if entry.before.get(key, NO_DEADLINE) >= NO_DEADLINE:
+                watch.databases.add(unaddressed(request(b"PTTL", key))[0])
             if key in entry.executed.keys:  # written earlier in this transaction, so its deadline is not known
                 watch.has_changed = True
             elif (left_ms := entry.before.get(key, NO_DEADLINE)) >= 0:
@@ -349,7 +353,11 @@ class RedisExecutor:
 
     def _note_writes(self, writes: Sequence[Write]) -> None:
         for write in writes:
-            for key in write[2] or list(self._watchers):  # a write without keys is a flush
+            if write[3] == FLUSH:
+                for watch in self._watches.values():
+                    watch.has_changed |= write[1] in watch.databases
+                continue
+            for key in write[2] or list(self._watchers):  # a write without keys may change any
                 for watch in self._watchers.get(key, ()):
                     watch.has_changed = True
 
