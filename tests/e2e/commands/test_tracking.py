@@ -103,6 +103,7 @@ def test_noloop_keeps_only_its_own_values_from_a_client(cluster, mode):
         cache = Cache(client, "NOLOOP", *mode)
         cache.call("MGET", own, lost)
         assert cache.call("SET", own, "mine") == cache.call("SET", lost, "mine") == b"OK"
+        wait_for(lambda: writer.call("GET", lost) == b"mine", 30)  # a SET at DC_ONE is answered before it is logged
         assert writer.call("APPEND", lost, "theirs")
         wait_for(lambda: cache.call("PING") and lost in cache.named, 30)
         assert own not in cache.named
