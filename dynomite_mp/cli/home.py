@@ -2,17 +2,12 @@
 
 import json
 import time
-from typing import TYPE_CHECKING, Any
 
 import click
 
 from dynomite_mp.cli.console import fail, load
-from dynomite_mp.cli.repair import RefusedError, ask
+from dynomite_mp.cli.topology import request
 from dynomite_mp.enums import ExitCode
-from dynomite_mp.errors import ConfigError
-
-if TYPE_CHECKING:
-    from dynomite_mp.config.reading import Config
 
 POLL_S = 0.1
 ORDER_AGAIN_S = 2.0  # a shard may have had no leader
@@ -29,7 +24,7 @@ def home() -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print the homes as JSON.")
 def list_homes(conf: str | None, as_json: bool) -> None:
     """Print each rule with its current home."""
-    homes = _ask(load(conf), "GET", "/homes")["homes"]
+    homes = request(load(conf), "GET", "/homes")["homes"]
     click.echo(json.dumps(homes) if as_json else "\n".join(f"{one['rule']}: {one['datacenter']}" for one in homes))
 
 
@@ -42,25 +37,16 @@ def list_homes(conf: str | None, as_json: bool) -> None:
 def move(rule: str, datacenter: str, conf: str | None, force: bool, wait_s: float) -> None:
     """Make DATACENTER the home of RULE, such as "database 1" or "streams"."""
     config = load(conf)
-    rules = [one["rule"] for one in _ask(config, "GET", "/homes")["homes"]]
+    rules = [one["rule"] for one in request(config, "GET", "/homes")["homes"]]
     if rule not in rules:
         fail(f"{rule!r} is no rule of `homes`; choose from: {', '.join(rules)}", ExitCode.FAILURE)
     number, end_s, order_s = rules.index(rule), time.monotonic() + wait_s, 0.0
-    while _ask(config, "GET", "/homes")["homes"][number]["datacenter"] != datacenter:
+    while request(config, "GET", "/homes")["homes"][number]["datacenter"] != datacenter:
         if time.monotonic() > end_s:
             advice = "see dynomite-mp status" if force else "if the old home is lost, add --force"
             fail(f"the home of {rule} has not moved within {wait_s:g} s; {advice}", ExitCode.FAILURE)
         if time.monotonic() > order_s:
             order_s = time.monotonic() + ORDER_AGAIN_S
-            _ask(config, "POST", f"/homes/{'force' if force else 'move'}/{number}/{datacenter}")
+            request(config, "POST", f"/homes/{'force' if force else 'move'}/{number}/{datacenter}")
         time.sleep(POLL_S)
     click.echo(f"{rule}: {datacenter}")
-
-
-def _ask(config: "Config", method: str, path: str) -> Any:
-    try:
-        return ask(config, method, path)
-    except OSError as error:
-        fail(f"no answer at {config.stats_listen}: {error}", ExitCode.NOT_RUNNING)
-    except (RefusedError, ConfigError) as error:
-        fail(str(error), ExitCode.FAILURE)
