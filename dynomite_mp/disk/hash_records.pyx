@@ -206,9 +206,12 @@ cdef bint open_hash(Records records, Entry* entry, Piece key, OpenHash* hash) ex
 
 
 cdef int close_hash(Records records, OpenHash* hash) except -1:
-    """Store the head after a change. It is also what tells watchers of the change."""
-    if hash.head.parts:
-        put_head(records, hash, 0 if hash.entry.record == NULL else expiry_in(hash.entry.record), Piece(NULL, 0))
+    """Store the head after a change, and tell the watchers. A value of the old size leaves the head as it is."""
+    cdef const char* record = hash.entry.record
+    if hash.head.parts and record != NULL and not memcmp(value_in(hash.entry).p, &hash.head, sizeof(HashHead)):
+        records.tell_watchers(&hash.entry.row, record)
+    elif hash.head.parts:
+        put_head(records, hash, 0 if record == NULL else expiry_in(record), Piece(NULL, 0))
     return records.remove(hash.entry) if hash.head.fields <= 0 else 0
 
 

@@ -73,6 +73,7 @@ cdef class Records:
     cdef int remove(self, Entry* entry) except -1
     cdef int drop_parts(self, const Entry* entry) except -1
     cdef int replace(self, Entry* entry, char* record, uint32_t size) except -1
+    cdef int tell_watchers(self, const Row* row, const char* record) except -1
     cdef int noted(self, Entry* entry) except -1
     cdef void count(self, const Entry* entry, int sign) noexcept nogil
 

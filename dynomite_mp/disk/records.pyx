@@ -177,10 +177,7 @@ cdef class Records:
 
     cdef int replace(self, Entry* entry, char* record, uint32_t size) except -1:
         """Install a new record. The caller must have removed the old one from the key counts."""
-        cdef Piece key
-        if self.written is not None and (record != NULL or entry.record != NULL) and not entry.row.space & PARTS_BIT:
-            key = key_in(record if record != NULL else entry.record)
-            self.written.append(row_text(&entry.row) + key.p[:key.n])
+        self.tell_watchers(&entry.row, record if record != NULL else entry.record)
         if entry.flags & IS_CHANGED:
             self.changed_bytes -= entry.size
         else:
@@ -191,6 +188,14 @@ cdef class Records:
         self.table.fill(entry, record, size)
         self.count(entry, 1)
         return self.noted(entry)
+
+    cdef int tell_watchers(self, const Row* row, const char* record) except -1:
+        """Report a write of the key in this record, for WATCH and client tracking."""
+        cdef Piece key
+        if self.written is not None and record != NULL and not row.space & PARTS_BIT:
+            key = key_in(record)
+            self.written.append(row_text(row) + key.p[:key.n])
+        return 0
 
     cdef int noted(self, Entry* entry) except -1:
         cdef char[5 + ROW_BYTES] head

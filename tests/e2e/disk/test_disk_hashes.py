@@ -8,7 +8,7 @@ import lmdb
 import msgpack
 import pytest
 
-from dynomite_mp.disk import layout
+from dynomite_mp.disk import journal, layout
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.disk_store import DiskStore, workbench
@@ -51,6 +51,16 @@ def test_a_write_to_a_large_hash_changes_few_rows(store, write):
     changed = rows_of(store).items() - before.items()
     assert len(before) > 100 and sum(len(value) for _, value in changed) < 3000
     assert fields_of(store.crash(), "hash") == FIELDS | {b"field:7": b"new"}
+
+
+def test_a_value_of_the_old_size_changes_only_its_part(store):
+    fill(store, "hash")
+    store.checkpoint()
+    assert store.call("HSET", "hash", "field:7", "other:7") == 0
+    frames = journal.frames_of(journal.segment_path(store.directory, journal.segments_in(store.directory)[-1]))
+    rows = [row for frame, _ in frames for tag, row in layout.notes_in(frame) if tag == layout.NOTE_RECORD]
+    assert [layout.space_of(row) for row in rows] == [layout.PARTS | 1]
+    assert fields_of(store.crash(), "hash") == FIELDS | {b"field:7": b"other:7"}
 
 
 def test_a_small_field_beside_a_large_value_costs_its_own_size(store):
