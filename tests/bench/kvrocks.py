@@ -4,7 +4,8 @@
 
 Both get a cache of 16 MiB and compress with LZ4. The load has 50 connections, pipelines of 16 and values of 100 bytes,
 on 500,000 strings and on 5,000 hashes of 100 fields. A run ends when the server has become idle, so that it includes
-checkpoints and compactions. The figures are medians of interleaved rounds, and include the node and its datastore.
+checkpoints and compactions. The figures include the node and its datastore. They are means of interleaved rounds,
+which together make as many requests as there are values: a median would leave out the rare large compactions.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from tests.kit.load.process_tree import cpu_ns, tree
 from tests.kit.nodes import CLIENT_PORT, AddressBlock, Nodes
 
 CACHE_MIB, KEYS, FIELDS = 16, 500_000, 100
-CONNECTIONS, PIPELINE, REQUESTS, ROUNDS = 50, 16, 48_000, 3
+CONNECTIONS, PIPELINE, REQUESTS, ROUNDS = 50, 16, 50_000, 10
 IDLE_S, IDLE_SHARE = 0.3, 0.05
 GOALS = {"SET": 1.0, "GET": 1.0, "HSET": 1.5, "HGET": 1.5}
 
@@ -116,7 +117,6 @@ def run(pattern: str) -> int:
         for name in names:
             loads = (pipelines(name, rng.choices(range(KEYS), k=REQUESTS), rng) for _ in range(ROUNDS))
             rounds = [(cost_us(ours, asked), cost_us(theirs, asked)) for asked in loads]
-            own, other = map(statistics.median, zip(*rounds, strict=True))
-            ratio = statistics.median(one / two for one, two in rounds)
-            print(f"{name:<6}{own:>16.2f}{other:>14.2f}{ratio:>8.2f}{GOALS[name]:>6}", flush=True)
+            own, other = map(statistics.mean, zip(*rounds, strict=True))
+            print(f"{name:<6}{own:>16.2f}{other:>14.2f}{own / other:>8.2f}{GOALS[name]:>6}", flush=True)
     return 0
