@@ -1,13 +1,14 @@
 """The disk store's maintenance between requests: checkpoints, key expiry, and limits on memory and disk space.
 
     server's thread    settle, seal the segment, take the changes ................... the changes become evictable
-    writer                         sync the journal, write them, write the state, drop the segment
+    writer                         sync the journal, write them and last the state, drop the segment
 
 If the engine falls behind, clients are throttled. While the engine fails or the disk is full, writes are refused.
 
 Invariants: the engine gets a change only after the journal has synced it. Nothing here waits for the engine.
 """
 
+import itertools
 import logging
 import shutil
 import time
@@ -163,8 +164,7 @@ class Upkeep:
     def _write(self, changes: Checkpoint, state: bytes, segment: int) -> None:
         data = self._data
         data.journal.sync()
-        data.engine.write(changes)
-        data.engine.write([(layout.STATE_ROW, state)])
+        data.engine.write(itertools.chain(changes, [(layout.STATE_ROW, state)]))
         data.journal.drop_before(segment)
 
     def _look_at_writer(self) -> None:

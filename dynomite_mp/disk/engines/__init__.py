@@ -18,7 +18,7 @@ class Engine(Protocol):
         """Return `count` rows with their values, from `position` inclusive. Return fewer only at the end."""
 
     def write(self, changes: Changes) -> None:
-        """Write the changes durably. The changes of a later call never reach the disk without them."""
+        """Write the changes durably, in order: no change reaches the disk without those that were given before it."""
 
     def compact(self) -> None:
         """Reclaim the space of deleted rows. This may take long, and runs concurrently with all other calls."""

@@ -16,6 +16,40 @@ from dynomite_mp.store.engines import DiskOptions
 
 STALLED: Final = "Write stall"
 STALL_S: Final = 0.02
+BUFFER_LEAST, FILE_LEAST = 1 << 20, 4 << 20
+LEVEL_0_FILES: Final = 8
+
+
+def _settings(options: DiskOptions) -> rocksdict.Options:
+    """Return the options of RocksDB. Compactions are most of the cost of a write, so the sizes keep them rare.
+
+    Rows are hashes, so each file of level 0 overlaps all of the next level, and their compaction rewrites that level.
+    It must therefore not be much larger than level 0. Both must fit into the margin of free space, because a compaction
+    keeps its inputs until it ends.
+    """
+    tables = rocksdict.BlockBasedOptions()
+    tables.set_bloom_filter(10, False)
+    tables.disable_cache()  # the rows of a block are unrelated, and the store caches those that are in use
+    how = rocksdict.Options(raw_mode=True)
+    how.create_if_missing(True)
+    how.set_block_based_table_factory(tables)
+    margin_bytes = free_space.margin_bytes(options.directory)
+    level_0_bytes = max(min(options.cache_bytes, margin_bytes // 4), 4 * BUFFER_LEAST)
+    buffer_bytes = max(level_0_bytes // LEVEL_0_FILES, BUFFER_LEAST)
+    how.set_write_buffer_size(buffer_bytes)
+    how.set_level_zero_file_num_compaction_trigger(level_0_bytes // buffer_bytes)
+    how.set_max_bytes_for_level_base(2 * level_0_bytes)
+    # With several files in a level, a compaction can choose the one that overlaps least. Deeper levels get larger
+    # files, because each file stays open.
+    how.set_target_file_size_base(min(max(buffer_bytes, FILE_LEAST), margin_bytes // 8))
+    how.set_target_file_size_multiplier(2)
+    how.set_compaction_readahead_size(256 << 10)  # per input file
+    plain, lz4 = rocksdict.DBCompressionType.none(), rocksdict.DBCompressionType.lz4()
+    how.set_compression_per_level([plain, plain, lz4])  # the first two levels are small, and are soon rewritten
+    how.set_bottommost_compression_type(lz4)
+    how.set_keep_log_file_num(2)
+    how.set_max_log_file_size(1 << 20)
+    return how
 
 
 class Opened:
@@ -24,23 +58,7 @@ class Opened:
         self._open()
 
     def _open(self) -> None:
-        options = self._options
-        tables = rocksdict.BlockBasedOptions()
-        tables.set_bloom_filter(10, False)
-        how = rocksdict.Options(raw_mode=True)
-        how.create_if_missing(True)
-        how.set_block_based_table_factory(tables)
-        # A compaction keeps its inputs until it ends, so they must fit into the margin. From 10 GiB of disk on, the
-        # sizes of level 1 and of a file are RocksDB's defaults.
-        margin_bytes = free_space.margin_bytes(options.directory)
-        how.set_write_buffer_size(max(min(options.cache_bytes, margin_bytes) // 16, 1 << 20))
-        how.set_max_bytes_for_level_base(margin_bytes // 2)
-        how.set_target_file_size_base(margin_bytes // 8)
-        how.set_compaction_readahead_size(256 << 10)  # per input file
-        how.set_compression_type(rocksdict.DBCompressionType.lz4())
-        how.set_keep_log_file_num(2)
-        how.set_max_log_file_size(1 << 20)
-        self._db: Any = rocksdict.Rdict(str(options.engine_directory), how)
+        self._db: Any = rocksdict.Rdict(str(self._options.engine_directory), _settings(self._options))
         self._writing = rocksdict.WriteOptions()
         self._writing.disable_wal = self._writing.no_slowdown = True  # type: ignore[method-assign,assignment]
 
