@@ -58,7 +58,9 @@ class Opened:
         self._open()
 
     def _open(self) -> None:
-        self._db: Any = rocksdict.Rdict(str(self._options.engine_directory), _settings(self._options))
+        how = _settings(self._options)
+        # Unless the column family is named, rocksdict gives it the options that its files were created with.
+        self._db: Any = rocksdict.Rdict(str(self._options.engine_directory), how, {"default": how})
         self._writing = rocksdict.WriteOptions()
         self._writing.disable_wal = self._writing.no_slowdown = True  # type: ignore[method-assign,assignment]
 

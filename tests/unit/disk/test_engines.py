@@ -57,6 +57,16 @@ def test_it_is_an_ordered_map_that_keeps_its_rows_and_is_read_while_it_writes(na
                 opened("nobody here")
 
 
+def test_rocksdb_has_the_same_options_for_existing_files_as_for_new_ones(tmp_path):
+    def options_in_use():
+        with contextlib.ExitStack() as stack, contextlib.closing(opener(stack, "rocksdb", tmp_path)()):
+            return max(tmp_path.rglob("OPTIONS-*")).read_text().splitlines()
+
+    first = options_in_use()
+    assert "  filter_policy=bloomfilter" in first
+    assert options_in_use() == first
+
+
 def test_batches_hold_all_changes_and_are_small():
     changes = [(b"%d" % number, b"x" * (BYTES_ENOUGH if number == 5 else 1)) for number in range(ROWS_MOST + 10)]
     parts = list(batches(changes))
