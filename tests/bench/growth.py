@@ -3,8 +3,8 @@
     make bench ARGS="--scenario growth"
     make bench ARGS="--scenario growth --loads FLUSHDB"
 
-The cluster has three racks of one node. "Wait" is the longest time that another client of the same node waits for a
-GET while the command runs. CPU time is that of all nodes and datastores.
+The cluster has three racks of one node, unless a row names another layout. "Wait" is the longest time that another
+client of the same node waits for a GET while the command runs. CPU time is that of all nodes and datastores.
 """
 
 from __future__ import annotations
@@ -20,10 +20,11 @@ import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 import hiredis
 
-from tests.kit.cluster import LAYOUTS, many, running_cluster
+from tests.kit.cluster import LAYOUTS, Layout, many, running_cluster
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.disk_store import running_store
 from tests.kit.load.process_tree import cpu_ns, tree
@@ -40,6 +41,8 @@ class Server:
     host: str
     port: int
     pids: list[int]
+    all_hosts: Sequence[str] = ()
+    """The nodes of a cluster."""
 
     def connect(self) -> Resp:
         return Resp(self.host, self.port, PATIENCE_S)
@@ -55,11 +58,13 @@ def redis() -> Iterator[Server]:
 
 
 @contextlib.contextmanager
-def cluster() -> Iterator[Server]:
-    with running_cluster(LAYOUTS["1x3"], replication="log") as running:
+def cluster(layout: Layout) -> Iterator[Server]:
+    with running_cluster(layout, replication="log") as running:
         running.wait_leading()
         pids = [pid for node in running.nodes for pid in tree(node.pid, with_datastores=True)]
-        yield Server(running.leader_of(b"key").host, CLIENT_PORT, pids)
+        yield Server(
+            running.leader_of(b"key", datacenter="dc1").host, CLIENT_PORT, pids, [one.host for one in running.nodes]
+        )
 
 
 @contextlib.contextmanager
@@ -151,10 +156,20 @@ def flush(server: Server, size: int) -> Figures:
         for first in range(0, size, KEYS_AT_ONCE):
             client.send_raw(mset(first, KEYS_AT_ONCE))
             assert client.reply() == b"OK"
+        wait_for_keys(server, size)
+        before_ns = cpu_ns(server.pids)
         with longest_wait(server, figures):
             assert client.call("FLUSHDB") == b"OK"
         assert client.call("DBSIZE") == 0
-    return figures
+    wait_for_keys(server, 0)
+    return figures | {"CPU, ms": (cpu_ns(server.pids) - before_ns) / 1e6}  # with that of the other datacenter
+
+
+def wait_for_keys(server: Server, count: int) -> None:
+    """Wait until every node counts so many keys. Another datacenter gets the writes later."""
+    for host in server.all_hosts:
+        with Resp(host, server.port, PATIENCE_S) as client:
+            wait_for(lambda: client.call("DBSIZE") == count, PATIENCE_S, f"{count} keys at {host}", poll_s=0.2)
 
 
 def large_hash(size: int) -> Figures:
@@ -191,12 +206,20 @@ def written_bytes(pid: int) -> int:
     return int(re.findall(r"wchar: (\d+)", Path(f"/proc/{pid}/io").read_text())[0])
 
 
-ROWS: dict[str, tuple[Callable[[Server, int], Figures], tuple[int, ...]]] = {
-    "clients blocked on one list": (blocked_clients, (200, 1900, 19_000)),
-    "ACL SETUSER with users": (users, (1500, 15_000)),
-    "PSUBSCRIBE of patterns": (patterns, (12_000, 120_000)),
-    "MSET of keys": (large_mset, (10_000, 100_000)),
-    "FLUSHDB of keys": (flush, (100_000, 1_000_000)),
+class Row(NamedTuple):
+    measure: Callable[[Server, int], Figures]
+    sizes: tuple[int, ...]
+    layout: Layout = LAYOUTS["1x3"]
+
+
+ROWS = {
+    "clients blocked on one list": Row(blocked_clients, (200, 1900, 19_000)),
+    "ACL SETUSER with users": Row(users, (1500, 15_000)),
+    "PSUBSCRIBE of patterns": Row(patterns, (12_000, 120_000)),
+    "MSET of keys": Row(large_mset, (10_000, 100_000)),
+    "FLUSHDB of keys": Row(flush, (100_000, 1_000_000)),
+    "FLUSHDB, unequal tokens": Row(flush, (100_000, 1_000_000), {"dc1": {"r1": "o", "r2": "o", "r3": "oo"}}),
+    "FLUSHDB, two datacenters": Row(flush, (100_000, 1_000_000), LAYOUTS["2x2"]),
 }
 REDIS_SIZES_MOST: dict[object, int] = {patterns: 12_000}  # Redis 7.0 takes quadratic time
 HASH_ROW, HASH_SIZES = "HSET on disk, in a hash of fields", (100_000, 1_000_000)
@@ -207,9 +230,9 @@ def run(pattern: str) -> int:
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     print(f"{'':<36}{'size':>10}  {'':<28}{'dynomite-mp':>12}{'Redis':>10}")
-    for name, (measure, sizes) in ROWS.items():
+    for name, (measure, sizes, layout) in ROWS.items():
         for size in sizes if re.search(pattern, name) else ():
-            with cluster() as server:
+            with cluster(layout) as server:
                 ours = measure(server, size)
             with redis() as server:
                 theirs = measure(server, size) if size <= REDIS_SIZES_MOST.get(measure, size) else {}

@@ -45,7 +45,9 @@ def encode_reply(value: Reply, protocol: int) -> bytes:
     if isinstance(value, frozenset):
         head = b"~%d\r\n" % len(value) if protocol == 3 else b"*%d\r\n" % len(value)
         return head + b"".join(encode_reply(Status(item), protocol) for item in sorted(value))
-    return b"*%d\r\n" % len(value) + b"".join(encode_reply(item, protocol) for item in value)
+    # Long arrays are lists of keys, so bytes are encoded without a call.
+    items = [b"$%d\r\n%b\r\n" % (len(one), one) if type(one) is bytes else encode_reply(one, protocol) for one in value]
+    return b"*%d\r\n" % len(value) + b"".join(items)
 
 
 def one_line(text: bytes) -> bytes:

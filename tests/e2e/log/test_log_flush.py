@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynomite_mp.workers.io.commands.keyspace import PAGES_IN_FLIGHT, REMOVED_AT_ONCE
 from tests.kit.cluster import contents, running_cluster
 from tests.kit.nodes import wait_for
 
@@ -40,6 +41,17 @@ def test_a_datastore_that_refuses_flushdb_is_emptied_key_by_key():
             assert stored(node, "ACL", "SETUSER", "default", "-flushdb") == b"OK"
         with cluster.nodes[0].connect(30) as client:
             assert [client.call("MSET", *PAIRS), client.call("FLUSHDB"), client.call("DBSIZE")] == [b"OK", b"OK", 0]
+
+
+def test_a_key_by_key_flush_of_many_pages_leaves_only_later_writes():
+    with running_cluster({"dc1": {"r1": "oo", "r2": "o"}}, replication="log", **PATIENT) as cluster:
+        cluster.wait_leading()
+        with cluster.nodes[0].connect(30) as client:
+            keys = range(2 * (PAGES_IN_FLIGHT + 1) * int(REMOVED_AT_ONCE))
+            assert client.call("MSET", *(word for key in keys for word in (key, "old"))) == b"OK"
+            assert [client.call("FLUSHDB"), client.call("MSET", *PAIRS)] == [b"OK", b"OK"]
+        cluster.wait_quiet()
+        assert sum(stored(node, "EXISTS", *keys) for node in cluster.nodes) == 2 * len(PAIRS[::2])
 
 
 def test_a_flush_in_a_script_reaches_the_other_datacenter():

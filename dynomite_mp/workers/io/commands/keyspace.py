@@ -9,6 +9,7 @@ cannot be merged with the writes of another datacenter or an isolated leader, an
 """
 
 import asyncio
+from collections import deque
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -27,6 +28,7 @@ from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, La
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 
 REMOVED_AT_ONCE: Final = b"2000"
+PAGES_IN_FLIGHT: Final = 3
 READS: Final = {"dbsize": "count", "keys": "keys", "randomkey": "any_key", "scan": "page"}
 
 
@@ -98,21 +100,21 @@ class Keyspace:
         return OK_LINE if is_flushed else await self._delete_each(session, database)
 
     async def _delete_each(self, session: Session, database: int) -> bytes:
-        """Delete the keys of each page while the next page is read."""
-        context, cursor = self._context, b""
-        deleting: asyncio.Future[bytes] | None = None
-        while cursor != b"0":
-            page = await context.ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
-            if is_error(page):
-                return page
-            if deleting and is_error(reply := await deleting):
-                return reply
-            after, found = elements_of(page)
+        """Delete the keys of some pages while the next page is read. No delete is running when this returns."""
+        context, cursor, reply = self._context, b"", OK_LINE
+        deleting: deque[asyncio.Future[bytes]] = deque()
+        while cursor != b"0" and not is_error(reply):
+            reply = await context.ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
+            if is_error(reply):
+                break
+            after, found = elements_of(reply)
             cursor, keys = text_of(after), found.partition(b"\n")[2]
             if keys:  # they are encoded as the arguments of a request already
                 asked = b"*%d\r\n$6\r\nUNLINK\r\n%b" % (int(found[1 : found.index(b"\r")]) + 1, keys)
-                deleting = context.send(session, asked, database)
-        return reply if deleting and is_error(reply := await deleting) else OK_LINE
+                deleting.append(context.send(session, asked, database))
+            if len(deleting) > PAGES_IN_FLIGHT:
+                reply = await deleting.popleft()
+        return next(filter(is_error, [reply, *await asyncio.gather(*deleting)]), OK_LINE)
 
     def _sort(self, session: Session, words: list[bytes]) -> Verdict:
         """Send SORT with BY or GET, which may read any key, to the leader if one datastore has all the keys."""
