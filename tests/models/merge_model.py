@@ -1,6 +1,6 @@
 """A reference model of the merge rules between datacenters: apply the effects of all writes in timestamp order.
 
-The model knows nothing of datacenters, delays or partitions. An effect is what a write did where it was executed:
+The model knows nothing of delays or partitions. An effect is what a write did where it was executed:
 
 - a SET NX or HSETNX that failed, and an expiry, a pop, an HDEL, a ZREM or an XDEL that found nothing, have none;
 - a pop removes the element that it returned, so two pops of the same element remove it once.
@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 
 Words = tuple[bytes, ...]
 MAY_DO_NOTHING = (b"PEXPIRE", b"PERSIST", b"HDEL", b"ZREM", b"LPOP", b"RPOP", b"XDEL")
+ADDITIONS, CHANGES = (b"SET", b"INCRBY", b"HSET"), (b"SET", b"PEXPIRE", b"PERSIST")  # see `bounds`
 
 
 class Write(NamedTuple):
@@ -29,6 +30,7 @@ class Write(NamedTuple):
     at_ms: float
     found: Any
     """The value that the key had where the write was executed, or None."""
+    datacenter: str
 
 
 class Key(NamedTuple):
@@ -62,11 +64,12 @@ def bounds(writes: Sequence[Write], now_ms: float) -> tuple[set[bytes], set[byte
 
     Each SET, INCRBY and HSET adds a unique element, and `found` is a set of them. The latest change of the expiry
     decides. If its deadline has passed, only writes that created the key anew survive, with those that built on them.
-    Otherwise the key keeps what that change found, and all later additions.
+    Otherwise the key keeps what that change found, and all later additions. There is one exception: an addition may
+    stay expired if it had expired in timestamp order before the datacenter of that change was seen to have it.
     """
-    changes = [at for at, one in enumerate(writes) if one.words[0] in (b"SET", b"PEXPIRE", b"PERSIST") and one.reply]
+    changes = [at for at, one in enumerate(writes) if one.words[0] in CHANGES and one.reply]
     first = max((at for at in changes if writes[at].words[0] == b"SET"), default=0)
-    added = {at: one for at, one in enumerate(writes) if at >= first and one.words[0] in (b"SET", b"INCRBY", b"HSET")}
+    added = {at: one for at, one in enumerate(writes) if at >= first and one.words[0] in ADDITIONS}
     allowed = {one.words[2] for one in added.values()}
     if not changes:
         return allowed, allowed, None
@@ -74,7 +77,7 @@ def bounds(writes: Sequence[Write], now_ms: float) -> tuple[set[bytes], set[byte
     deadline_ms = _after(Key(), change).deadline_ms
     if deadline_ms is None or deadline_ms > now_ms:
         later = {one.words[2] for at, one in added.items() if at >= changes[-1]}
-        return allowed & change.found | later, allowed, deadline_ms
+        return allowed & change.found - _expired_elsewhere(writes, change.datacenter) | later, allowed, deadline_ms
     required: set[bytes] = set()
     late = [one for one in added.values() if one.at_ms >= deadline_ms]
     for one in late:
@@ -83,10 +86,26 @@ def bounds(writes: Sequence[Write], now_ms: float) -> tuple[set[bytes], set[byte
     return required, {one.words[2] for one in late if required}, None
 
 
+def _expired_elsewhere(writes: Sequence[Write], datacenter: str) -> set[bytes]:
+    added: set[bytes] = set()
+    seen: set[bytes] = set()
+    expired: set[bytes] = set()
+    deadline_ms = None
+    for one in writes:
+        if deadline_ms is not None and deadline_ms <= one.at_ms:
+            expired, added, deadline_ms = expired | (added - seen), set(), None
+        own = {one.words[2]} if one.words[0] in ADDITIONS else set()
+        added |= own
+        seen |= own | one.found if one.datacenter == datacenter else set()
+        if one.words[0] in CHANGES and one.reply:
+            deadline_ms = _after(Key(), one).deadline_ms
+    return expired
+
+
 def misplaced(writes: Iterable[Write], elements: Sequence[bytes]) -> list[bytes]:
     """Return the elements of a list or stream that are on the wrong side of one that was there before them."""
     places, wrong = {element: at for at, element in enumerate(elements)}, []
-    for words, _, _, found in writes:
+    for words, _, _, found, _ in writes:
         if words[0] in (b"LPUSH", b"RPUSH", b"XADD") and words[-1] in places:
             side = -1 if words[0] == b"LPUSH" else 1
             if any(side * (places[words[-1]] - places[old]) < 0 for old in found or () if old in places):
@@ -108,7 +127,7 @@ def _passes(creation: Words, earlier: Words) -> bool:
 
 
 def _after(key: Key, write: Write) -> Key:
-    words, reply, at_ms, _ = write
+    words, reply, at_ms, _, _ = write
     match words[0].decode(), *words[2:]:
         case ("DEL",):
             return Key()

@@ -126,6 +126,9 @@ class Conflicts(Protocol):
     def kind(self, write: Write) -> str:
         """The name under which its conflicts are counted, such as its data type."""
 
+    def is_removal(self, write: Write) -> bool:
+        """Whether it deletes its key."""
+
     def merge_value(self, timestamp: int) -> bool:
         """Whether the other side's whole value wins; the timestamp is that of its last write."""
 

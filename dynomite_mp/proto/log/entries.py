@@ -55,7 +55,7 @@ START: Final[Position] = (0, 0)
 
 NO_DEADLINE: Final = -1
 NEW_KEY: Final = -2
-"""In place of the deadline of a write, only while it is merged: the write found no key."""
+"""In place of the deadline of a merged write: the write found no key in its own datacenter."""
 
 
 class Entry(NamedTuple):
@@ -100,10 +100,10 @@ def entry_of(packed: bytes) -> Entry:
     return Entry(*unpack(packed))
 
 
-def reminder_of(write: Write) -> Write:
+def reminder_of(write: Write, expired_ms: int = 0) -> Write:
     """Keep a merged write in the log even if it changes nothing here. It may outdate another datacenter's earlier
-    write, or take effect after a third datacenter's deletion."""
-    return CANCELLED, write[1], write[2], b"", REMINDER + pack((write[0], write[3], write[5])), 0
+    write, or take effect after a third datacenter's deletion. `expired_ms`: it is for a value that has expired then."""
+    return CANCELLED, write[1], write[2], b"", REMINDER + pack((write[0], write[3], write[5])), expired_ms
 
 
 def remembered(write: Write) -> Write:

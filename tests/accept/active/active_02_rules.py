@@ -18,27 +18,24 @@ TITLE = "three datacenters with delay and partitions end as the model of the mer
 SHOWN = 3
 
 
-def outcome_of(seed: int, *, count: int, kinds: Sequence[str]) -> tuple[list[str], bool]:
-    """Return the run's problems, and whether an expiring key has left the bounds of the model."""
+def problems_of(seed: int, *, count: int, kinds: Sequence[str]) -> list[str]:
     logging.disable(logging.CRITICAL)
     run = RulesRun(seed, kinds, count=count)
     try:
         run.go()
     except Exception:  # an invariant of the product, or datacenters that never settle
         run.problems.append(traceback.format_exc(-3))
-    return [run.problems[0], f"faults: {run.events}"] if run.problems else [], bool(run.deviations)
+    return [run.problems[0], f"faults: {run.events}"] if run.problems else []
 
 
 def check(findings: Findings, seeds: range, count: int, kinds: Sequence[str]) -> None:
     with ProcessPoolExecutor(2) as pool:
-        outcomes = list(pool.map(partial(outcome_of, count=count, kinds=kinds), seeds))
-    failed = {seed: problems for seed, (problems, _) in zip(seeds, outcomes, strict=True) if problems}
+        outcomes = list(pool.map(partial(problems_of, count=count, kinds=kinds), seeds))
+    failed = {seed: problems for seed, problems in zip(seeds, outcomes, strict=True) if problems}
     for seed in list(failed)[:SHOWN]:
         print(f"seed {seed}", *failed[seed], sep="\n")
     line = f"{count} datacenters: {len(failed)} of {len(seeds)} seeds fail {list(failed)[:50] or ''}"
     findings.check(not failed, line)
-    if deviations := sum(has_deviation for _, has_deviation in outcomes):
-        print(f"     in {deviations} seeds, an expiring key ends equal everywhere but outside the bounds of the model")
 
 
 def main(argv: Sequence[str]) -> int:
@@ -47,5 +44,6 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--first", type=int, default=0)
     options, findings = parser.parse_known_args(argv)[0], Findings()
     check(findings, range(options.first, options.first + options.seeds), 3, tuple(KINDS))
-    check(findings, range(options.first, options.first + max(1, options.seeds // 5)), 2, tuple(READS))
+    for count in (2, 3):  # with only keys that expire, since those have the most cases
+        check(findings, range(options.first, options.first + max(1, options.seeds // 5)), count, tuple(READS))
     return findings.code

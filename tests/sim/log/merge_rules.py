@@ -57,10 +57,8 @@ class RulesRun:
         self._kinds, self._writes = rng.sample(kinds, min(len(kinds), 3)), writes
         self.world, *self._machines = datacenters(count, seed=seed, delay_ms=rng.choice((40, 100)))
         self.world.link = Link(rng.choice((0, 20)), rng.choice((0, 0.01)), rng.choice((0, 200_000)))
-        self.history = defaultdict(list)  # by key: each write with its datacenter
+        self.history = defaultdict(list)  # by key
         self.events, self.problems = [], []
-        self.deviations = self.problems if count == 2 else []
-        """Keys outside merge_model.bounds. The rules promise these bounds only for two datacenters."""
         self._deadlines = defaultdict(list)  # by key: those within the run
         self._ids = defaultdict(dict)  # by stream: the value of each entry
         self._is_partitioned = False
@@ -120,12 +118,11 @@ class RulesRun:
             self._ids[key][reply.decode()] = words[-1]
         elif kind == "stream":  # the model names an entry by its value
             words = (*words[:2], self._ids[key].get(values["I"], b""))
-        self.history[key].append((merge_model.Write(words, reply, at_ms, found), machine.datacenter))
+        self.history[key].append(merge_model.Write(words, reply, at_ms, found, machine.datacenter))
 
     def _compare(self):
         held = [contents for shard in self.world.shards for contents in self.world.contents(shard).values()]
-        for key, history in self.history.items():
-            writes = [write for write, _ in history]
+        for key, writes in self.history.items():
             expected = list(map(rounded, merge_model.finals(writes, self._now_ms)))
             for value, deadline_ms in (contents.get(key.encode(), (None, None)) for contents in held):
                 found = merge_model.Key(as_modelled(key, value), deadline_ms)
@@ -141,8 +138,8 @@ class RulesRun:
     def _misplaced(self, key, elements):
         """Without causal order, only the elements of one datacenter keep their order."""
         groups = defaultdict(list)
-        for write, datacenter in self.history[key]:
-            groups[self._is_causal_order_lost and datacenter].append(write)
+        for write in self.history[key]:
+            groups[self._is_causal_order_lost and write.datacenter].append(write)
         wrong = []
         for writes in groups.values():
             own = {write.words[-1] for write in writes}
@@ -150,22 +147,18 @@ class RulesRun:
         return wrong
 
     def _check_bounds(self, key, held, deadline_ms):
-        required, allowed, expected_ms = merge_model.bounds([write for write, _ in self.history[key]], self._now_ms)
+        required, allowed, expected_ms = merge_model.bounds(self.history[key], self._now_ms)
         if not required <= held <= allowed:
-            problem = f"has lost {sorted(required - held)}, and should not have {sorted(held - allowed)}"
-            self.deviations.append(self._described(key, problem))
+            self._report(key, f"has lost {sorted(required - held)}, and should not have {sorted(held - allowed)}")
         elif held and rounded((None, deadline_ms)) != rounded((None, expected_ms)):
-            self.deviations.append(self._described(key, f"expires at {deadline_ms} instead of {expected_ms}"))
+            self._report(key, f"expires at {deadline_ms} instead of {expected_ms}")
 
     def _report(self, key, problem):
-        self.problems.append(self._described(key, problem))
-
-    def _described(self, key, problem):
         lines = [f"{key} {problem}"]
-        for (words, reply, at_ms, found), datacenter in self.history[key]:
+        for words, reply, at_ms, found, datacenter in self.history[key]:
             asked = f"{at_ms / 1000 - UNIX_START_US / 1e6:.3f} {datacenter} {b' '.join(words).decode()}"
             lines.append(f"{asked} -> {reply}{'' if found else ', found no key'}")
-        return "\n    ".join(lines)
+        self.problems.append("\n    ".join(lines))
 
 
 def elements_of(value):

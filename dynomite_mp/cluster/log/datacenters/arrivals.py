@@ -7,6 +7,7 @@ with the latest of those writes is asked for its whole value:
     a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
     a write builds on a key that is missing here      WANTED as needed, to its sender
     WANTED arrives                                    PUBLISHED: the whole value, to all datacenters
+    PUBLISHED has lost more to expiry than the key    PUBLISHED in return, as needed by its sender (see lifetime.py)
     PUBLISHED arrives and has seen all writes here    it replaces the key; if it is only an offer, WANTED as a whole
     PUBLISHED has not seen them                       it is ignored; the one that needs it repeats them on top of it
     a write arrives that has not seen PUBLISHED       WANTED, to its sender
@@ -19,6 +20,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from dynomite_mp.cluster.log.datacenters.lifetime import EXPIRY, Lifetime, Lifetimes, Packed
 from dynomite_mp.cluster.log.datacenters.origins import Sync, place_of
 from dynomite_mp.cluster.log.datacenters.shipper import by_first_key, published
 from dynomite_mp.cluster.log.datacenters.window import Item, KeyWindow, Seen, Window, marked
@@ -46,7 +48,7 @@ from dynomite_mp.proto.log.entries import (
 )
 
 OFFERED_BYTES: Final = 4096
-OVERWRITTEN, EXPIRY = "overwrite", "expiry"  # see Conflicts.kind
+OVERWRITTEN: Final = "overwrite"  # see Conflicts.kind
 WRITES_READ_PER_PAUSE: Final = 5000
 FEW_WRITES: Final = 8  # of one key; reading them takes no longer than merging a write
 # How a value is wanted
@@ -92,10 +94,12 @@ class Arrivals:
     """The writes to keys of the window, with their clocks. The window gets them only after the transaction."""
     _dated: dict[bytes, tuple[int, Write]] = field(default_factory=dict)
     """Of those, the last one that has created its key or changed its expiry."""
-    _renewed: set[bytes] = field(default_factory=set)
-    """The keys whose renewal came too late. The sender's value wins, even if it has asked for this one."""
+    _lifetimes: Lifetimes = field(init=False)
     _sender: Arrived | None = None
     _read: int = 0
+
+    def __post_init__(self) -> None:
+        self._lifetimes = Lifetimes(self.window.lifetime_of, self.window.kind)
 
     def read_ahead(self, entry: Arrived, writes: Sequence[Write]) -> Job[None]:
         """Comes before `merge`. After a long partition, reading a key's concurrent writes can take seconds. Without
@@ -122,9 +126,11 @@ class Arrivals:
             if write[0] == PUBLISHED:
                 values += self._take_value(entry, key, *unpack(write[4]))
             elif write[0] == WANTED:
-                self._take_wish(entry, key, *unpack(write[4]))
+                self._take_wish(entry, key, *unpack(write[4])[:-1])
             else:
-                merged += self._merge_write(entry, marked(write, entry.absent) if key in entry.absent else write)
+                own = self._merge_write(entry, marked(write, entry.absent) if key in entry.absent else write)
+                merged += own
+                self._lifetimes.merged.append((entry.clock, own))
                 if entry.is_early:  # whatever it has done here, the writes that it has overtaken conflict with it
                     merged.append((CANCELLED, write[1], write[2], b"", b"", 0))
         return [(merged, b"", FROM_REMOTE), *values] if merged else values
@@ -140,7 +146,7 @@ class Arrivals:
             else:
                 taken += own if sync is Sync.REPLACES else self.copy.datastore.if_absent(own)
                 self._values[key], self._expected[key] = sync is not Sync.REPLACES, None
-        return [(taken, pack(entry.seen), FROM_REMOTE_VALUE)] if taken else []
+        return [(taken, pack((entry.seen, ())), FROM_REMOTE_VALUE)] if taken else []
 
     # ---- writes of clients
 
@@ -163,27 +169,53 @@ class Arrivals:
                 if (other != label or not label) and (rival is None or last > rival):
                     rival = last
             self._recall(key, entry.clock, write, conflicts, is_new=concurrent.uses == 1)
-        merged = None if kind == REPLAY else conflicts.merge(entry.clock, write, deadline, self.now_ms)
+        is_expiry = kind == MODIFY and conflicts.kind(write) == EXPIRY
+        merged = None
+        if window is not None and kind == MODIFY and not is_expiry and (deadline or self._has_expired(key)):
+            merged = self._dropped(entry, write, deadline)
+        if merged is None and kind != REPLAY:
+            merged = conflicts.merge(entry.clock, write, deadline, self.now_ms)
         if merged is None and len(write[2]) > 1 and write[3] and not any(map(self.window.keys.get, write[2])):
             merged = [write]
         if window is not None and kind != EXPECT and window.has_unseen(entry.origin, entry.seen):
             self.host.note_conflict(key, conflicts.kind(write), _outcome(merged))
-        is_expiry = kind == MODIFY and conflicts.kind(write) == EXPIRY
         for one in write[2]:
             if one not in self._expected:
                 is_known = not is_concurrent and merged is not None and (one in entry.present or one in entry.absent)
                 self._expected[one] = one in entry.present if is_known else None
             if merged is None and (rival is None or len(write[2]) > 1 or deadline or is_expiry):
-                self._want(entry, one, place_of(entry.origin), is_needed=True)
+                self._want(entry, one, place_of(entry.origin), is_needed=True, has_expired=bool(deadline or is_expiry))
         if value is not None and value.origin == self.own and value.number > entry.seen.get(self.own, 0):
             self._want(entry, key, place_of(entry.origin), is_needed=False)
         elif rival is not None and (latest := max(rival, (entry.clock, entry.origin))[1]) != self.own:
             self._want(entry, key, place_of(latest), is_needed=False)
-        if is_expiry and merged is None:
-            self._renewed.add(key)
-        if is_expiry and merged != [] and (merged is None or window is not None):
-            return [reminder_of(write), *(merged or [write])]  # it counts even if the key has expired here
-        return merged or []
+        elif merged and not deadline and merged[0][0] == CANCELLED and merged[0][5]:
+            self._want(entry, key, place_of(entry.origin), is_needed=False)  # it may not have expired at the sender
+        if is_expiry:
+            return self._logged_change(write, merged, deadline, is_in_window=window is not None)
+        return [reminder_of(write, deadline)] if merged is None and deadline and kind != EXPECT else merged or []
+
+    def _has_expired(self, key: bytes) -> bool:
+        """Whether a deadline in the key's window has passed."""
+        window = self.window.keys.get(key)
+        return window is not None and window.lifetime.first_deadline <= self.now_ms * 1000
+
+    def _dropped(self, entry: Arrived, write: Write, deadline: int) -> list[Write] | None:
+        """The reminder of a write whose value has expired here; None for any other write."""
+        lifetime = self._lifetimes.of(write[2][0], self.now_ms * 1000)
+        if not lifetime.is_too_late(entry.clock, deadline, self.now_ms * 1000):
+            return None
+        return [reminder_of(write, deadline or lifetime.first_deadline // 1000)]
+
+    def _logged_change(
+        self, write: Write, merged: list[Write] | None, deadline: int, *, is_in_window: bool
+    ) -> list[Write]:
+        """A change of the expiry counts even if the key has expired here. Of one that has lost to a later change, the
+        log keeps only a deadline that has passed."""
+        if merged == []:
+            passed = deadline or (write[5] if write[5] <= self.now_ms else 0)
+            return [reminder_of((EXPECT, write[1], write[2], b"", b"", 0), passed)] if passed else []
+        return [reminder_of(write, deadline), *(merged or [write])] if merged is None or is_in_window else merged
 
     def _recall(self, key: bytes, clock: int, write: Write, conflicts: Conflicts, *, is_new: bool) -> None:
         """The rules must know the key's last deadline, and for a CREATE the deletion before it. Both may be in the
@@ -202,7 +234,11 @@ class Arrivals:
 
     # ---- whole values
 
-    def _want(self, entry: Arrived, key: bytes, place: int, *, is_needed: bool, form: int = OFFER) -> None:
+    def _want(
+        self, entry: Arrived, key: bytes, place: int, *, is_needed: bool, form: int = OFFER, has_expired: bool = False
+    ) -> None:
+        if is_needed and not has_expired:
+            self._lifetimes.incomplete.add(key)
         window = self.window.keys.get(key)
         number, was_needed = window.wanted if window is not None else (0, False)
         is_asked = number > entry.seen.get(self.own, 0) and was_needed >= is_needed and place == place_of(entry.origin)
@@ -230,8 +266,12 @@ class Arrivals:
         return value.number > entry.seen.get(value.origin, 0) and value.clock > entry.clock
 
     def _take_value(
-        self, entry: Arrived, key: bytes, needed_at: int | None, writes: Sequence[Write], contains: Seen
+        self, entry: Arrived, key: bytes, needed_at: int | None, writes: Sequence[Write], contains: Seen, age: Packed
     ) -> list[Merged]:
+        theirs, now = Lifetime(*age), self.now_ms * 1000
+        if self._lifetimes.of(key, now).outlasts(theirs, now):
+            self.to_publish[key] = True, max(WHOLE, self.to_publish.get(key, (True, WHOLE))[1])
+            return []
         is_needed = needed_at == place_of(self.own)
         window = self.window.keys.get(key) or KeyWindow()
         seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
@@ -245,8 +285,9 @@ class Arrivals:
             return []
         self._values[key], self._expected[key] = False, None
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
-        standing = self._standing(window, unseen) if unseen else []
-        return [(self._repeated(value, standing), pack(seen), FROM_REMOTE_VALUE)]
+        standing = self._standing(window, unseen, theirs) if unseen else []
+        lifetime = self._lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
+        return [(self._repeated(value, standing), pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
 
     def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:
         """The writes of a whole value, and on top of it those that it lacks."""
@@ -260,16 +301,21 @@ class Arrivals:
         again = (one for item in items for one in new().merge(0, item.write, 0, self.now_ms) or ())
         return [*value, *((REPLAY, *write[1:]) for write in again)]
 
-    def _standing(self, window: KeyWindow, items: Iterable[Item]) -> list[Item]:
-        """Those of the writes that no later overwrite or change of the expiry has replaced."""
+    def _standing(self, window: KeyWindow, items: Iterable[Item], value: Lifetime) -> list[Item]:
+        """Those of the writes that count on top of a whole value. The others have expired, or a later overwrite or
+        change of the expiry has replaced them."""
         kind = self.copy.datastore.conflicts().kind
-        latest = {OVERWRITTEN: 0, EXPIRY: 0}
+        latest = {OVERWRITTEN: 0, EXPIRY: value.changed}
         for item in window.items:
             if item.is_write and (write := remembered(item.write))[0] in (OVERWRITE, MODIFY):
                 own = kind(write)
                 latest[own] = max(item.clock, latest.get(own, 0))
         later = (item for item in items if item.clock >= latest[OVERWRITTEN])
-        return [item for item in later if item.clock >= latest[EXPIRY] or kind(item.write) != EXPIRY]
+        kept = [item for item in later if item.clock >= latest[EXPIRY] or kind(item.write) != EXPIRY]
+        first = value.cleared
+        if latest[EXPIRY] == value.changed:  # otherwise the merge rules know the latest deadline
+            first = value.first_to_count(((item.clock, item.write) for item in kept), self.now_ms * 1000)
+        return [item for item in kept if item.clock >= first]
 
     # ---- after the transaction
 
@@ -278,8 +324,9 @@ class Arrivals:
         datastore, entry = self.copy.datastore, self._sender
         assert entry is not None
         sender, absent = place_of(entry.origin), set(executed.absent)
+        self.now_ms = self.host.wall_us() // 1000  # a deadline may have passed during the transaction
         for key, has_existed in self._expected.items():
-            if has_existed and key in absent:
+            if key in absent and (has_existed or self._lacks_deadline(key)):
                 self._want(entry, key, sender, is_needed=True)
             elif has_existed is False and key in executed.present and not self.is_filling:
                 self.to_publish.setdefault(key, (True, WHOLE))
@@ -289,8 +336,13 @@ class Arrivals:
             if key not in existing and not self._is_refused_again(key):
                 self._want(entry, key, sender, is_needed=True, form=PORTABLE if key in self._values else WHOLE)
         for key, (_, is_lacking, _) in self._to_want.items():
-            if is_lacking and key in self.to_publish and (key in self._renewed or not self.to_publish[key][0]):
+            if is_lacking and key in self.to_publish and not self.to_publish[key][0]:
                 del self.to_publish[key]  # its value would claim the writes that were not merged
+        return (yield from self._notes(sender, absent))
+
+    def _notes(self, sender: int, absent: Collection[bytes]) -> Job[list[Write]]:
+        datastore, now = self.copy.datastore, self.now_ms * 1000
+        is_removal = datastore.conflicts().is_removal
         writes: list[Write] = []
         for is_portable in (False, True):
             keys = [key for key, (_, form) in self.to_publish.items() if (form == PORTABLE) is is_portable]
@@ -299,11 +351,18 @@ class Arrivals:
                 contains = (self.window.keys.get(key) or KeyWindow()).contains
                 is_needed, form = self.to_publish[key]
                 is_offer = form == OFFER and sum(len(write[3]) for write in own) > OFFERED_BYTES
-                writes.append(published(key, () if is_offer else own, sender if is_needed else None, contains))
+                lifetime = self._lifetimes.of(key, now, was_absent=key in absent)
+                lifetime.note_read(None if len(own) == 1 and is_removal(own[0]) else own[0][5], now)
+                needed_at = sender if is_needed else None
+                writes.append(published(key, () if is_offer else own, needed_at, contains, lifetime))
         for key, wish in self._to_want.items():
             self.host.count("log_merge_conflicts")
-            writes.append(wanted(key, wish))
+            writes.append(wanted(key, wish, self._lifetimes.of(key, now, was_absent=key in absent)))
         return writes
+
+    def _lacks_deadline(self, key: bytes) -> bool:
+        """Of a key that the transaction has created."""
+        return self._has_expired(key) and self._lifetimes.of(key, self.now_ms * 1000, was_absent=True).lacks_deadline
 
     def _is_refused_again(self, key: bytes) -> bool:
         """The datastore refuses the value in its portable form too, so asking again would never end."""
@@ -315,9 +374,9 @@ class Arrivals:
         return False
 
 
-def wanted(key: bytes, wish: tuple[int, bool, int]) -> Write:
+def wanted(key: bytes, wish: tuple[int, bool, int], lifetime: Lifetime) -> Write:
     """`wish`: the place that is asked, whether the value is needed, and how it is wanted."""
-    return WANTED, 0, (key,), b"", pack(wish), 0
+    return WANTED, 0, (key,), b"", pack((*wish, lifetime.packed)), 0
 
 
 def _outcome(merged: Sequence[Write] | None) -> str:
@@ -325,4 +384,4 @@ def _outcome(merged: Sequence[Write] | None) -> str:
         return "the later value wins"
     if any(write[0] == CANCELLED and not write[4].startswith(REMINDER) for write in merged):
         return POPPED_TWICE
-    return "merged" if merged else "dropped"
+    return "merged" if any(write[0] != CANCELLED for write in merged) else "dropped"

@@ -14,6 +14,7 @@ from typing import Final
 
 from dynomite_mp.cluster.log.datacenters.arrivals import WHOLE, Arrivals, Arrived, Merged, wanted
 from dynomite_mp.cluster.log.datacenters.homes import Homes
+from dynomite_mp.cluster.log.datacenters.lifetime import NEVER, Lifetime
 from dynomite_mp.cluster.log.datacenters.origins import (
     RemoteShard,
     Sync,
@@ -214,7 +215,8 @@ class Exchange:
     def arrivals(self, request: Request) -> Job[Arrivals]:
         """For a transaction that begins with this request."""
         seen = seq_of(self._copy.log, request[4][3].get(self.origin, 0))
-        yield from self._window.read(self.origin, self._forgotten if len(self.shippers) > 1 else seen)
+        may_skip = len(self.shippers) == 1 and self._seen_by and not self._window.expired
+        yield from self._window.read(self.origin, seen if may_skip else self._forgotten)
         return Arrivals(
             self._copy, self._window, self.origin, self._around.wall_ms(), self.is_filling, self._around.host
         )
@@ -250,7 +252,8 @@ class Exchange:
     def wishes(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
         remote = [one.remote for one in self.shippers if one.remote.datacenter == datacenter]
         owners = [(one.place, self._around.host.keys_in(one.shard)) for one in remote]
-        return [wanted(key, (place, True, WHOLE)) for key in keys for place, owns in owners if owns(key)]
+        lacking = Lifetime(complete_since=NEVER)
+        return [wanted(key, (place, True, WHOLE), lacking) for key in keys for place, owns in owners if owns(key)]
 
     def on_merged(self, origin: int, request: Request, entry: Entry) -> None:
         """The log has the transaction that ended with this request."""

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.cluster.log.datacenters.homes import moves_in
+from dynomite_mp.cluster.log.datacenters.lifetime import Lifetime
 from dynomite_mp.cluster.log.datacenters.origins import RemoteShard, number_of, remote_origins, seq_of, sync_of
 from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
@@ -191,7 +192,7 @@ class Shipper:
         for operation in entry.operations:
             own = operation[4]
             if own and own[0][0] == RESTATE:
-                writes += [published(key, values, None, {}) for key, values in by_first_key(own).items()]
+                writes += [published(key, values, None, {}, Lifetime()) for key, values in by_first_key(own).items()]
             elif operation[5] not in (FROM_REMOTE, FROM_REMOTE_VALUE):
                 writes += [write for write in own if write[2] and write[0] != CANCELLED]
         if self._owns is None:
@@ -231,8 +232,10 @@ def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:
     return values
 
 
-def published(key: bytes, writes: Sequence[Write], needed_at: int | None, contains: Mapping[int, int]) -> Write:
+def published(
+    key: bytes, writes: Sequence[Write], needed_at: int | None, contains: Mapping[int, int], lifetime: Lifetime
+) -> Write:
     """Without writes it is an offer.
     `needed_at`: the place that lacks the key. Only that one takes the value even if it has written the key meanwhile.
     `contains`: see KeyWindow."""
-    return PUBLISHED, 0, (key,), b"", pack((needed_at, writes, contains)), 0
+    return PUBLISHED, 0, (key,), b"", pack((needed_at, writes, contains, lifetime.packed)), 0

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, NamedTuple
 
+from dynomite_mp.cluster.log.datacenters.lifetime import Lifetime
 from dynomite_mp.cluster.log.datacenters.origins import number_of
 from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.proto.log.datastore import Conflicts, Job
@@ -27,6 +28,7 @@ from dynomite_mp.proto.log.entries import (
     WANTED,
     Entry,
     Write,
+    remembered,
     unpack,
 )
 
@@ -82,6 +84,7 @@ class KeyWindow:
     """What the last value that was taken had seen. That can be more of a third datacenter than has arrived here."""
     wanted: tuple[int, bool] = (0, False)
     """The number of the entry that last asked for the whole value, and whether this shard lacked the key."""
+    lifetime: Lifetime = field(default_factory=Lifetime)
 
     def note_value(self, value: Value) -> None:
         """The answer to an earlier wish may lose to this value, so that wish no longer counts."""
@@ -132,7 +135,15 @@ class KeyWindow:
         return False
 
     def unseen(self, origin: int, seen: Seen) -> Iterator[Item]:
-        return (item for item in self.items if item.label is not None and item.is_unseen(origin, seen))
+        """The writes that a whole value lacks, with those that had no effect here."""
+        last = None
+        for item in self.items:
+            write = remembered(item.write)
+            if item.is_unseen(origin, seen) and (item.label is not None or (write is not item.write and write[3])):
+                own = item.origin, item.number, write[3]
+                if own != last or item.label is None:
+                    yield item._replace(write=write)
+                last = own if item.label is None else None
 
 
 class Window:
@@ -141,8 +152,9 @@ class Window:
     def __init__(self, copy: LocalCopy, has_third: bool) -> None:
         self._copy = copy
         self._has_third = has_third
-        self.label = copy.datastore.conflicts().label
+        self.label, self.kind = copy.datastore.conflicts().label, copy.datastore.conflicts().kind
         self.keys: dict[bytes, KeyWindow] = {}
+        self.expired: set[bytes] = set()  # keys with a merge after a deadline; `read` must not skip their lifetimes
         self._order: deque[tuple[int, int, int, bytes]] = deque()  # sequence number, origin, number and key of each
         self._since = self._until = copy.log.last  # the entries behind `_since` up to `_until` have been read
 
@@ -151,10 +163,14 @@ class Window:
         """The oldest entry that it holds."""
         return self._order[0][0] if self._order else None
 
+    def lifetime_of(self, key: bytes) -> Lifetime | None:
+        return self.keys[key].lifetime if key in self.keys else None
+
     def read(self, origin: int, since: int) -> Job[None]:
         """Afterwards it has every entry behind `since`. `origin` is this shard's."""
         if since < self._since or since > self._until:
             self.keys, self._order, self._since, self._until = {}, deque(), since, since
+            self.expired.clear()
         for at, page in enumerate(self._copy.log.pages(self._until)):
             if at:
                 yield from self._copy.datastore.pause()
@@ -164,21 +180,39 @@ class Window:
 
     def note(self, own: int, entry: Entry) -> None:
         number = number_of(self._copy.log, entry.seq)
-        absent = set(entry.absent)
+        absent, uncreated = set(entry.absent), set(entry.absent)
         for origin, remote_number, clock, reply, writes, source in entry.operations:
-            for write in [marked(one, absent) for one in writes] if absent else writes:
+            is_own = source not in (FROM_REMOTE, FROM_REMOTE_VALUE)
+            for write in [marked(one, absent) for one in writes] if absent and is_own else writes:
                 for key in write[2]:
-                    if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
+                    if is_own:
                         self._note_own(entry, key, Item(own, number, entry.clock, write, self._label_of(write)))
                     elif source == FROM_REMOTE_VALUE and self._has_third and write[0] != REPLAY:
                         window = self._add(entry.seq, key, Item(origin, remote_number, clock, write, None, False))
                         window.note_value(Value(origin, remote_number, clock))
-                        window.contains = unpack(reply or b"")
+                        window.contains = unpack(reply or b"")[0]
                     elif source == FROM_REMOTE and (self._has_third or write[0] == CANCELLED):
                         self._add(entry.seq, key, Item(origin, remote_number, clock, write, self._label_of(write)))
-                    elif source == FROM_REMOTE and key in self.keys and write[0] in (OVERWRITE, MODIFY):
+                    elif key not in self.keys:
+                        continue
+                    elif source == FROM_REMOTE and write[0] in (OVERWRITE, MODIFY):
                         self._add(entry.seq, key, Item(origin, remote_number, clock, write, None))
+                    if source == FROM_REMOTE_VALUE or write[0] in (PUBLISHED, WANTED):
+                        self.keys[key].lifetime = Lifetime(*unpack(write[4] if is_own else reply or b"")[-1])
+                    else:
+                        self._note_lifetime(entry, key, write, entry.clock if is_own else clock, uncreated)
+                    if (not is_own or write[0] >= PUBLISHED) and self.keys[key].lifetime.first_deadline <= entry.clock:
+                        self.expired.add(key)
         self._until = entry.seq
+
+    def _note_lifetime(self, entry: Entry, key: bytes, write: Write, clock: int, uncreated: set[bytes]) -> None:
+        lifetime = self.keys[key].lifetime
+        if key in uncreated:
+            uncreated.remove(key)
+            lifetime.note_absent(entry.clock)
+        elif entry.present.get(key, 0) > 0:
+            lifetime.note_found(entry.present[key])
+        lifetime.note(write, clock, entry.clock, self.kind)
 
     def _label_of(self, write: Write) -> str | None:
         if write[0] == CANCELLED and not write[4]:  # see Arrivals.merge
@@ -220,6 +254,7 @@ class Window:
                     del window.labels[label]
             if not window.items:
                 del self.keys[key]
+                self.expired.discard(key)
 
 
 def marked(write: Write, absent: Collection[bytes]) -> Write:

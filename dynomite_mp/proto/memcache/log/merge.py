@@ -61,6 +61,9 @@ class ItemConflicts:
         is_plain = words[0] != b"mc:decr" and not any(flag.startswith(ORDERED_FLAGS) for flag in flags_in(words))
         return "increment" if is_plain else ""
 
+    def is_removal(self, write: Write) -> bool:
+        return words_in(write[3])[0] == b"mc:delete"
+
     def merge_value(self, timestamp: int) -> bool:
         return timestamp > self._last
 

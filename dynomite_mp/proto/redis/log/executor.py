@@ -22,6 +22,7 @@ from dynomite_mp.proto.log.datastore import Executed, Job, Work
 from dynomite_mp.proto.log.entries import (
     CANCELLED,
     MODIFY,
+    NEW_KEY,
     NO_DEADLINE,
     OVERWRITE,
     RELOAD,
@@ -310,15 +311,18 @@ class RedisExecutor:
             return
         writes, failed = list(work.writes), list[bytes]()
         for write, reply in zip((write for write in work.plan.writes if write[3]), replies, strict=True):
-            kind, database, keys, command, _, _ = write
+            kind, database, keys, command, _, deadline = write
             if is_error(reply):
                 failed += keys
             elif kind == OVERWRITE and b"ABSTTL" not in command[-10:]:
                 writes.append(write)
             elif row := row_of(words := words_in(command)):
                 made = writes_of(database, row, words, command, reply)
+                if deadline == NEW_KEY:
+                    made = [(*one[:5], one[5] or NEW_KEY) for one in made]
                 writes += [(REPLAY, *one[1:]) for one in made] if kind == REPLAY else made
-        work.reply, work.failed, work.writes = OK_LINE, failed, entry.checked(writes)
+        # To the merge rules, an overwrite would be a deletion at the time of these writes.
+        work.reply, work.failed, work.writes = OK_LINE, failed, entry.checked(writes, REPLAY)
 
     # ---- WATCH
 

@@ -115,7 +115,7 @@ class KeyConflicts:
         self._has_partial_ids = has_partial_ids  # XADD takes an id without its sequence number, as from Redis 7.0
         self._last = self._overwritten = self._expiry_set = NEVER
         self._deadline, self._deadline_set = 0, NEVER  # of the last overwrite or change of the expiry, on any side
-        self._born = self._revived = NEVER  # the last write that found no key: of any side, and of the other side
+        self._born = NEVER  # the last write that found no key, on any side
         self._stream_ms = 0  # of the highest stream id
         self._is_set = False  # the last overwrite has left a value
         self._writes: list[Timed] = []  # since the last overwrite, by timestamp
@@ -177,13 +177,8 @@ class KeyConflicts:
                 self._assigned[field] = timestamp, found.name not in REMOVALS
                 self._added[field] = _later(self._added.get(field, []), timestamp)
 
-    def _note_merged(self, timestamp: int, write: Write) -> None:
-        self._note_life(timestamp, write)
-        if write[5] == NEW_KEY:
-            self._revived = max(self._revived, timestamp)
-
     def outdate(self, timestamp: int, write: Write) -> None:
-        self._note_merged(timestamp, write)
+        self._note_life(timestamp, write)
         if write[0] == OVERWRITE and timestamp >= self._overwritten:
             self._forget_until(timestamp, write)
         elif write[0] == MODIFY and "hash" in self._families and (found := parsed(write)).meaning in HASH_ASSIGNS:
@@ -207,6 +202,9 @@ class KeyConflicts:
 
     kind, label = staticmethod(PARSER.kind), staticmethod(PARSER.label)
 
+    def is_removal(self, write: Write) -> bool:
+        return write[0] == OVERWRITE and parsed(write).name in REMOVALS
+
     def merge_value(self, timestamp: int) -> bool:
         return timestamp > self._last
 
@@ -216,8 +214,8 @@ class KeyConflicts:
             return []
         if kind == OVERWRITE:
             return self._replaced(timestamp, write, now_ms)
-        is_renewed = self._overwritten != NEVER or self._expiry_set != NEVER
-        if kind == RELOAD or len(write[2]) != 1 or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_renewed):
+        is_dated = max(self._overwritten, self._expiry_set) != NEVER or (kind == MODIFY and 0 < write[5] <= now_ms)
+        if kind == RELOAD or len(write[2]) != 1 or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_dated):
             return None  # the key may have expired here, so only its whole value can tell what is left of it
         if kind == EXPECT:
             return []
@@ -227,16 +225,10 @@ class KeyConflicts:
         if found.meaning.action == "expire":
             return self._expiry_changed(timestamp, write, deadline, now_ms)
         expired_us = self._deadline * 1000 if self._deadline <= now_ms else 0
-        is_revival = self._revived < expired_us <= timestamp and write[5] == NEW_KEY
-        self._note_merged(timestamp, write)
+        self._note_life(timestamp, write)
         if expired_us and min(timestamp, self._born) < expired_us:
-            return []  # it belongs to the value that has expired
-        merged = self._modified(timestamp, write, found)
-        if merged and expired_us and is_revival:  # later writes that were deleted with the old value count again
-            later = [one for one in _later(self._writes, timestamp) if not _is_expiry(one[1])]
-            kept = len(_survivors(self._writes, self._deadline))
-            merged += _replayed(later[: max(0, len(later) - kept)]) or ()
-        return merged
+            return [reminder_of(write, self._deadline)]  # it belongs to the value that has expired
+        return self._modified(timestamp, write, found)
 
     def _modified(self, timestamp: int, write: Write, found: Parsed) -> list[Write] | None:
         kind, (family, action, _, _) = write[0], found.meaning
@@ -328,7 +320,7 @@ class KeyConflicts:
                 again += (self._added[field] and _replayed(self._added[field])) or ()
         if not kept:
             return []
-        merged = MODIFY, write[1], write[2], request_of(found.head + kept), b"", 0
+        merged = MODIFY, write[1], write[2], request_of(found.head + kept), b"", write[5]
         may_find_nothing = self._last != NEVER and found.name in (b"hdel", b"zrem")
         return [reminder_of(merged), merged, *again] if may_find_nothing else [merged, *again]
 

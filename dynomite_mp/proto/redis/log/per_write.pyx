@@ -309,8 +309,9 @@ cdef class EntryKeys:
             if reply[0] == c':':
                 self.before[names[at]] = -(reply[2] - c'0') if reply[1] == c'-' else int(reply[1:])
 
-    def checked(self, writes):
-        """The writes of one operation, with the checks that a follower needs between them."""
+    def checked(self, writes, removal_kind=OVERWRITE):
+        """The writes of one operation, with the checks that a follower needs between them. A key that has expired
+        in between is deleted by a write of `removal_kind`."""
         cdef dict seen = self.executed.keys, present = self.executed.present
         cdef list found = [], absent = self.executed.absent
         cdef tuple write
@@ -325,7 +326,7 @@ cdef class EntryKeys:
                 known = len(seen)
                 seen[key] = None
                 if deadline and builds:
-                    found.append(self.after_deadline(key, deadline))
+                    found.append(self.after_deadline(key, deadline, removal_kind))
                 elif builds and len(seen) > known:
                     left_ms = self.before.get(key)
                     if left_ms is None:
@@ -335,17 +336,17 @@ cdef class EntryKeys:
                     else:
                         present[key] = NO_DEADLINE if <int64_t>left_ms < 0 else self.started_ms + left_ms
             found.append(write)
-            if write[5]:
+            if <int64_t>write[5] > 0 and kind != KIND_CANCELLED:
                 self.deadlines[write[2][0]] = write[5]
         return found
 
-    cdef tuple after_deadline(self, bytes name, deadline):
+    cdef tuple after_deadline(self, bytes name, deadline, removal_kind):
         """A follower applies the entry at another time, so the key may have expired there and not here, or here and
         not there."""
         if deadline > self.ended_ms:
             return expectation(name, deadline)
         if deadline < self.started_ms:
-            return removal(name)
+            return removal_kind, *removal(name)[1:]
         return RELOAD, split_name(name)[0], (name,), b"", b"", 0
 
 

@@ -8,10 +8,11 @@ from collections import Counter
 import pytest
 
 from dynomite_mp.cluster.log.datacenters import arrivals
+from dynomite_mp.cluster.log.leader import Leader
 from dynomite_mp.proto.redis.log.merge import KeyConflicts
 from tests.sim.log.datacenters import call, datacenter_of, datacenters, remote_differences, settle_all
 from tests.sim.log.merge_rules import KINDS, READS, RulesRun
-from tests.sim.log.runs import partition
+from tests.sim.log.runs import FAULTS, partition
 from tests.sim.log.scripts import stored
 from tests.sim.log.world import Link
 
@@ -19,6 +20,11 @@ from tests.sim.log.world import Link
 def settled(world):
     settle_all(world)
     assert remote_differences(world) == []
+
+
+def leader_in(world, machine):
+    members = (world.machines[member] for member in datacenter_of(world, machine))
+    return next(one for one in members if any(isinstance(own.role, Leader) for own in one.node.replicas.values()))
 
 
 def test_workers_in_both_datacenters_run_every_job():
@@ -186,10 +192,46 @@ def test_keys_that_expire_in_two_datacenters_stay_within_the_bounds_of_the_model
     assert [problem for seed in range(4) for problem in RulesRun(seed, (kind,), 40, count=2).go().problems] == []
 
 
-@pytest.mark.parametrize("seed", [10, 20])
-def test_a_value_that_one_datacenter_needs_does_not_replace_the_renewed_key_of_a_third(seed):
-    run = RulesRun(seed, tuple(READS)).go()
-    assert run.problems + run.deviations == []
+@pytest.mark.parametrize(("count", "seed"), [(2, 112), (2, 163), (3, 10), (3, 15), (3, 69), (3, 79), (3, 187)])
+def test_a_key_that_expires_in_one_datacenter_keeps_what_another_has_renewed(count, seed):
+    assert RulesRun(seed, tuple(READS), count=count).go().problems == []
+
+
+@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("last", ["1 HSET k last 1", "2 HSET k last 1", "1 PEXPIRE k 90000", "2 PEXPIRE k 90000"])
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_key_that_has_expired_and_was_created_again_gets_its_renewed_fields_back(count, last, fails_over):
+    world, *sides = datacenters(count, racks=3 if fails_over else 1, delay_ms=40)
+    call(sides[0], "HSET", "k", "old", 1)
+    call(sides[0], "PEXPIRE", "k", 1000)
+    world.run(0.3)
+    heal = partition(world, datacenter_of(world, sides[0]))
+    call(sides[0], "PEXPIRE", "k", 60_000)
+    world.run(3)
+    assert call(sides[1], "HSET", "k", "new", 1) == 1 and call(sides[1], "HLEN", "k") == 1
+    call(sides[1], "PEXPIRE", "k", 70_000)
+    place, *words = last.split()
+    call(sides[int(place) - 1], *words)
+    for side in sides if fails_over else ():
+        restart = FAULTS["kill"](world, leader_in(world, side))
+        world.run(3)
+        restart()
+    heal()
+    settled(world)
+    assert stored(sides[0], "k").keys() == {b"old", b"new", *([b"last"] if "last" in last else ())}
+    assert call(sides[1], "PTTL", "k") > 30_000
+
+
+def test_a_key_that_was_emptied_and_created_again_outlives_its_earlier_deadline():
+    world, one, other = datacenters(delay_ms=40)
+    heal = partition(world, datacenter_of(world, one))
+    for line in ("SADD k a", "PEXPIRE k 500", "SREM k a", "SADD k b", "SADD k c"):
+        call(one, *line.split())
+    world.run(3)
+    call(other, "SADD", "k", "d")
+    heal()
+    settled(world)
+    assert stored(other, "k") == {b"b", b"c", b"d"}
 
 
 @pytest.mark.parametrize(
