@@ -273,6 +273,7 @@ class IoWorker(Worker):
         await self._until_no_clients(min(end, self._loop.time() + PART_S))
         self._path.answers.begin_drain()
         await self._until_no_clients(end)
+        await self._until_peers_are_answered(min(end, self._loop.time() + COPIES_S))
         await self._until_last_worker(end)
         self._moves.close()
         await self._log.close(end)
@@ -286,6 +287,11 @@ class IoWorker(Worker):
 
     async def _until_no_clients(self, end: float) -> None:
         while self._path.clients and self._loop.time() < end:
+            await asyncio.sleep(POLL_S)
+
+    async def _until_peers_are_answered(self, end: float) -> None:
+        """Under fan-out, a write without a reply returns as a hint, and the next process would apply it again."""
+        while self._path.peer_clients and self._loop.time() < end:
             await asyncio.sleep(POLL_S)
 
     async def _until_last_worker(self, end: float) -> None:

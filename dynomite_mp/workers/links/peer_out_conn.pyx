@@ -212,6 +212,14 @@ cdef class PeerOutConn(TargetConn):
 
     # ---- replies
 
+    cdef int on_unsent(self, int error) except -1:
+        """Read the last replies of a node that has stopped. A write without its reply would be sent again as a hint."""
+        while self.fd >= 0:
+            self.readable()
+            if self.got <= 0:
+                break
+        self.close_now(error)
+
     cdef int feed(self) except -1:
         cdef const char* p
         cdef size_t n
