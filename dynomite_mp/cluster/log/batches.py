@@ -34,6 +34,8 @@ from dynomite_mp.proto.log.messages import (
 WORKS_MOST: Final = 1024
 KEYS_MOST: Final = 4096
 BYTES_MOST: Final = 4 << 20
+REMOTE_WRITES_MOST: Final = 4096
+"""Far fewer than a shipper has in flight, so that the next ones are here when a transaction ends."""
 MERGE_IDLE_ROUNDS: Final = 30
 
 Answer = tuple[str, int, int, int, bytes | None]
@@ -57,6 +59,7 @@ class Batch:
     """By the number of a merged entry: the keys whose whole values its sender is to send."""
     protocol: int = 0
     size_bytes: int = 0
+    remote_writes: int = 0
     entry: Entry | None = None
     messages: list[Sequence[bytes]] = field(default_factory=list)
     notes: list[Write] = field(default_factory=list)
@@ -79,6 +82,8 @@ class Batch:
 
     @property
     def has_room(self) -> bool:
+        if self.remote_writes >= REMOTE_WRITES_MOST:
+            return False
         return len(self.works) < WORKS_MOST and len(self.journal) < KEYS_MOST and self.size_bytes < BYTES_MOST
 
     def admits(self, work: Work) -> bool:
@@ -227,7 +232,9 @@ class Batches:
             batch.arrivals = yield from self._exchange.arrivals(request)
         for writes, reply, source in (yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)):
             batch.add(self._executor.prepare_writes(writes), origin, request[0], request[6], reply, source)
-        batch.journal |= dict.fromkeys(batch.arrivals.to_publish)  # so that a restart publishes them too
+        if batch.arrivals is not None:  # so that a restart publishes them too
+            batch.journal |= dict.fromkeys(batch.arrivals.to_publish)
+        batch.remote_writes += len(request[4][0])
         batch.origins[origin], batch.last_remote = request[0], (origin, request)
 
     def _run(self, batch: Batch) -> Job[None]:
@@ -246,7 +253,8 @@ class Batches:
                 kept = reply if reply is not None and len(reply) <= REPLY_BYTES_KEPT else None
                 operations.append((origin, number, timestamp, kept, work.writes, source))
                 batch.messages += work.messages
-                if source > AT_ONE or not (work.is_overwrite or work.overwritten):  # else it was noted beforehand
+                is_noted = work.is_overwrite or (len(work.overwritten) == len(work.keys) and not work.has_other_keys)
+                if source > AT_ONE or not is_noted:
                     self._overwrites.note(operations[-1], seq)
                 if work.strays:
                     host.on_strays(work.strays)

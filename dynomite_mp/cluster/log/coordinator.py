@@ -164,11 +164,11 @@ class Coordinator:
             self._take_blind([asker], [command], [token]) if is_write else self._answer(asker, command, token, protocol)
         ):
             return
-        self._queue(asker, command, token, is_write, level, protocol)
+        self._queue(asker, command, is_write, level, protocol)
 
-    def _queue(self, asker: Any, command: bytes, token: int, is_write: bool, level: int, protocol: int) -> None:
+    def _queue(self, asker: Any, command: bytes, is_write: bool, level: int, protocol: int) -> None:
         shape, unsent = (is_write, level, protocol), self._stream.unsent
-        joins = token >= 0 and self._status is not None and self._commands.joins(command)
+        joins = self._status is not None and self._commands.joins(command)
         if joins and shape == self._shape and len(unsent[-1].askers) < RUN_MOST:
             pending = unsent[-1]
             if len(pending.askers) == 1:
@@ -188,13 +188,15 @@ class Coordinator:
         """Does the same as `submit` for each of several requests, at a fraction of the cost if all can be joined."""
         taken = self.take_overwrites(askers, commands, tokens) if is_write and level == AT_ANY else 0
         is_run = len(askers) > 1 and not taken and self._status is not None and (is_write or level != AT_ANY)
-        is_run = is_run and -1 not in tokens and all(map(self._commands.joins, commands))
+        is_run = is_run and all(map(self._commands.joins, commands))
         if not is_run or (is_write and self.forwarding is not None and self.forwarding.takes_any(commands, level)):
             # After a write that is not blind, no later one is.
             is_plain = self.forwarding is None and (is_write or level != AT_ANY)
-            submit = self._queue if is_plain else self.submit
             for at in range(taken, len(askers)):
-                submit(askers[at], commands[at], tokens[at], is_write, level, protocol)
+                if is_plain:
+                    self._queue(askers[at], commands[at], is_write, level, protocol)
+                else:
+                    self.submit(askers[at], commands[at], tokens[at], is_write, level, protocol)
             return
         deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
         for at in range(0, len(askers), RUN_MOST):

@@ -166,6 +166,8 @@ class Leader:
             if self.exchange is not None:
                 self.exchange.forget_old()
             self._copy.log.trim(self._keep_from(), self._around.limits.recent_bytes, self._around.limits.log_bytes)
+        elif self.exchange is not None and self.exchange.has_more_to_forget:
+            self.exchange.forget_old()
         if self.term > 0 and self._copy.dirty:
             return self._restate()
         if self.is_leaving:
@@ -248,7 +250,7 @@ class Leader:
             self._uncommitted.append((entry.seq, now_ms))
             self._around.host.on_written(entry.keys)
             if self.exchange is not None and batch.last_remote is not None:
-                self.exchange.on_merged(*batch.last_remote, entry)
+                self.exchange.on_merged(*batch.last_remote, entry, has_writes=batch.arrivals is not None)
         self._round += 1
         sent = self.exchange.last_sent if self.exchange is not None else 0
         by_level: dict[int, list[Answer]] = {}

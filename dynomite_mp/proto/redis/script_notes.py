@@ -110,18 +110,26 @@ def noting_wary(words: Sequence[bytes]) -> list[bytes]:
     return [b"EVAL", noted[:begin] + IS_WHOLE + noted[begin:], *rest, b"\n" * bool(begin) + text[begin:]]
 
 
-def probing(words: Sequence[bytes], *, is_wary: bool) -> list[bytes]:
-    """The EVAL for a leader of the replication log, whose notes also say which keys existed (PROBE)."""
-    _, noted, *rest = noting_wary(words) if is_wary else (words[0], noting(words[1]), *words[2:])
+def probing(text: bytes) -> tuple[bytes, bytes]:
+    """Like `noting`, for a leader of the replication log: the notes also say which keys existed (PROBE).
+
+    Return the wrapped script and its name."""
+    return _probing(text) if len(text) <= CACHED_BYTES else _probing.__wrapped__(text)
+
+
+def probing_wary(words: Sequence[bytes]) -> list[bytes]:
+    """The whole EVAL of a restricted user; see `noting_wary`."""
+    _, noted, *rest = noting_wary(words)
     return [b"EVAL", _with_probes(noted), *rest]
 
 
-def _with_probes(noted: bytes) -> bytes:
-    return _probed(noted) if len(noted) <= CACHED_BYTES else _probed.__wrapped__(noted)
-
-
 @lru_cache(256)
-def _probed(noted: bytes) -> bytes:
+def _probing(text: bytes) -> tuple[bytes, bytes]:
+    probed = noting(text) and _with_probes(noting(text))
+    return probed, name_of(probed)
+
+
+def _with_probes(noted: bytes) -> bytes:
     before, _, after = noted.rpartition(CALL)
     return before + PROBED_CALL + after
 
@@ -163,13 +171,12 @@ def opened(done: Done, text: bytes, reply: bytes, protocol: int, now_ms: int) ->
     return _result(text, result, protocol)
 
 
-def calls_and_reply(text: bytes, reply: bytes, protocol: int) -> tuple[list[tuple[list[bytes], bytes]], bytes]:
-    """Decode the reply to `probing`. Return the words and reply of each recorded call, and the script's own reply."""
+def notes_and_reply(text: bytes, reply: bytes, protocol: int) -> tuple[list[Any], bytes]:
+    """Decode the reply to `probing`. Return each call's words and Lua reply in turn, and the script's reply."""
     if is_error(reply):
-        return [], reply.replace(name_of(_with_probes(noting(text))), name_of(text))
+        return [], reply.replace(probing(text)[1], name_of(text))
     notes, *result = elements_of(reply)
-    values = _unpacked(text_of(notes))
-    return [(words, _reply_of(next(values))) for words in values], _result(text, result, protocol)
+    return list(_unpacked(text_of(notes))), result[0] if len(result) == 1 else _result(text, result, protocol)
 
 
 def _result(text: bytes, result: list[bytes], protocol: int) -> bytes:
@@ -198,21 +205,21 @@ def _unpacked(notes: bytes) -> Any:
 
 def _note_calls(done: Done, notes: bytes, now_ms: int) -> None:
     selected = done.selected
-    note_calls(done, _unpacked(notes), _reply_of, now_ms)
+    note_calls(done, _unpacked(notes), reply_of, now_ms)
     done.select(selected)  # a script's SELECT ends with the script
 
 
-def _reply_of(value: Any) -> bytes:
+def reply_of(value: Any) -> bytes:
     """Convert a reply from its Lua form back to RESP, as far as effects depend on it."""
     if type(value) is int:
         return b":%d\r\n" % value
     if isinstance(value, list):
-        return b"*%d\r\n%b" % (len(value), b"".join(map(_reply_of, value)))
+        return b"*%d\r\n%b" % (len(value), b"".join(map(reply_of, value)))
     if isinstance(value, dict):  # a status; with setresp(3) a double, a set or a map
         ((kind, inner),) = value.items()
         if kind == b"map" and isinstance(inner, dict):
-            return b"%%%d\r\n%b" % (len(inner), b"".join(_reply_of(key) + _reply_of(inner[key]) for key in inner))
+            return b"%%%d\r\n%b" % (len(inner), b"".join(reply_of(key) + reply_of(inner[key]) for key in inner))
         if kind == b"ok":
             return b"+%b\r\n" % inner
-        return _reply_of(list(inner) if isinstance(inner, dict | list) else str(inner).encode())
+        return reply_of(list(inner) if isinstance(inner, dict | list) else str(inner).encode())
     return encode_reply(None if value is False else int(value) if isinstance(value, float) else value, 2)

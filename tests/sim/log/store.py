@@ -13,7 +13,7 @@ from dynomite_mp.proto.redis import script_notes
 from tests.kit.operations import RELEASE
 from tests.sim.log.store_commands import OK, Keys, Unsupported, array, bulk, number
 
-NOTED_RELEASE = script_notes.probing([b"EVAL", RELEASE], is_wary=False)[1]
+NOTED_RELEASE = script_notes.probing(RELEASE)  # its text and its name
 PAGE_KEYS = 7
 
 
@@ -79,7 +79,7 @@ class Store:
             return bulk(b"#\r\nmaxmemory:9\r\nmaxmemory_policy:allkeys-lru\r\n" if self.evicts else b"#\r\n")
         if name == b"SCAN":
             return self._scan(int(words[1]))
-        if name == b"EVAL":
+        if name in (b"EVAL", b"EVALSHA"):
             return self._release(words)
         if name == b"SET" and words[1].startswith(b"\xff"):
             self._versions[words[1]] = self._versions.get(words[1], 0) + 1
@@ -93,7 +93,7 @@ class Store:
         return b"*2\r\n" + bulk(b"%d" % after) + array([key for _, key in found[:PAGE_KEYS]])
 
     def _release(self, words):
-        if words[1] != NOTED_RELEASE:
+        if words[1] not in NOTED_RELEASE:
             raise Unsupported(f"the script {words[1]!r}")
         key, token = words[3:]
         is_held = self.keys.get(key) == token and self.keys.delete(key)

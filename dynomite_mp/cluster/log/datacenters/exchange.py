@@ -12,11 +12,13 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from dynomite_mp.cluster.log.datacenters.arrivals import WHOLE, Arrivals, Arrived, Merged, wanted
+from dynomite_mp.cluster.log.datacenters.arrivals import Arrivals, Merged, wanted
 from dynomite_mp.cluster.log.datacenters.homes import Homes
-from dynomite_mp.cluster.log.datacenters.lifetime import NEVER, Lifetime
+from dynomite_mp.cluster.log.datacenters.lifetime import Lifetime
+from dynomite_mp.cluster.log.datacenters.merger import WHOLE, Arrived
 from dynomite_mp.cluster.log.datacenters.origins import (
     RemoteShard,
+    Seen,
     Sync,
     number_of,
     origin_of,
@@ -28,7 +30,7 @@ from dynomite_mp.cluster.log.datacenters.origins import (
     sync_of,
 )
 from dynomite_mp.cluster.log.datacenters.shipper import Shipper
-from dynomite_mp.cluster.log.datacenters.window import Seen, Window
+from dynomite_mp.cluster.log.datacenters.window import Window
 from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.surroundings import Surroundings
@@ -38,6 +40,7 @@ from dynomite_mp.proto.log.messages import AWAIT, Asked, RemoteStatus, Replies, 
 
 RANKS: Final = 16  # the lowest digits of a clock are its datacenter's, so two datacenters never have the same one
 QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
+FORGOTTEN_AT_ONCE: Final = 20_000  # writes; all those of a long partition would delay heartbeats
 MEET_SILENCES: Final = 2  # so long an empty shard waits to hear whether another datacenter has its keys
 
 
@@ -60,7 +63,8 @@ class Exchange:
         self.homes = Homes(around, shard)
         self._held: dict[int, deque[Asked]] = {}  # by origin
         self._awaiting: list[Asked] = []
-        self._was_empty = self._has_begun = False
+        self._was_empty = self._has_begun = self.has_more_to_forget = False
+        self._has_read = False  # a new leader reads all that its predecessor had kept
         self.is_filling = not (copy.has_position and remote_origins(copy.origins))  # until `begin` has looked
         self._began_ms = 0.0
         self.is_behind = len(shard.members) == 1
@@ -212,29 +216,31 @@ class Exchange:
                 del self._held[origin]
         return ready
 
-    def arrivals(self, request: Request) -> Job[Arrivals]:
-        """For a transaction that begins with this request."""
+    def arrivals(self, request: Request) -> Job[Arrivals | None]:
+        """For a transaction from this request on. None: the request has no writes, so the window need not be read."""
+        if not request[4][0] and request[4][4] is None:
+            return None
         seen = seq_of(self._copy.log, request[4][3].get(self.origin, 0))
-        may_skip = len(self.shippers) == 1 and self._seen_by and not self._window.expired
+        may_skip = len(self.shippers) == 1 and self._has_read and not self._window.expired
         yield from self._window.read(self.origin, seen if may_skip else self._forgotten)
-        return Arrivals(
-            self._copy, self._window, self.origin, self._around.wall_ms(), self.is_filling, self._around.host
-        )
+        self._has_read = True
+        return Arrivals(self._copy, self._window, self.origin, self._around.host, is_filling=self.is_filling)
 
     def merge(
-        self, arrivals: Arrivals, origin: int, request: Request, origins: dict[int, int]
+        self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]
     ) -> Job[Sequence[Merged]]:
         """`origins` are those of the transaction, and get the state of a sync."""
         number, _, _, _, (writes, present, absent, seen, page, moves), _, clock = request
         origins |= {home: move for home, move in moves.items() if move > self._copy.origins.get(home, 0)}
         self._clock = max(self._clock, clock)
+        if arrivals is None:
+            return ()
         merged = self._copy.origins
         is_early = any(place_of(one) in self._by_place and last > merged.get(one, 0) for one, last in seen.items())
-        entry = Arrived(origin, number, clock, seen, present, set(absent), is_early)
+        entry = Arrived(origin, number, clock, seen, present, absent, is_early)
         self._around.host.count("log_merged_writes", len(writes))
         if page is None:
-            yield from arrivals.read_ahead(entry, writes)
-            return arrivals.merge(entry, writes)
+            return (yield from arrivals.merge(entry, writes))
         is_last, values = page
         known = {**self._copy.origins, **origins}
         sync = sync_of(known, origin)
@@ -252,19 +258,20 @@ class Exchange:
     def wishes(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
         remote = [one.remote for one in self.shippers if one.remote.datacenter == datacenter]
         owners = [(one.place, self._around.host.keys_in(one.shard)) for one in remote]
-        lacking = Lifetime(complete_since=NEVER)
+        lacking = Lifetime.worst()
         return [wanted(key, (place, True, WHOLE), lacking) for key in keys for place, owns in owners if owns(key)]
 
-    def on_merged(self, origin: int, request: Request, entry: Entry) -> None:
+    def on_merged(self, origin: int, request: Request, entry: Entry, *, has_writes: bool) -> None:
         """The log has the transaction that ended with this request."""
         self._seen_by[place_of(origin)] = request[4][3]
-        self._window.note(self.origin, entry)
+        if has_writes:  # otherwise the window may lack the entries before this one
+            self._window.note(self.origin, entry)
         if not self.serves:
             self.find_receivers()
 
     def forget_old(self) -> None:
         log, window = self._copy.log, self._window
-        window.forget(self._is_seen)
+        self.has_more_to_forget = window.forget(self._is_seen, FORGOTTEN_AT_ONCE)
         if self._seen_by.keys() >= self._by_place.keys():
             seen = min(seq_of(log, self._seen_by[place].get(self.origin, 0)) for place in self._by_place)
             first = window.first if self._has_third else None

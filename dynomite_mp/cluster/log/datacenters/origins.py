@@ -20,6 +20,9 @@ from dynomite_mp.proto.log.entries import HOME, RESET
 LOG_BITS: Final = 30
 SEQ_BITS: Final = 40
 
+Seen = dict[int, int]
+"""The highest merged number of each origin."""
+
 
 class Sync(IntEnum):
     """What the pages of a sync from another datacenter do to this one's keys."""

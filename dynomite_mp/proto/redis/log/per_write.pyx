@@ -10,11 +10,11 @@ from libc.string cimport memcpy
 
 from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_clear, buf_len, buf_ptr
 from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_OVERWRITE, CommandRow, command_lookup, command_row
-from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, arg_is, request_scan_reset
+from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, Span, arg_is, request_scan_reset
 from dynomite_mp.proto.redis.effects cimport effect_of
 from dynomite_mp.proto.redis.expiry cimport absolute_expiry
 from dynomite_mp.proto.redis.request_writer cimport put_array, put_bulk
-from dynomite_mp.proto.redis.resp cimport arg_integer, next_request
+from dynomite_mp.proto.redis.resp cimport arg_integer, next_request, nth_arg
 from dynomite_mp.proto.verdicts cimport EFFECT_SAME, EXPIRY_ABSOLUTE
 
 from dynomite_mp.proto.log.datastore import Executed
@@ -25,6 +25,7 @@ from dynomite_mp.proto.redis.transaction_commands import words_in
 
 cdef enum:
     JOINED_BYTES_MOST = 16384       # a larger command costs more by its size than by being a request of its own
+    JOINED_SCRIPT_BYTES_MOST = 65536
     MARK = 0xff                     # the first byte of the keys of other databases, and of the log's own
     MISSING = -2                    # the reply of PTTL
 
@@ -55,6 +56,7 @@ cdef int form_of(row) except -1:
 cdef Py_ssize_t HEAD_BYTES = len(NAME_MARK) + 2
 cdef long KIND_OVERWRITE = OVERWRITE, KIND_RELOAD = RELOAD, KIND_CANCELLED = CANCELLED
 cdef uint32_t SET_ID = COMMAND_IDS["set"], DEADLINE_ID = COMMAND_IDS["pexpireat"]
+cdef uint32_t EVAL_ID = COMMAND_IDS["eval"], UNIT_ID = COMMAND_IDS["dyno:unit"]
 cdef list BY_ID = [None, *COMMANDS]
 cdef bytes JOINS = bytes([
     row is not None and row.key_spec == "1:1:1" and row.routing == "normal" and row.session == "none"
@@ -158,9 +160,23 @@ cdef inline bytes first_key(const char* p, const RequestScan* scan):
 # ---- at the coordinator
 
 def joins(bytes command):
+    """See Commands.joins. A transaction with a watch stays alone, because it may have to wait for the next entry."""
+    cdef RequestScan scan
+    cdef Span how
+    cdef int64_t keys
+    cdef uint32_t found = framed(command, &scan)
+    if found == EVAL_ID:
+        return len(command) <= JOINED_SCRIPT_BYTES_MOST
+    if found == UNIT_ID:
+        return (len(command) <= JOINED_BYTES_MOST and scan.argc > 2 and arg_integer(command, &scan.args[1], &keys)
+                and nth_arg(command, &scan, 2 + keys, &how) and arg_is(command, &how, b"plain"))
+    return len(command) <= JOINED_BYTES_MOST and JOINS[found] != 0
+
+
+cdef bint is_simple(bytes command) except -1:
     """Whether it can be part of a Run."""
     cdef RequestScan scan
-    return len(command) <= JOINED_BYTES_MOST and JOINS[framed(command, &scan)] != 0 and has_plain_key(command, &scan)
+    return JOINS[framed(command, &scan)] != 0 and has_plain_key(command, &scan)
 
 
 def plain_set(bytes command):
@@ -309,7 +325,7 @@ cdef class EntryKeys:
             if reply[0] == c':':
                 self.before[names[at]] = -(reply[2] - c'0') if reply[1] == c'-' else int(reply[1:])
 
-    def checked(self, writes, removal_kind=OVERWRITE):
+    cpdef list checked(self, writes, removal_kind=OVERWRITE):
         """The writes of one operation, with the checks that a follower needs between them. A key that has expired
         in between is deleted by a write of `removal_kind`."""
         cdef dict seen = self.executed.keys, present = self.executed.present

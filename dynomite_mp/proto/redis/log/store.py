@@ -13,10 +13,13 @@ from typing import Final
 from dynomite_mp.proto.log.datastore import Applied, DatastoreTrouble, Exchange, Job, StoreOptions
 from dynomite_mp.proto.log.entries import EXPECT, MODIFY, OVERWRITE, RELOAD, RESERVED, Entry, Write
 from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.log.executor import PAUSE_EVERY, RedisExecutor
-from dynomite_mp.proto.redis.log.merge import KeyConflicts, by_key
+from dynomite_mp.proto.redis.log.calls import PAUSE_EVERY
+from dynomite_mp.proto.redis.log.executor import RedisExecutor
+from dynomite_mp.proto.redis.log.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.proto.redis.log.per_write import about_each, are_expected, split_name, steps_of, to_apply
 from dynomite_mp.proto.redis.log.transactions import Full, Rejected, Step, Transactions, trouble
+from dynomite_mp.proto.redis.log.watches import Watches
+from dynomite_mp.proto.redis.log.writes import Effects
 from dynomite_mp.proto.redis.plain_values import plain_value
 from dynomite_mp.proto.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
@@ -57,10 +60,10 @@ class RedisStore:
 
     def executor(self) -> RedisExecutor:
         owns = (lambda _: True) if self._options.keeps_strays else self._owns
-        return RedisExecutor(self._transactions, owns, self._rights)
+        return RedisExecutor(self._transactions, owns, self._rights, Watches(), Effects())
 
     def conflicts(self) -> KeyConflicts:
-        return KeyConflicts(has_partial_ids=self._has_expiretime)  # both came with Redis 7.0
+        return KeyConflicts(self._has_expiretime)  # both came with Redis 7.0
 
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)

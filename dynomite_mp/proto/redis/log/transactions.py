@@ -100,6 +100,17 @@ class Transactions:
             results.pop()
         return _without(results, selects) if selects else results
 
+    def attempt(
+        self, steps: Sequence[Step], record: bytes | None, protocol: int
+    ) -> Job[tuple[list[bytes] | None, dict[int, bytes]]]:
+        """The same for the executor. Returns the replies, or None and the refusals; without any, it is full."""
+        try:
+            return (yield from self.together(steps, record, protocol)), {}
+        except Rejected as rejection:
+            return None, rejection.replies
+        except Full:
+            return None, {}
+
     def one_by_one(self, steps: Sequence[Step], protocol: int = 0) -> Job[list[bytes]]:
         """The same without a transaction and without a record."""
         payload, count, selects = in_turn(steps, b"", b"")
@@ -125,6 +136,12 @@ class Transactions:
             if is_error(reply):
                 raise trouble(reply)
             self._protocol = protocol
+
+    def force(self, command: bytes) -> bytes:
+        return force(command)
+
+    def trouble(self, reply: bytes) -> DatastoreTrouble:
+        return trouble(reply)
 
     def _storing(self, record: bytes | None) -> bytes:
         return request(b"SET", self._key, record) if record else b""

@@ -5,7 +5,10 @@
 
 cimport cython
 
+from dynomite_mp.proto.frames cimport RequestScan
+
 from dynomite_mp.proto.log.entries import MODIFY, OVERWRITE
+from dynomite_mp.proto.redis.log.per_write import BY_ID, framed
 from dynomite_mp.proto.redis.transaction_commands import words_in
 
 cdef enum:
@@ -21,7 +24,7 @@ cdef class Parsed:
     cdef readonly object meaning    # a merge.Meaning
     cdef readonly bytes name        # in lower case
     cdef readonly list head, groups, fields
-    cdef str kind, label
+    cdef str label
 
 
 @cython.final
@@ -30,13 +33,16 @@ cdef class WriteParser:
     a fraction, each with the place of that argument."""
 
     cdef dict forms                 # by name: meaning, step, place of the field, kind, label, place of a fraction
-    cdef tuple other, zadd_incr
+    cdef list by_id
+    cdef tuple other, zadd, zadd_incr
     cdef bytes command
     cdef Parsed last
 
     def __init__(self, meanings, other, float_steps):
         self.forms = {name: described(one, float_steps.get(name.decode(), 0)) for name, one in meanings.items()}
         self.other, self.zadd_incr = described(other, 0), described(meanings[b"zadd"]._replace(action="add"), 0)
+        self.zadd = self.forms[b"zadd"]
+        self.by_id = [self.other if row is None else self.forms.get(row.name.encode(), self.other) for row in BY_ID]
 
     cpdef Parsed parsed(self, tuple write):
         """A write with several keys has no meaning."""
@@ -51,11 +57,20 @@ cdef class WriteParser:
 
     def kind(self, tuple write):
         """See Conflicts.kind."""
-        return "overwrite" if write[0] == OVERWRITE else self.parsed(write).kind
+        return "overwrite" if write[0] == OVERWRITE else self.form_of(write)[3]
 
     def label(self, tuple write):
         """See Conflicts.label."""
-        return "overwrite" if write[0] == OVERWRITE else self.parsed(write).label if write[0] == MODIFY else ""
+        if write[0] != MODIFY:
+            return "overwrite" if write[0] == OVERWRITE else ""
+        cdef tuple form = self.form_of(write)
+        return self.parsed(write).label if form[5] or form is self.zadd else form[4]
+
+    cdef tuple form_of(self, tuple write):
+        """Reads only the command's name, which costs much less than to divide it."""
+        cdef bytes command = write[3]
+        cdef RequestScan scan
+        return self.by_id[framed(command, &scan)] if len(command) and len(write[2]) == 1 else self.other
 
     cdef Parsed divided(self, list words):
         cdef Parsed found = Parsed.__new__(Parsed)
@@ -65,7 +80,7 @@ cdef class WriteParser:
         while found.name == b"zadd" and first < len(words) and words[first].lower() in ZADD_OPTIONS:
             form = self.zadd_incr if words[first].lower() == b"incr" else form
             first += 1
-        found.meaning, step, field_at, found.kind, found.label, fraction_at = form
+        found.meaning, step, field_at, _, found.label, fraction_at = form
         found.head, found.groups, found.fields = words[:first], [], []
         at = first
         while at + field_at < len(words):

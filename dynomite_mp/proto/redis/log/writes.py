@@ -13,22 +13,27 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.proto.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
-from dynomite_mp.proto.redis import blocking, group_claims
+from dynomite_mp.proto.redis import blocking, group_claims, script_rights
 from dynomite_mp.proto.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.proto.redis.databases import named, unaddressed
 from dynomite_mp.proto.redis.effects import effect
 from dynomite_mp.proto.redis.expiry import absolute
 from dynomite_mp.proto.redis.framer import frame_keys, frame_requests
+from dynomite_mp.proto.redis.log.calls import Calls
+from dynomite_mp.proto.redis.log.merge import FLOAT_STEP_AT
 from dynomite_mp.proto.redis.log.per_write import joins, plain_set, simple_writes, split_name
 from dynomite_mp.proto.redis.moves import moved
-from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line
+from dynomite_mp.proto.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line, is_error
+from dynomite_mp.proto.redis.request_writer import request_of
 from dynomite_mp.proto.redis.requests import integer_of, request
 from dynomite_mp.proto.redis.transaction_commands import words_in
+from dynomite_mp.proto.redis.transactions import MESSAGES
 
 Words = list[bytes]
 
 ONE_KEY: Final = "1:1:1"
 BLIND_BYTES_MOST: Final = 1 << 20
+KEY_BYTES_MOST: Final = 65536
 DEADLINE_MOST: Final = 1 << 62
 OVERWRITES: Final = frozenset({b"set", b"mset", b"del", b"unlink", b"restore"})
 CREATES: Final = frozenset({"setnx", "msetnx", "hsetnx"})
@@ -36,7 +41,6 @@ AS_THEY_ARE: Final = frozenset({"setex", "psetex", "mset", "pfadd", "flushdb", "
 """proto.redis.effects has no rule for these, and they give the same result at an equal datastore."""
 COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 """Equal datastores may reply differently to these, or the difference does not matter."""
-FLOAT_STEP_AT: Final = {"incrbyfloat": 2, "hincrbyfloat": 3, "zincrby": 2}
 WHOLE_SUM: Final = re.compile(rb"[\n,]-?\d{1,15}\r\n")
 ROWS: Final = {spelling: row for row in COMMANDS for spelling in (row.name.encode(), row.name.upper().encode())}
 STREAM_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n[xX]")
@@ -103,6 +107,50 @@ def writes_of(database: int, row: Command, words: Words, command: bytes, reply: 
     if writes and (name in CREATES or (name == "set" and b"nx" in map(bytes.lower, words[3:]))):
         return [(CREATE, *write[1:]) for write in writes]
     return writes
+
+
+def writes_of_command(database: int, command: bytes, reply: bytes) -> list[Write]:
+    """The same for a write of another replica."""
+    if (simple := simple_writes(database, command, reply, 0)) is not None:
+        return simple
+    row = row_of(words := words_in(command))
+    return writes_of(database, row, words, command, reply) if row else []
+
+
+def note_call(calls: Calls, words: Words, reply: bytes, declared: Sequence[bytes], rules: bytes) -> None:
+    """Takes a command of a transaction or script, unless it is one of those that simple_writes knows."""
+    row = row_of(words)
+    if row is None or (row.resp3_shape == "script" and row.access == "write"):
+        # Its effect is unknown: followers run it too, and then reload the keys that were declared.
+        if row is not None or not is_error(reply):
+            command = script_rights.closed(rules, request(*words)) if rules else request(*words)
+            calls.writes.append((MODIFY, calls.database, (), command, b"", 0))
+            calls.writes.append((RELOAD, calls.database, tuple(declared), b"", b"", 0))
+    elif is_error(reply):
+        return
+    elif row.name in MESSAGES:
+        calls.messages.append(words)
+    elif row.name == "select":
+        calls.database = int(words[1])
+    elif row.access == "write":
+        asked = request_of(words)
+        try:
+            command = absolute(asked, calls.now_ms)
+        except ValueError:  # a script has made a value that is larger than max_value_bytes
+            keys = keys_of(row, words, request(*(word[:KEY_BYTES_MOST] for word in words)), calls.database)
+            calls.writes.append((RELOAD, calls.database, keys, b"", b"", 0))
+            return
+        if command is not asked:
+            words = words_in(command)
+        calls.writes.extend(writes_of(calls.database, row_of(words) or row, words, command, reply))
+
+
+class Effects:
+    """This module for the compiled executor, which cannot import it without a cycle."""
+
+    writes_of = staticmethod(writes_of)
+    of_command = staticmethod(writes_of_command)
+    note_call = staticmethod(note_call)
 
 
 def _as_fraction(words: Words, at: int) -> bytes:

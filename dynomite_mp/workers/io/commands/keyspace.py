@@ -20,8 +20,8 @@ from dynomite_mp.proto.log.entries import RESERVED
 from dynomite_mp.proto.redis import transactions
 from dynomite_mp.proto.redis.databases import anchor
 from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.log.executor import FLUSH
 from dynomite_mp.proto.redis.log.hidden import RANDOM_TRIES, without_positions
+from dynomite_mp.proto.redis.log.watches import FLUSH
 from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
 from dynomite_mp.proto.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict

@@ -1,7 +1,7 @@
 """The conflicts between datacenters that the leaders at this node have merged, for `status` and /metrics."""
 
 import time
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable
 from typing import Final
 
@@ -16,14 +16,15 @@ class ConflictTally:
 
     def __init__(self, split_key: Callable[[bytes], tuple[int, bytes]]) -> None:
         self._split_key = split_key
-        self._counts: Counter[tuple[str, str]] = Counter()
+        self._counts: dict[tuple[str, str], int] = {}
         self._latest: deque[tuple[bytes, str, str, float]] = deque(maxlen=LATEST)
 
     def note(self, key: bytes, kind: str, outcome: str) -> None:
-        self._counts[kind, outcome] += 1
-        if self._latest and self._latest[0][:3] == (key, kind, outcome):  # a hot key does not hide all others
-            self._latest.popleft()
-        self._latest.appendleft((key, kind, outcome, time.time()))
+        names, latest = (kind, outcome), self._latest
+        self._counts[names] = self._counts.get(names, 0) + 1
+        if latest and latest[0][0] == key and latest[0][1:3] == names:  # a hot key does not hide all others
+            latest.popleft()
+        latest.appendleft((key, kind, outcome, time.time()))
 
     def counts(self) -> tuple[ConflictCount, ...]:
         return tuple(ConflictCount(*names, count) for names, count in sorted(self._counts.items()))

@@ -38,7 +38,7 @@ from dynomite_mp.workers.links.peer_link import PeerLink
 log = logging.getLogger("dynomite_mp.io")
 
 SKEW_MS_MOST: Final = 1000  # the default of max_clock_skew_ms is too wide for locks that expire
-COLLECT_EVERY: Final = 50_000, 1, 60
+COLLECT_EVERY: Final = 200_000, 1, 60
 """Thresholds of the garbage collector. An entry has thousands of objects for a moment, and no cycles. The second
 generation stays small, because collecting it delays heartbeats."""
 TICKS_LEAST: Final = 11  # in `peer_silence_ms`: about two for each heartbeat, unless the log is busy

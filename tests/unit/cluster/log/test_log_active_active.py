@@ -9,7 +9,7 @@ import pytest
 
 from dynomite_mp.cluster.log.datacenters import arrivals
 from dynomite_mp.cluster.log.leader import Leader
-from dynomite_mp.proto.redis.log.merge import KeyConflicts
+from dynomite_mp.proto.redis.log import store
 from tests.sim.log.datacenters import call, datacenter_of, datacenters, remote_differences, settle_all
 from tests.sim.log.merge_rules import KINDS, READS, RulesRun
 from tests.sim.log.runs import FAULTS, partition
@@ -222,6 +222,15 @@ def test_a_key_that_has_expired_and_was_created_again_gets_its_renewed_fields_ba
     assert call(sides[1], "PTTL", "k") > 30_000
 
 
+def test_a_conflict_with_the_latest_possible_deadline_is_merged():
+    world, one, other = datacenters(delay_ms=40)
+    call(one, "HSET", "k", "f", 1)
+    call(other, "HSET", "k", "g", 1)
+    assert call(one, "PEXPIREAT", "k", 2**63 - 1) == 1
+    settled(world)
+    assert stored(other, "k").keys() == {b"f", b"g"} and call(other, "PTTL", "k") > 2**62
+
+
 def test_a_key_that_was_emptied_and_created_again_outlives_its_earlier_deadline():
     world, one, other = datacenters(delay_ms=40)
     heal = partition(world, datacenter_of(world, one))
@@ -295,8 +304,14 @@ def test_a_merge_after_a_long_partition_pauses_while_it_reads_the_concurrent_wri
         for machine in sides:
             call(machine, "INCR", number % keys)
     world.run(3)
-    noted_us, note = [], KeyConflicts.note
-    monkeypatch.setattr(KeyConflicts, "note", lambda *words: (noted_us.append(world.now_us), note(*words)))
+    noted_us = []
+
+    class Timed(store.KeyConflicts):
+        def note(self, *arguments):
+            noted_us.append(world.now_us)
+            super().note(*arguments)
+
+    monkeypatch.setattr(store, "KeyConflicts", Timed)
     heal()
     settled(world)
     assert stored(sides[0], "0") == b"%d" % (400 // keys)

@@ -1,0 +1,1 @@
+# Only Python code uses the merger; see merger.pyx.

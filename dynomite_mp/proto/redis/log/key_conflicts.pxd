@@ -1,0 +1,1 @@
+# Only Python code uses this module; see key_conflicts.pyx.

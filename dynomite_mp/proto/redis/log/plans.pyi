@@ -1,0 +1,1 @@
+"""Only executor.pyx uses this module."""
