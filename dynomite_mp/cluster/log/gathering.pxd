@@ -12,6 +12,7 @@ cdef class Gathered:
     cdef public int protocol
     cdef public bint is_write
     cdef public bint is_overwrite   # it may be a blind overwrite
+    cdef uint64_t handed_ns
     cdef bint is_counted            # the first of several that its client has sent together
 
 
@@ -30,6 +31,8 @@ cdef class Gathering:
     cdef bint is_delaying           # the outboxes have writes that were not sent
     cdef uint64_t handed_ns
     cdef uint64_t answered_ns
+    cdef uint64_t timed_ns          # when the last batch that has a reply was handed over
+    cdef uint64_t batch_ns          # how long its first reply took
     cdef uint64_t crowded_ns        # when the node last had many active clients
     cdef uint64_t outbox_sent_ns
 

@@ -18,7 +18,9 @@ cdef enum:
     CLIENTS_LEAST = 16
     REQUESTS_MOST = 1024            # a larger batch saves nothing more
     BYTES_MOST = 262144
-    REPLY_NS = 3000000              # the longest wait for the replies to the last batch
+    # The wait for the replies to the last batch is twice the time that a batch takes, within these limits.
+    REPLY_NS_LEAST = 3000000
+    REPLY_NS_MOST = 10000000
     RETURN_NS = 1000000             # the longest wait for the clients that have got them
     OUTBOX_NS = 3000000
     CROWDED_NS = 10000000           # for so long a node still counts as having many active clients
@@ -59,6 +61,8 @@ cdef class Gathering:
         if request.is_counted:
             self.owed_clients -= 1
             self.answered_ns = now_ns
+        if request.handed_ns > self.timed_ns:
+            self.timed_ns, self.batch_ns = request.handed_ns, now_ns - request.handed_ns
 
     cpdef bint is_waiting(self) noexcept:
         """Return whether hand_over must be called again within a millisecond."""
@@ -94,7 +98,9 @@ cdef class Gathering:
             return True
         if len(self.waiting) >= REQUESTS_MOST or self.waiting_bytes >= BYTES_MOST:
             return True
-        return now_ns >= (self.handed_ns + REPLY_NS if self.owed_clients else self.answered_ns + RETURN_NS)
+        if not self.owed_clients:
+            return now_ns >= self.answered_ns + RETURN_NS
+        return now_ns >= self.handed_ns + min(max(2 * self.batch_ns, <uint64_t>REPLY_NS_LEAST), <uint64_t>REPLY_NS_MOST)
 
     cdef int offer_overwrites(self) except -1:
         """Those that no outbox takes wait like any request, before the later requests of their clients."""
@@ -121,6 +127,8 @@ cdef class Gathering:
         cdef Py_ssize_t start = 0, end
         self.expected_clients = self.owed_clients = self.owed_clients + self.waiting_clients
         self.waiting, self.waiting_clients, self.waiting_bytes = [], 0, 0
+        for request in due:
+            request.handed_ns = self.handed_ns
         while start < len(due):
             first, end = due[start], start + 1
             while end < len(due) and is_alike(first, <Gathered>due[end]):

@@ -91,7 +91,7 @@ cdef class RedisExecutor:
         started_ms = clock_ms()
         probed = self.make_steps(plans, started_ms)
         protocol = max([work.protocol for work in works], default=0)
-        replies = yield from self.execute(plans, about_each(b"PTTL", probed), record, protocol)
+        replies = yield from self._execute(plans, about_each(b"PTTL", probed), record, protocol)
         entry, at = EntryKeys(started_ms, clock_ms()), len(probed)
         entry.note_probes(probed, replies)
         for plan in plans:
@@ -135,7 +135,7 @@ cdef class RedisExecutor:
                 plan.reply = plan.reply or array_of([])
         return list(probed)
 
-    def execute(self, list plans, list probes, record, protocol):
+    def _execute(self, list plans, list probes, record, protocol):
         """Returns a reply for each probe, and for each step that the plans have afterwards."""
         cdef list steps
         cdef dict firsts
@@ -149,7 +149,7 @@ cdef class RedisExecutor:
                         replies[at] = replies[first]
                 return replies
             if not refusals:
-                return (yield from self.execute_while_full(plans, probes, record, protocol))
+                return (yield from self._execute_while_full(plans, probes, record, protocol))
             if min(refusals) < len(probes):
                 raise self.connection.trouble(refusals[min(refusals)])
             if firsts.keys().isdisjoint(refusals):
@@ -157,7 +157,7 @@ cdef class RedisExecutor:
             else:
                 self.uses_names = False
 
-    def execute_while_full(self, list plans, list probes, record, protocol):
+    def _execute_while_full(self, list plans, list probes, record, protocol):
         """Each plan by itself, so that the datastore decides which it takes. The record comes first: after a crash it
         names the keys that may have been written."""
         cdef Plan plan

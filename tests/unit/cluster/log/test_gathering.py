@@ -86,6 +86,16 @@ def test_a_slow_leader_delays_the_next_batch_by_three_milliseconds(node):
     assert node.turn(after_ms=0.1) == [1]
 
 
+@pytest.mark.parametrize(("batch_ms", "wait_ms"), [(1, 3), (4, 8), (50, 10)])
+def test_the_next_batch_waits_twice_as_long_as_the_last_one_took_within_limits(node, batch_ms, wait_ms):
+    node.turn(*range(1, 26))
+    node.turn(after_ms=batch_ms)
+    node.answer()
+    assert node.turn(*range(1, 26)) == [25]
+    assert node.turn(26, after_ms=wait_ms - 0.1) == []
+    assert node.turn(after_ms=0.2) == [1]
+
+
 def test_clients_that_do_not_return_are_awaited_once_for_a_millisecond(node):
     node.turn(*range(1, 26))
     node.answer()
