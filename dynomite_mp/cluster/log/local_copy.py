@@ -16,6 +16,7 @@ Invariants:
 import logging
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import astuple, dataclass, replace
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 from dynomite_mp.cluster.log.entry_log import EntryLog
@@ -33,6 +34,7 @@ ORIGINS: Final = RESERVED + b"origins"
 """Among dirty keys: `origins` may name requests that the log does not have."""
 DIRTY_KEYS_STORED: Final = 1000
 PAGE_KEYS: Final = 1000
+KEYS_OF: Final = itemgetter(2)  # a write
 FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
 
@@ -251,6 +253,8 @@ class LocalCopy:
         if self.contents is Contents.AHEAD:
             self.contents = Contents.MIXED
         journal = [key for entry in entries for key in entry.keys]
+        if any(map(_may_write_any_key, entries)):
+            journal.append(ALL_KEYS)
         origins = self.origins_with(entry.origins for entry in entries)
         term, seq = entries[-1][:2]
         record = self.record(term, seq, journal, origins, stored_dirty)
@@ -285,7 +289,7 @@ class LocalCopy:
         keys = {ORIGINS}
         for page in self.log.pages(seq):
             keys.update(key for entry in page for key in entry.keys)
-            if any(not write[2] for entry in page for operation in entry.operations for write in operation[4]):
+            if any(map(_may_write_any_key, page)):
                 keys.add(ALL_KEYS)
             yield from self.datastore.pause()
         self.contents = max(self.contents, Contents.AHEAD)
@@ -305,6 +309,11 @@ class LocalCopy:
                 yield from self.save(keys)
             if not cursor:
                 return
+
+
+def _may_write_any_key(entry: Entry) -> bool:
+    """A flush names no key, and neither does a script whose effect is unknown."""
+    return not all(all(map(KEYS_OF, operation[4])) for operation in entry.operations)
 
 
 def _stored(dirty: dict[bytes, int]) -> dict[bytes, int]:

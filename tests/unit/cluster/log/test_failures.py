@@ -4,10 +4,12 @@ import pytest
 
 from dynomite_mp.cluster.log import local_copy
 from dynomite_mp.cluster.log.ports import Limits
-from dynomite_mp.proto.log.messages import Contents
+from dynomite_mp.proto.log.messages import AT_MAJORITY, Contents
+from dynomite_mp.proto.redis import transactions
+from dynomite_mp.proto.redis.log.watches import FLUSH
 from tests.kit.operations import Error
 from tests.sim.log import world as simulator
-from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
+from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored, timed
 from tests.sim.log.store_commands import Keys
 
@@ -103,6 +105,22 @@ def test_a_follower_reloads_a_key_that_it_has_evicted_and_drops_one_that_the_lea
     assert (ask(leader, "RPUSH", "list", "b"), ask(leader, "HSET", "hash", "b", 2)) == (2, 1)
     settle(world)
     assert (stored(follower, "list"), stored(follower, "hash")) == ([b"a", b"b"], {b"b": b"2"})
+
+
+def test_a_follower_that_is_killed_between_a_flush_and_its_log_ends_like_the_others(world):
+    leader, victim, other = leader_first(world)
+    assert ask(leader, "RPUSH", "k", "a", **QUORUM) == 1
+    heal = partition(world, [other.member])
+    leader.ask(transactions.unit([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, AT_MAJORITY, Asker(id))
+    while stored(victim, "k"):
+        world.run(1e-6)
+    restart_victim, restart_leader = (FAULTS["kill"](world, one) for one in (victim, leader))
+    world.run(1)
+    heal()
+    restart_victim()
+    world.run(5)
+    assert stored(victim, "k") == stored(other, "k")
+    restart_leader()
 
 
 def test_replicas_with_full_disks_keep_their_keys_for_when_the_third_loses_its_datastore(world, monkeypatch):
