@@ -93,7 +93,9 @@ def is_foreign_page(headers: Mapping[str, str]) -> bool:
     origin = headers.get("origin")
     if origin is not None and urlsplit(origin).netloc != host:
         return True
-    return (site is not None or origin is not None) and is_domain_name(host)
+    # A same-origin GET over plain HTTP has neither header. Its script cannot remove Accept-Language or add Sec-*.
+    is_plain_get = "accept-language" in headers and "sec-fetch-mode" not in headers
+    return (site is not None or origin is not None or is_plain_get) and is_domain_name(host)
 
 
 def is_domain_name(host: str) -> bool:

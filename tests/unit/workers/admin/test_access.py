@@ -124,6 +124,9 @@ def test_reading_the_datastore_needs_the_right_to_read_all_keys() -> None:
     assert is_allowed(False, login, guarded) and is_allowed(False, token, guarded) and is_allowed(True, {}, unguarded)
     assert not is_allowed(True, {}, guarded) and not is_allowed(False, {}, unguarded)
     assert not is_allowed(True, {}, unguarded, is_open=False)
+    by_name, browser = {"host": "page.example:22222"}, {"accept-language": "en"}
+    assert is_allowed(True, by_name, unguarded) and is_allowed(True, {"host": "localhost:22222"} | browser, unguarded)
+    assert not is_allowed(True, by_name | browser, unguarded), "the name may have been pointed at this machine"
     assert not is_allowed(True, {"x-forwarded-for": "10.0.0.9"}, unguarded)
     assert not is_allowed(True, login, replace(guarded, commands=guarded.commands - {"psync"}))
     assert not is_allowed(True, login, replace(guarded, readable={}))
