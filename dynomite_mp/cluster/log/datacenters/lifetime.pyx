@@ -123,7 +123,8 @@ cdef class Lifetime:
         """Whether a write is for a value that has expired here. `found_ms`: the past deadline of its key, or 0."""
         if clock < self.deadline <= now or clock < self.cleared >= self.first_deadline:
             return True
-        return 0 < found_ms * 1000 <= self.created < ABSENT
+        # After the latest change, that change decides. The write may have found the deadline of one that has lost.
+        return not 0 < self.changed <= clock and 0 < found_ms * 1000 <= self.created < ABSENT
 
     def outlasts(self, Lifetime other not None, int64_t now):
         return min(self.first_deadline, other.first_deadline) <= now and self.rank(now) < other.rank(now)

@@ -197,6 +197,10 @@ def test_a_key_that_expires_in_one_datacenter_keeps_what_another_has_renewed(cou
     assert RulesRun(seed, tuple(READS), count=count).go().problems == []
 
 
+def test_a_write_survives_the_deadline_of_a_change_that_has_lost():
+    assert RulesRun(652).go().problems == []
+
+
 @pytest.mark.parametrize("count", [2, 3])
 @pytest.mark.parametrize("last", ["1 HSET k last 1", "2 HSET k last 1", "1 PEXPIRE k 90000", "2 PEXPIRE k 90000"])
 @pytest.mark.parametrize("fails_over", [False, True])
