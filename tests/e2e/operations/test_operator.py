@@ -272,14 +272,18 @@ def test_the_lag_of_another_datacenter_is_seen_while_it_hangs(stage: Stage) -> N
     try:
         for i in range(5):
             assert node.call("SET", f"lag{i}", "x" * 1000) == b"OK"  # the local datacenter is not slowed
-        node = wait_for(lambda: next(filter(waiting, stage.nodes[:3]), None), 20, "a leader to see the lag")
-        lag = waiting(node)
-        assert lag["oldest_ms"] > 0 and lag["waiting_bytes"] > 1000
+        # The other shard's leader may wait too, for a small entry from before.
+        node = wait_for(lambda: next(filter(has_large_lag, stage.nodes[:3]), None), 20, "a leader to see the lag")
+        assert waiting(node)["oldest_ms"] > 0
         shown = metrics(node)
         assert shown["datacenter_lag_requests"] > 0 and shown["datacenter_lag_seconds"] > 0
     finally:
         os.kill(pid, signal.SIGCONT)
     wait_for(lambda: not waiting(node), 10, "the lag to be gone")
+
+
+def has_large_lag(node: Node) -> bool:
+    return bool(waiting(node).get("waiting_bytes", 0) > 1000)
 
 
 def waiting(node: Node) -> dict[str, Any]:
