@@ -111,7 +111,8 @@ class LogNode:
         if sender not in self.peers.all:
             return
         self._around.read_clock()
-        self.peers.note_frame(sender, self._around.now_ms, is_direct=is_direct)
+        if self.peers.note_frame(sender, self._around.now_ms, is_direct=is_direct):
+            self._host.reconnect(sender)  # it hears this node only on this node's connection, and soon leads alone
         for shard, message in messages:
             if type(message) is Heartbeat:
                 if self.peers.note_heartbeat(sender, message, self._host.monotonic_us(), self._host.wall_us()):

@@ -64,11 +64,14 @@ class Peers:
             peer.heard_ms = peer.heard_directly_ms = -math.inf
         peer.is_linked, peer.has_ended = is_linked, has_ended
 
-    def note_frame(self, member: str, now_ms: float, *, is_direct: bool) -> None:
+    def note_frame(self, member: str, now_ms: float, *, is_direct: bool) -> bool:
+        """Returns whether it ends a silence on that node's own connection."""
         peer = self.all[member]
         peer.heard_ms = now_ms
-        if is_direct:
-            peer.heard_directly_ms = now_ms
+        if not is_direct:
+            return False
+        before_ms, peer.heard_directly_ms = peer.heard_directly_ms, now_ms
+        return now_ms > before_ms + peer.silence_ms
 
     def note_heartbeat(self, member: str, heartbeat: Heartbeat, monotonic_us: int, wall_us: int) -> bool:
         """Returns whether it has any news but the progress of replicas that have a leader."""

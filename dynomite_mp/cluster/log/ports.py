@@ -84,6 +84,9 @@ class Host(Protocol):
     def send(self, member: str, frame: bytes) -> None:
         """Best effort."""
 
+    def reconnect(self, member: str) -> None:
+        """That node is running, so a connection to it that is down must not wait out its backoff."""
+
     def reply(self, asker: Any, reply: bytes) -> None: ...
 
     def allow_reads(self, shard: Shard, members: Sequence[str]) -> None:

@@ -483,7 +483,8 @@ class Replica:
         is_alone = len(statuses) < self.shard.majority and all(peer.has_ended for peer in absent)
         if self.role is not None or able or any(status.term or status.leader for status in statuses.values()):
             return
-        if is_alone or now_ms > self._leaderless_ms + limits.silence_ms:
+        # A replica that is still starting hears nobody, so that time is not the silence of the others.
+        if is_alone or now_ms > max(self._leaderless_ms, self._can_lead_ms) + limits.silence_ms:
             # Keys without a position may be served by nodes that do not run the log, or belong to another cluster.
             usable = [
                 one for one, status in statuses.items() if status.can_lead and status.contents != Contents.UNKNOWN

@@ -169,11 +169,15 @@ class PeerLink:
         """Close the connection, and reconnect with the shortest delay."""
         if self.second is not None:
             self.second.reset()
-        self._backoff_ms = BACKOFF_FIRST_MS
+        self.skip_backoff()
         if self.conn is not None:
             self._is_answered &= self.is_up
             self.conn.close()
-        elif self._timer is not None:
+
+    def skip_backoff(self) -> None:
+        """Connect now if the link waits for its next attempt. An attempt that has begun goes on."""
+        self._backoff_ms = BACKOFF_FIRST_MS
+        if self.conn is None and self._timer is not None:
             self._timer.cancel()
             self.start()
 

@@ -1,6 +1,7 @@
 """The replication log while nodes stop, hang or are partitioned. tests/unit/cluster/log has more, in virtual time."""
 
 import shutil
+import time
 
 import pytest
 
@@ -162,3 +163,17 @@ def test_a_leader_that_is_put_on_standby_hands_over_and_catches_up_afterwards():
         assert "OK" in rest(leader, "/state/normal")
         assert leader.call("GET", "n") == b"1"
         stage.cluster.wait_equal()
+
+
+@pytest.mark.slow
+def test_a_node_that_restarts_beside_a_majority_never_leads_alone():
+    """The others have failed to connect so often that they try only once a second."""
+    with log_stage() as stage:
+        leader, _, node = leader_first(stage.cluster)
+        for count in range(1, 7):
+            node.stop()
+            assert leader.call("INCR", "n") == count
+            time.sleep(1.6 + count / 6)
+            node.start()
+            assert node.call("GET", "n") == b"%d" % count
+        assert "serves DC_ONE by itself" not in node.log()

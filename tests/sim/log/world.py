@@ -132,6 +132,7 @@ class World:
         self.machines = {member_of(node): Machine(self, member_of(node)) for node in nodes}
         self._arrivals = {}
         self.link = Link()
+        self.backoff_us = 0  # the wait of a node before it tries again to connect to one that was down
         self.remote_bytes = 0  # that were sent between datacenters
         self._free_us = {}  # by pair of datacenters: when the link has sent all that it was given
 
@@ -251,6 +252,7 @@ class Machine:
         self._store_inbox = deque()
         self._connections = {}
         self._life = 0
+        self._in_backoff = set()
         self.allowed = {}
         self.readable = {}
         self.askers = set()
@@ -269,7 +271,11 @@ class Machine:
         for other in world.machines.values():
             if other is not self:
                 self._link_to(other)
-                other._link_to(self)
+                other._in_backoff.add(self.member)
+                if world.backoff_us:
+                    world.at(world.backoff_us, other.reconnect, self.member)
+                else:
+                    other.reconnect(self.member)
 
     def _link_to(self, other):
         def link():
@@ -444,6 +450,11 @@ class Machine:
         if self.node.peers.all[member].is_linked:
             event = target.happen, target._life, lambda: target.node.on_frame(frame)
             self.world.carry(self.member, member, *event, size_bytes=len(frame))
+
+    def reconnect(self, member):
+        if member in self._in_backoff:
+            self._in_backoff.remove(member)
+            self._link_to(self.world.machines[member])
 
     def reply(self, asker, reply):
         if asker in self.askers:

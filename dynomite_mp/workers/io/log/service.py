@@ -358,6 +358,10 @@ class LogService:
         link = links[0] if len(links) == 1 else min(links, key=_backlog_bytes)
         self._log_path.send(link.conn, log_request(frame, self._part_bytes))
 
+    def reconnect(self, member: str) -> None:
+        for link in self._peers.get(member, ()):
+            link.skip_backoff()
+
     def allow_reads(self, shard: Shard, members: Sequence[str]) -> None:
         racks = sum(1 << self._racks[member] for member in members if self._racks.get(member, 64) < 64)
         self._log_path.allow_reads(self._indexes[shard.name], racks)

@@ -303,3 +303,18 @@ def test_a_stopping_leader_stays_until_another_is_elected(world):
     assert any(replica_of(other).status().term > 0 for other in others)
     world.run(0.5)
     leader.start()
+
+
+@pytest.mark.parametrize(("backoff_s", "start_s"), [(1, 0), (0, 1)], ids=["the others wait to reconnect", "slow start"])
+def test_a_node_that_restarts_beside_a_majority_does_not_lead_alone(world, backoff_s, start_s):
+    leader, _, follower = leader_first(world)
+    follower.kill()
+    world.run(2)
+    assert ask(leader, "INCR", "n") == 1 and ask(leader, "SET", "lock", "first", "NX") == b"OK"
+    world.backoff_us = backoff_s * 1_000_000
+    follower.stop_store()
+    follower.start()
+    world.stall(world.machines, [follower.member], start_s + 0.1)  # the peer port opens after the datastore answers
+    world.run(start_s)
+    follower.start_store()
+    assert [ask(follower, *words) for words in (("GET", "n"), ("SET", "lock", "second", "NX"))] == [b"1", None]
