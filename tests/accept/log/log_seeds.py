@@ -30,6 +30,7 @@ PLANS = {
 MUTANT_PLANS = {
     "without fencing": Plan(faults=("pause", "partition", "one_way", "partial"), think_ms=15),
     "without the stored position": Plan(),
+    "without reconnecting": Plan(level="DC_ONE", overlap=1, faults=("kill", "term")),
 }
 MUTANT_SEEDS = 200
 SHOWN = 3

@@ -3,6 +3,7 @@
 from unittest import mock
 
 from dynomite_mp.cluster.log.local_copy import LocalCopy
+from dynomite_mp.cluster.log.peers import Peers
 from dynomite_mp.cluster.log.replica import Replica
 from dynomite_mp.proto.log.messages import Ack, Append, Contents
 
@@ -39,4 +40,19 @@ def without_stored_position():
     return mock.patch.object(LocalCopy, "open", opened)
 
 
-MUTANTS = {"without fencing": without_fencing, "without the stored position": without_stored_position}
+def without_reconnecting():
+    """A node that hears a restarted peer waits out its backoff before it connects."""
+    note_frame = Peers.note_frame
+
+    def noted(self, member, now_ms, *, is_direct):
+        note_frame(self, member, now_ms, is_direct=is_direct)
+        return False
+
+    return mock.patch.object(Peers, "note_frame", noted)
+
+
+MUTANTS = {
+    "without fencing": without_fencing,
+    "without the stored position": without_stored_position,
+    "without reconnecting": without_reconnecting,
+}

@@ -13,6 +13,7 @@ from dynomite_mp.cluster.log.ports import Limits
 from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
 from dynomite_mp.proto.redis import transactions
 from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.workers.links.peer_link import BACKOFF_MAX_MS
 from tests.kit import history, redis_model
 from tests.kit.operations import Conditions, Error, Operation, Outcome, Period, Transaction, key_of, outcome_of
 from tests.kit.workloads import KINDS, Workloads
@@ -255,6 +256,7 @@ class Run:
     def __init__(self, plan, seed):
         self.plan = plan
         self.world = started(seed, plan.racks, plan.nodes_per_rack, plan.limits)
+        self.world.backoff_us = BACKOFF_MAX_MS * 1000
         self.workloads = Workloads(seed, plan.kinds)
         self.events = []
         self.problems = []
