@@ -6,7 +6,8 @@
 Invariants:
 - a request that is refused was never sent. One that was sent and is given up gets "outcome unknown";
 - this node reads directly only from replicas that have every write that it has been answered;
-- no request fails over to another datacenter while the outbox has an overwrite of its key.
+- no request fails over to another datacenter ahead of a write of its key that is in the outbox or in flight, and no
+  write ahead of such a read.
 """
 
 import logging
@@ -306,10 +307,13 @@ class Coordinator:
             return
         runs = chain(self._blind, *(stream.sent.values() for stream in self._earlier))
         held = {key for run in runs for write in run.payload for key in write[2]}
+        being_read: set[bytes] = set()
+        for pending in self._stream.sent.values():  # the next leader gets these again
+            (being_read if pending.kind == READ else held).update(forwarding.keys_of(pending))
         waiting = []
         while unsent:
             keys = forwarding.keys_of(unsent[0])
-            if not held.isdisjoint(keys):
+            if not held.isdisjoint(keys) or (unsent[0].kind == WRITE and not being_read.isdisjoint(keys)):
                 held.update(keys)
                 waiting.append(unsent.popleft())
             elif forwarding.stand_in(unsent[0], keys, has_no_data):

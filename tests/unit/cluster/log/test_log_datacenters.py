@@ -164,6 +164,31 @@ def test_a_request_does_not_fail_over_ahead_of_an_overwrite_of_its_key_in_the_ou
     assert ask(machine, "GET", "k") == b"acknowledged"
 
 
+@pytest.mark.parametrize(
+    ("in_flight", "later", "expected"),
+    [("APPEND k b", "APPEND k c", [2, 3]), ("APPEND k b", "GET k", [2, b"ab"]), ("GET k", "APPEND k b", [b"a", 2])],
+)
+def test_a_request_does_not_fail_over_ahead_of_one_in_flight_for_its_key(in_flight, later, expected):
+    world, machine, _ = datacenters()
+    assert ask(machine, "SET", "k", "a") == b"OK"
+    settled(world)
+    replies = [None, None]
+
+    def pipeline(place, request):
+        send(machine, tuple(request.encode().split()), "DC_QUORUM", lambda _, reply: replies.__setitem__(place, reply))
+        world.run(0.01)
+
+    machine.pause_store(True)
+    pipeline(0, in_flight)
+    machine.stop_store()
+    world.run(0.01)
+    pipeline(1, later)
+    assert ask(machine, "INCR", "other") == 1
+    machine.start_store()
+    settled(world)
+    assert replies == expected
+
+
 def test_requests_in_flight_do_not_wait_for_the_absent_node_of_a_single_rack():
     world, asked, owner, key = one_rack()
     partition(world, [owner.member])
