@@ -297,10 +297,17 @@ class SteadyClient:
     async def _connect(self) -> Link:
         host, port = self._target()
         loop = asyncio.get_running_loop()
-        async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            _, link = await loop.create_connection(lambda: Link(self.plan.is_memcache), host, port, ssl=self.plan.tls)
-            if self.plan.protocol == 3:
-                await link.ask(b"HELLO", b"3")
+        began = time.monotonic()
+        try:
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                made = loop.create_connection(lambda: Link(self.plan.is_memcache), host, port, ssl=self.plan.tls)
+                _, link = await made
+                if self.plan.protocol == 3:
+                    await link.ask(b"HELLO", b"3")
+        except TimeoutError:
+            if time.monotonic() - began < CONNECT_TIMEOUT_S + STOOD_STILL_S:
+                raise
+            return await self._connect()  # this process stood still; see SteadyLoad.watch
         self.link = link
         if host != self.host:
             self.host, self.came_s = host, self.load.now_s()
