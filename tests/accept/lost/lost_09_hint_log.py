@@ -80,9 +80,8 @@ def full_disk(findings: Findings, count: int) -> None:
                 f"full disk: {len(errors)} client errors, {row['records']} records of {row['size_bytes']} bytes kept "
                 f"in memory, {row['lost']} not; {brought} of {count} at the replica afterwards",
             )
-            near.stop()
         finally:
-            subprocess.run(["umount", str(hints)], capture_output=True, check=False)
+            subprocess.run(["umount", "--lazy", str(hints)], capture_output=True, check=False)
 
 
 def main(argv: Sequence[str]) -> int:

@@ -39,8 +39,8 @@ def write(node: Node, count: int, prefix: str = "key") -> list[str]:
 
 
 def lane(node: Node) -> dict[str, Any]:
-    """The first lane with anything in it, or DIRTY."""
-    rows: list[dict[str, Any]] = node.status()["hints"]
+    """The other replica's lane, if it has records or is DIRTY. The node's own is DIRTY after a restart."""
+    rows: list[dict[str, Any]] = [row for row in node.status()["hints"] if not row["name"].startswith(f"{node.host}:")]
     return next((row for row in rows if row["records"] or row["dirty"]), {})
 
 
