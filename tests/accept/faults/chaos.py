@@ -25,6 +25,8 @@ Named, but not counted against it, is what no node can know or reach: while node
 counts for itself and has the writes of its own clients, which one that changes sides does not find there; and a node
 that is cut off has no way to the keys that others of its rack own. Nor can a node that is killed or stopped answer what
 it was asked last; and where its datacenter has one rack, what it had answered last is known elsewhere when it is back.
+At DC_ONE, a client that leaves such a node may read an older value, because its last SET can be in that node's outbox.
+A leader with a full datastore refuses writes, as Redis does.
 """
 
 from __future__ import annotations
@@ -199,6 +201,8 @@ class Chaos:
                 error.target == victim.host and error.kind in ("lost", "timeout") and error.at_s <= mended_s
                 for error in done.errors
             )
+        elif kind == "full":
+            done.out_of_reach = sum(error.text.startswith("OOM") for error in done.errors)
         elif self._has_wide_racks():
             done.out_of_reach = sum(error.target == strike.alone for error in done.errors)
         return done
@@ -269,10 +273,11 @@ class Chaos:
             done.acknowledged += load.result.acknowledged - acknowledged
             for reply in load.result.wrong[wrong:]:
                 is_apart = reply.at_s < apart_until_s
+                has_moved = reply.is_older and reply.came_s > done.began_s
                 is_missed = reply.target == missing and "gave nothing" in reply.text
                 if reply.operation in ("INCR", "LPUSH"):  # right in the end, but answered by a replica that lags
                     (done.apart if is_apart else done.late).append(str(reply))
-                elif is_apart and (is_missed or (reply.is_older and reply.came_s > done.began_s)):  # on the other side
+                elif (is_apart and is_missed) or (has_moved and (is_apart or done.kind in HALTS)):
                     done.apart.append(str(reply))
                 else:
                     done.wrong.append(str(reply))

@@ -203,9 +203,14 @@ def wait_idle(cluster: Cluster, until_s: float) -> None:
     while time.monotonic() < until_s - IDLE_S:
         before, written = written, [figures(node)["write_requests"] for node in cluster.nodes]
         is_whole = all(is_normal(node) and is_in_sync(node) for node in cluster.nodes)
-        if before == written and is_whole and not lagging(cluster):
+        is_sent = not any(row["waiting"] for node in cluster.nodes for row in _remote_rows(node))
+        if before == written and is_whole and is_sent and not lagging(cluster):
             return
         time.sleep(IDLE_S)
+
+
+def _remote_rows(node: Node) -> list[dict[str, Any]]:
+    return [row for row in node.status()["datacenters"] if not row["is_local"]]
 
 
 def lagging(cluster: Cluster) -> list[str]:
