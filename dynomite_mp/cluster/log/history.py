@@ -159,7 +159,7 @@ class Merge:
                 keys = {write[2][0] for write in writes}
                 for own, last in entry.origins.items():
                     self._restated.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
-            for write in writes:
+            for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 for key in write[2] if write[0] < PUBLISHED else ():
                     history = self._keys.get(key) or self._keys.setdefault(key, KeyHistory())
                     history.unread.append((timestamp, write, source == self._source))

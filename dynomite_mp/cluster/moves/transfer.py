@@ -18,8 +18,8 @@ from dynomite_mp.cluster.log.follower import Follower
 from dynomite_mp.cluster.log.leader import Leader
 from dynomite_mp.cluster.log.replica import Replica
 from dynomite_mp.cluster.moves.ranges import Ranges
-from dynomite_mp.proto.log.datastore import Datastore, Job
-from dynomite_mp.proto.log.entries import CANCELLED, RELOAD, Entry, Position, Write, entry_of
+from dynomite_mp.proto.log.datastore import Datastore, Job, owned_writes
+from dynomite_mp.proto.log.entries import CANCELLED, Entry, Position, Write, entry_of
 from dynomite_mp.proto.log.messages import Contents
 from dynomite_mp.proto.log.moves import Pull, Pulled
 
@@ -151,10 +151,7 @@ class Transfer:
         for whole in (write for operation in entry.operations for write in operation[4]):
             if not whole[2] and whole[0] != CANCELLED:
                 raise Interrupted("a flush or a script may have written keys that the log does not name")
-            for write in store.by_key(whole) if len(whole[2]) > 1 else (whole,):
-                own = tuple(filter(owns, write[2]))
-                if own:  # a write that also needs other keys is replaced by a reload
-                    writes.append(write if len(own) == len(write[2]) else (RELOAD, write[1], own, b"", b"", 0))
+            writes += owned_writes(store, whole, owns) if whole[2] else ()
         present = {key: deadline for key, deadline in entry.present.items() if owns(key)}
         absent = list(filter(owns, entry.absent))
         if not (writes or absent):

@@ -177,7 +177,8 @@ class Datastore(Protocol):
         """The same values, as writes that leave existing keys alone."""
 
     def by_key(self, write: Write) -> list[Write]:
-        """An overwrite of several keys as one write for each; any other write as it is."""
+        """One write for each key that it writes, because the merge rules take one key at a time. If the command
+        cannot be divided, such as RENAME or SUNIONSTORE, each is a RELOAD."""
 
     def executor(self) -> Executor: ...
     def conflicts(self) -> Conflicts: ...
@@ -208,3 +209,11 @@ class Commands(Protocol):
 
     def answer(self, command: bytes, write: Write, protocol: int, now_ms: int) -> bytes | None:
         """The reply to a read, if that write alone decides it."""
+
+
+def owned_writes(datastore: Datastore, write: Write, owns: Callable[[bytes], bool]) -> list[Write]:
+    """The part of a write that is for a shard with other token ranges than its own."""
+    keys = write[2]
+    if all(map(owns, keys)):
+        return [write]
+    return [part for part in datastore.by_key(write) if owns(part[2][0])] if len(keys) > 1 else []

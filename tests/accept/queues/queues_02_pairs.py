@@ -36,7 +36,7 @@ from tests.kit.scenarios.write_pairs import (
 
 TOPIC = "queues"
 TITLE = "2: every pair of write commands on the same keys, through all nodes at once"
-SECONDS, SHORT_SECONDS = 180.0, 25.0  # in 15 s some pairs do not come about
+SECONDS, SHORT_SECONDS = 180.0, 40.0  # in 25 s some pairs do not come about
 CODES = ("WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP")  # errors whose first word says it
 
 
@@ -122,6 +122,6 @@ def main(argv: Sequence[str]) -> int:
     options = parser.parse_args(argv)
     seconds = options.seconds or (SHORT_SECONDS if options.short else SECONDS)
     findings = Findings()
-    for layout in [options.layout] if options.layout else list(LAYOUTS)[:2]:
+    for layout in [options.layout] if options.layout else list(LAYOUTS)[:-1]:
         tell(layout, run(layout, seconds, options), findings)
     return findings.code

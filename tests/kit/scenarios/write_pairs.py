@@ -19,6 +19,7 @@ from tests.kit.replica_values import Difference, differing
 LAYOUTS = {
     "3-racks": {"dc1": {"r1": "o", "r2": "o", "r3": "o"}},
     "2x2": {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o", "r2": "o"}},
+    "3x1": {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}, "dc3": {"r1": "o"}},
     "1-node": {"dc1": {"r1": "o"}},  # nothing can differ: whatever is found is wrong with the script
 }
 TURN_S = 50.0  # each pair comes again after about so long

@@ -50,6 +50,26 @@ WRITES = {
         ("HSET", key, "f", unique), ("RPUSH", key, unique), ("LPOP", key), ("PEXPIRE", key, 60_000),
     ]),
 }  # fmt: skip
+ONE_KEY = tuple(WRITES)
+
+
+def _with_another(kind, *requests):
+    """Each request is a template in which K is the key, O is another key of that kind, and V is a unique value."""
+
+    def make(rng, key, unique):
+        other = rng.choice([one for one in (f"{key[:-1]}{number}" for number in range(KEYS)) if one != key])
+        return [{"K": key, "O": other, "V": unique}.get(word, word) for word in rng.choice(requests).split()]
+
+    WRITES[kind] = make
+    return kind
+
+
+SEVERAL_KEYS = (
+    _with_another("created", "MSETNX K 1 O 2", "MSETNX K 3 K 4", "MSET K 1 O 2", "DEL K O", "DEL K", "INCR K", "SET K 5 NX"),
+    _with_another("copied", "COPY K O REPLACE", "COPY K O", "RENAME K O", "SET K 5", "INCR K", "INCR K", "DEL K"),
+    _with_another("stored", "SUNIONSTORE K K O", "SUNIONSTORE K O", "SADD K V", "SADD K V", "DEL K"),
+    _with_another("expiring", "COPY K O REPLACE", "RENAME K O", "SET K 5 PX 300", "INCR K", "PEXPIRE K 200"),
+)
 
 
 @dataclass
@@ -64,7 +84,7 @@ class RemotePlan:
     delay_ms: int = 80
     link: Link = field(default_factory=Link)
     think_ms: float = 60
-    kinds: tuple[str, ...] = tuple(WRITES)
+    kinds: tuple[str, ...] = ONE_KEY
     limits: Limits = field(default_factory=Limits)
     may_lose: bool = False
     """The faults lose data, so only equality is checked."""
@@ -121,6 +141,30 @@ def settle_all(world):
         if last_entries() == before and world.is_settled():
             return
     raise AssertionError("the datacenters never stop writing:\n" + described(world))
+
+
+def bursts(seed, count, kinds, groups=40):
+    """Each group of keys gets a few concurrent writes and is then left alone, so no later write hides a difference.
+    Returns the differences, each with the writes of its group."""
+    world, *machines = datacenters(count, seed=seed)
+    rng, sent = world.rng, {}
+
+    def write(machine, group, words):
+        words = tuple(str(word).encode() for word in words)
+        sent.setdefault(group, []).append(f"{world.now_us // 1000} {machine.datacenter} {b' '.join(words).decode()}")
+        send(machine, words, "DC_QUORUM", lambda *_: None)
+
+    for number in range(groups):
+        kind, span_us = rng.choice(kinds), rng.choice((100_000, 300_000, 800_000))
+        for unique in range(rng.randint(3, 12)):
+            words = WRITES[kind](rng, f"{kind}:{number}:{rng.randrange(KEYS)}", f"v{unique}")
+            world.at(rng.random() * span_us, write, rng.choice(machines), f"{kind}:{number}:", words)
+    world.run(rng.random() * 0.3)
+    end = REMOTE_FAULTS[rng.choice(("none", "none", "datacenter", "two_datacenters", "stall"))](world, machines[0])
+    world.run(1)
+    end()
+    settle_all(world)
+    return [(text, own) for text in remote_differences(world) for group, own in sent.items() if f"'{group}" in text]
 
 
 class RemoteRun:

@@ -5,6 +5,7 @@ connection and no time but the one it is given. A command that is not here is an
 """
 
 import ast
+import copy
 from collections import UserDict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -137,6 +138,47 @@ def _getset(keys: Keys, key: bytes, value: bytes) -> bytes:
     before = _get(keys, key)
     _set(keys, key, value)
     return before
+
+
+@command("MSET")
+def _mset(keys: Keys, *pairs: bytes) -> bytes:
+    for key, value in zip(pairs[::2], pairs[1::2], strict=True):
+        _set(keys, key, value)
+    return OK
+
+
+@command("MSETNX")
+def _msetnx(keys: Keys, *pairs: bytes) -> bytes:
+    is_free = all(keys.get(key) is None for key in pairs[::2])
+    return number(is_free and _mset(keys, *pairs) == OK)
+
+
+@command("COPY")
+def _copy(keys: Keys, source: bytes, target: bytes, option: bytes = b"") -> bytes:
+    value, deadline = keys.get(source), keys.expiries.get(source)
+    if value is None or (keys.get(target) is not None and option.upper() != b"REPLACE"):
+        return number(0)
+    keys.delete(target)
+    keys.set(target, copy.copy(value))
+    keys.expiries |= {target: deadline} if deadline else {}
+    return number(1)
+
+
+@command("RENAME")
+def _rename(keys: Keys, source: bytes, target: bytes) -> bytes:
+    if _copy(keys, source, target, b"REPLACE") == number(0):
+        return b"-ERR no such key\r\n"
+    if source != target:
+        keys.delete(source)
+    return OK
+
+
+@command("SUNIONSTORE")
+def _sunionstore(keys: Keys, target: bytes, *sources: bytes) -> bytes:
+    union = frozenset().union(*(keys.get(source, frozenset) or () for source in sources))
+    keys.delete(target)
+    keys.set(target, union)
+    return number(len(union))
 
 
 @command("DEL")

@@ -6,6 +6,7 @@ with the latest of those writes is asked for its whole value:
 
     a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
     a write builds on a key that is missing here      WANTED as needed, to its sender
+    a write depends on other keys, such as RENAME     WANTED, to its sender, because those keys may differ here
     WANTED arrives                                    PUBLISHED: the whole value, to all datacenters
     PUBLISHED has lost more to expiry than the key    PUBLISHED in return, as needed by its sender (see lifetime.pyx)
     PUBLISHED arrives and has seen all writes here    it replaces the key; if it is only an offer, WANTED as a whole
@@ -33,6 +34,7 @@ from dynomite_mp.proto.log.entries import (
     MODIFY,
     OVERWRITE,
     PUBLISHED,
+    RELOAD,
     REPLAY,
     WANTED,
     Write,
@@ -78,9 +80,10 @@ class Arrivals:
                 values += self._take_value(entry, whole[2][0], unpack(whole[4]))
             elif whole[0] == WANTED:
                 self._take_wish(entry, whole[2][0], *unpack(whole[4])[:3])
+            elif len(whole[2]) > 1:
+                merged += self._merger.merge_parts(entry, whole, by_key(whole))
             else:
-                for write in by_key(whole) if len(whole[2]) > 1 else (whole,):
-                    merged += merge(entry, write)
+                merged += merge(entry, whole)
         return [(merged, b"", FROM_REMOTE), *values] if merged else values
 
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
@@ -121,7 +124,7 @@ class Arrivals:
         unseen = window.unseen(entry.origin, seen)
         if _has_later(entry, window) or (unseen and not is_needed):
             return []
-        if any(item.write[0] == OVERWRITE for item in unseen):
+        if any(item.write[0] in (OVERWRITE, RELOAD) for item in unseen):
             return []
         if not writes:
             self._want(entry, key, entry.place, False, WHOLE)

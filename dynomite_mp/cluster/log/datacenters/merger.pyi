@@ -54,6 +54,8 @@ class Merger:
     def read_ahead(self, entry: Arrived, writes: Sequence[Write], per_pause: int) -> Job[None]:
         """Comes before `merge`. After a long partition, reading a key's concurrent writes can take seconds. Without
         pauses the supervisor would restart the io worker, and the next one would begin again."""
+    def merge_parts(self, entry: Arrived, whole: Write, parts: list[Write]) -> list[Write]:
+        """Like `merge`, for a write with several keys. `parts` are those of Datastore.by_key."""
     def merge(self, entry: Arrived, write: Write) -> list[Write]:
         """Returns the writes for this shard's log; none if a third datacenter's value had it already."""
     def want(

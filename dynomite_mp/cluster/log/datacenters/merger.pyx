@@ -76,6 +76,30 @@ cdef class Merger:
     cdef str label_of(self, tuple write):
         return "" if write[0] == EXPECT else self.window.label(write)
 
+    def merge_parts(self, Arrived entry not None, tuple whole not None, list parts not None):
+        """Of a write with several keys. A command that cannot be divided is repeated, so that it takes effect together
+        with the rest of its entry. The keys that it reads may differ here, so the sender's result follows."""
+        cdef bint repeats = whole[0] == MODIFY and not entry.is_early
+        for part in parts:
+            repeats = repeats and not self.has_conflict(entry, part[2][0])
+        if not repeats:
+            return [write for part in parts for write in self.merge(entry, part)]
+        for part in parts:
+            self.expected.setdefault(part[2][0], None)
+            self.want(entry, part[2][0], entry.place, False)
+        self.lifetimes.merged += (entry.clock, parts)
+        return [whole]
+
+    cdef bint has_conflict(self, Arrived entry, bytes key) except -1:
+        """Whether the key has a concurrent write, or a whole value that already includes the entry."""
+        cdef KeyWindow window = self.window.keys.get(key)
+        if window is None:
+            return False
+        cdef Concurrent found = window.concurrent(entry.origin, entry.seen, "", self.new)
+        window.read(entry.origin, found, ALL_WRITES)
+        found.uses += 1
+        return bool(found.latest) or window.contains.get(entry.origin, 0) >= entry.number
+
     def merge(self, Arrived entry not None, tuple write not None):
         cdef KeyWindow window = self.window.keys.get(write[2][0])
         cdef list merged = []
@@ -105,17 +129,14 @@ cdef class Merger:
                 merged = self.dropped(entry, write, passed)
         if merged is None and kind != REPLAY:
             merged = (self.new() if found is None else found.conflicts).merge(entry.clock, write, passed, self.now_ms)
-        if merged is None and len(write[2]) > 1 and write[3] and self.window.keys.keys().isdisjoint(write[2]):
-            merged = [write]
         if window is not None and kind != EXPECT and window.has_unseen(entry.origin, entry.seen):
             self.note_conflict(key, self.window.kind(write), outcome_of(merged))
-        for one in write[2]:
-            if one not in self.expected:
-                is_known = not (found is not None and found.latest) and merged is not None
-                is_known = is_known and (one in entry.present or one in entry.absent)
-                self.expected[one] = one in entry.present if is_known else None
-            if merged is None and (rival is None or len(write[2]) > 1 or passed or is_expiry):
-                self.want(entry, one, entry.place, True, OFFER, passed or is_expiry)
+        if key not in self.expected:
+            is_known = not (found is not None and found.latest) and merged is not None
+            is_known = is_known and (key in entry.present or key in entry.absent)
+            self.expected[key] = key in entry.present if is_known else None
+        if merged is None and (rival is None or passed or is_expiry):
+            self.want(entry, key, entry.place, True, OFFER, passed or is_expiry)
         if window is not None:
             self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
         if is_expiry:

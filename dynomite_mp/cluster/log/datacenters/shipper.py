@@ -19,7 +19,7 @@ from dynomite_mp.cluster.log.local_copy import LocalCopy
 from dynomite_mp.cluster.log.shards import Shard
 from dynomite_mp.cluster.log.stream import Pending, Stream
 from dynomite_mp.cluster.log.surroundings import Surroundings
-from dynomite_mp.proto.log.datastore import Job
+from dynomite_mp.proto.log.datastore import Job, owned_writes
 from dynomite_mp.proto.log.entries import (
     CANCELLED,
     FROM_REMOTE,
@@ -197,8 +197,7 @@ class Shipper:
                 writes += [write for write in own if write[2] and write[0] != CANCELLED]
         if self._owns is None:
             return writes
-        parts = (part for write in writes for part in self._copy.datastore.by_key(write))
-        return [write for write in parts if self._owns(write[2][0])]
+        return [part for write in writes for part in owned_writes(self._copy.datastore, write, self._owns)]
 
     # ---- a sync
 

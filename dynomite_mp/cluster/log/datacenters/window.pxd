@@ -54,6 +54,7 @@ cdef class Window:
     cdef object order               # all Items
     cdef int64_t since, until       # the entries behind `since` up to `until` have been read
 
+    cdef divided(self, writes)
     cdef KeyWindow note_own(self, Item item)
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply)
     cdef str label_of(self, tuple write)

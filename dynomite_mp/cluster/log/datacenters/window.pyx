@@ -172,7 +172,7 @@ cdef class Window:
             is_value = source == FROM_REMOTE_VALUE
             is_own = not is_value and source != FROM_REMOTE
             origin, number, clock = (own, own_number, now) if is_own else operation[:3]
-            for write in writes:
+            for write in self.divided(writes):
                 write = marked(write, absent) if absent and is_own else write
                 for key in write[2]:
                     item = new_item(seq, key, origin, number, clock, write)
@@ -191,6 +191,14 @@ cdef class Window:
                     if window.lifetime.first_deadline <= now and (not is_own or write[0] >= PUBLISHED):
                         self.expired.add(key)
         self.until = seq
+
+    cdef divided(self, writes):
+        """Writes of at most one key each."""
+        cdef tuple write
+        for write in writes:
+            if len(write[2]) > 1:
+                return [part for whole in writes for part in self.copy.datastore.by_key(whole)]
+        return writes
 
     cdef KeyWindow note_own(self, Item item):
         kind = item.write[0]

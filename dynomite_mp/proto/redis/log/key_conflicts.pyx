@@ -10,7 +10,7 @@ from operator import itemgetter
 from dynomite_mp.proto.log.entries import (
     CANCELLED, CREATE, EXPECT, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY, RESTATE, remembered, reminder_of,
 )
-from dynomite_mp.proto.redis.log.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER
+from dynomite_mp.proto.redis.log.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
 from dynomite_mp.proto.redis.log.per_write import split_name
 from dynomite_mp.proto.redis.log.write_parser import Parsed, WriteParser
 from dynomite_mp.proto.redis.replies import elements_of, text_of
@@ -164,7 +164,7 @@ cdef class KeyConflicts:
         if kind == OVERWRITE:
             return self.replaced(timestamp, write, now_ms)
         is_dated = max(self.overwritten, self.expiry_set) != NEVER or (kind == MODIFY and 0 < write[5] <= now_ms)
-        if kind == RELOAD or len(write[2]) != 1 or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_dated):
+        if kind == RELOAD or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_dated):
             return None  # the key may have expired here, so only its whole value can tell what is left of it
         if kind == EXPECT:
             return []
@@ -275,16 +275,20 @@ cdef class KeyConflicts:
 
 
 def by_key(tuple write):
-    """A DEL or MSET as one write for each key, since each is merged by itself."""
+    """See proto.log.datastore.Datastore.by_key."""
     kind, database, keys, command, _, _ = write
-    if kind not in (OVERWRITE, CREATE) or len(keys) < 2:
+    if len(keys) < 2:
         return [write]
-    words = words_in(command)
-    if words[0].lower() == b"mset":
-        commands = [request(b"SET", key, value) for key, value in zip(words[1::2], words[2::2], strict=True)]
+    words = words_in(command) if command else [b""]
+    name = words[0].lower()
+    if name == b"mset":     # of a key that is named twice, the last value counts
+        commands = {key: request(b"SET", *words[2 * at + 1:2 * at + 3]) for at, key in enumerate(keys)}
+    elif name in (b"del", b"unlink"):
+        commands = {key: request(b"UNLINK", split_name(key)[1]) for key in keys}
     else:
-        commands = [request(b"UNLINK", split_name(key)[1]) for key in keys]
-    return [(kind, database, (key,), one, b"", 0) for key, one in zip(keys, commands, strict=True)]
+        kind = RELOAD if command else kind
+        commands = dict.fromkeys(keys[WRITTEN_KEYS[name]] if name in WRITTEN_KEYS else keys, b"")
+    return [(kind, database, (key,), one, b"", 0) for key, one in commands.items()]
 
 
 cdef tuple stream_id_of(tuple write):
@@ -350,7 +354,7 @@ cdef list replayed(list writes):
     assigned = {}
     placed = []
     for at, (_, write) in enumerate(writes):
-        if len(write[2]) != 1 or not write[3]:
+        if not write[3]:
             return None
         found, place, commands = PARSER.parsed(write), at, [write[3]]
         if write[0] == CREATE:

@@ -43,6 +43,14 @@ MEANINGS: Final = {
     **dict.fromkeys((b"zremrangebylex", b"zremrangebyrank", b"zremrangebyscore"), Meaning("zset", "other")),
     **dict.fromkeys((b"hexpireat", b"hpexpireat", b"hpersist"), Meaning("hash", "other")),
 }
+WRITTEN_KEYS: Final = {
+    **dict.fromkeys((b"copy", b"sort", b"georadius", b"georadiusbymember"), slice(1, None)),
+    **dict.fromkeys(
+        (b"bitop", b"pfmerge", b"sdiffstore", b"sinterstore", b"sunionstore", b"zdiffstore", b"zinterstore",
+         b"zunionstore", b"zrangestore", b"geosearchstore"), slice(1),
+    ),
+}  # fmt: skip
+"""The commands that only read some of their keys, each with the keys that it writes."""
 RULES: Final = {
     "overwrite": "The latest wins. Later writes of other kinds are applied on top of it, and earlier ones are dropped.",
     "create": "The earliest creates the value. The others have no effect, so increments on both sides survive.",

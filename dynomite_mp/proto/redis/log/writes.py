@@ -92,7 +92,8 @@ def writes_of(database: int, row: Command, words: Words, command: bytes, reply: 
         each = (writes_of(database, row_of(step) or row, step, request(*step), said) for step, said in steps)
         return [one for writes in each for one in writes]
     if row.replicate == "effect:keys" or name in AS_THEY_ARE:
-        return _as_it_is(database, row, words, command)
+        is_void = name in ("copy", "renamenx") and reply == b":0\r\n"  # it must not win a conflict
+        return [] if is_void else _as_it_is(database, row, words, command)
     if name in ("lmove", "rpoplpush", "smove") and (parts := moved(command, reply)) is not None:
         return [_write(database, part.args, part.raw, row, reply) for part in frame_requests(parts)[0]]
     made = effect(command, reply)

@@ -5,7 +5,16 @@ import pytest
 from dynomite_mp.cluster.log.datacenters import exchange
 from dynomite_mp.cluster.log.ports import Limits
 from tests.kit.operations import Error
-from tests.sim.log.datacenters import RemotePlan, RemoteRun, datacenter_of, remote_differences, settle_all
+from tests.sim.log.datacenters import (
+    SEVERAL_KEYS,
+    RemotePlan,
+    RemoteRun,
+    bursts,
+    call,
+    datacenter_of,
+    remote_differences,
+    settle_all,
+)
 from tests.sim.log.runs import FAULTS, ask, partition, send, started
 from tests.sim.log.world import UNIX_START_US, World
 
@@ -78,6 +87,55 @@ def test_writes_on_both_sides_of_a_partition_are_merged_by_the_rules(before, ear
         heal()
         settled(world)
         assert [ask(machine, *read.split()) for machine in sides] == [expected, expected]
+
+
+@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("seed", range(8))
+def test_commands_with_several_keys_leave_all_datacenters_equal(seed, count):
+    assert bursts(seed, count, SEVERAL_KEYS) == []
+
+
+@pytest.mark.parametrize(
+    ("earlier", "later", "values"),
+    [
+        ("COPY source target", "SET source 9", (b"9", b"1")),
+        ("INCR source", "COPY source target", (b"2", b"1")),
+        ("INCR source", "COPY taken source", (b"2", None)),
+        ("RENAME source target", "SET source 9", (b"9", b"1")),
+        ("SET target 9", "RENAME source target", (None, b"1")),
+        ("MSETNX target 3 target 4", "INCR source", (b"2", b"4")),
+    ],
+)
+def test_a_command_with_several_keys_conflicts_only_in_those_that_it_writes(earlier, later, values):
+    world, one, other = datacenters()
+    assert ask(one, "MSET", "source", 1, "taken", 5) == b"OK"
+    settled(world)
+    heal = cut_off(world, one)
+    for machine, text in ((one, earlier), (other, later)):
+        assert not isinstance(ask(machine, *text.split()), Error)
+        world.run(0.01)
+    heal()
+    settled(world)
+    assert (ask(one, "GET", "source"), ask(one, "GET", "target")) == values
+
+
+def test_a_rename_is_in_every_datacenter_when_it_is_acknowledged_there():
+    world, one, other = datacenters()
+    assert ask(one, "SET", "a", "v") == b"OK"
+    for old, new in ("ab", "bc", "ca"):
+        assert call(one, "RENAME", old, new, level="DC_EACH_SAFE_QUORUM") == b"OK"
+        assert [other.store.keys.get(key.encode()) for key in (old, new)] == [None, b"v"]
+    settled(world)
+
+
+def test_a_rename_reaches_a_datacenter_that_has_its_keys_in_two_shards():
+    world = started(0, 1, 1, remote=[(1, 2)])
+    settle_all(world)
+    one, other, _ = world.machines.values()
+    old, new = (next(k for k in map(str, range(99)) if world.shard_index(k.encode(), "dc2") == at) for at in (0, 1))
+    assert (ask(one, "SET", old, "v"), ask(one, "RENAME", old, new)) == (b"OK", b"OK")
+    settled(world)
+    assert (ask(other, "GET", old), ask(other, "GET", new)) == (None, b"v")
 
 
 def test_writes_that_commute_send_no_whole_value():

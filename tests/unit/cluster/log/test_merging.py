@@ -37,6 +37,10 @@ CASES = {
     "all pushes are kept": ("RPUSH k 1", "A LPUSH k a, B RPUSH k b, B LPOP k", [b"a", b"b"]),
     "without a rule the later side's value wins": ("SET k 0", "A APPEND k a, B APPEND k b", b"0b"),
     "of different types the later one wins": ("", "A RPUSH k a, B HSET k f b", {b"f": b"b"}),
+    "a copy survives an overwrite of its source": ("SET o 1", "A COPY o k, B SET o 2", b"1"),
+    "a copy does not undo writes of its source": ("SET k 1", "A INCR k, B COPY k o", b"2"),
+    "a copy that does nothing undoes nothing": ("SET k 1, SET o 5", "A INCR k, B COPY o k", b"2"),
+    "MSETNX keeps the last value of a repeated key": ("", "A MSETNX k 1 k 2", b"2"),
     "a later PERSIST wins": ("SET k v", "A PEXPIRE k 20000, B PEXPIRE k 9000, B PERSIST k", b"v"),
     "a later expiry wins": ("SET k v PX 600000", "A PERSIST k, B PEXPIRE k 9000", None),
     "a renewal brings back a key that has expired on the other side": (
