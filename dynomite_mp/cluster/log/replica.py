@@ -166,6 +166,9 @@ class Replica:
         except OSError as failure:
             self._job = None
             self._on_disk_failure(failure)
+        except Exception as defect:  # otherwise the replica would wait for this job for ever
+            self._close(f"an internal error has ended a transaction: {defect!r:.200}; report it with this node's log")
+            raise
         else:
             self._job_ms = self._around.now_ms
             self._host.exchange(self.shard, exchange)

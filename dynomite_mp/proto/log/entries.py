@@ -103,12 +103,12 @@ def entry_of(packed: bytes) -> Entry:
 def reminder_of(write: Write, expired_ms: int = 0) -> Write:
     """Keep a merged write in the log even if it changes nothing here. It may outdate another datacenter's earlier
     write, or take effect after a third datacenter's deletion. `expired_ms`: it is for a value that has expired then."""
-    return CANCELLED, write[1], write[2], b"", REMINDER + pack((write[0], write[3], write[5])), expired_ms
+    return CANCELLED, write[1], write[2], b"", REMINDER + pack((write[0], *write[3:])), expired_ms
 
 
 def remembered(write: Write) -> Write:
     """Return the write that a reminder is of. Any other write is returned as it is."""
     if write[0] != CANCELLED or not write[4].startswith(REMINDER):
         return write
-    kind, command, deadline = unpack(write[4].removeprefix(REMINDER))
-    return kind, write[1], write[2], command, b"", deadline
+    kind, command, reply, deadline = unpack(write[4].removeprefix(REMINDER))
+    return kind, write[1], write[2], command, reply, deadline

@@ -11,7 +11,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
 from tests.kit.one_node import Findings
-from tests.sim.log.datacenters import SEVERAL_KEYS, bursts
+from tests.sim.log.datacenters import SEVERAL_KEYS, SHORT_LIVED, bursts
 from tests.sim.log.merge_rules import KINDS, READS, RulesRun
 
 TOPIC = "active"
@@ -41,7 +41,7 @@ def check(findings: Findings, seeds: range, count: int, kinds: Sequence[str]) ->
 
 def differences_of(seed: int) -> list[tuple[str, list[str]]]:
     logging.disable(logging.CRITICAL)
-    return bursts(seed, 2 + seed % 2, SEVERAL_KEYS)
+    return bursts(seed, 2 + seed % 2, SEVERAL_KEYS + SHORT_LIVED)
 
 
 def check_several_keys(findings: Findings, seeds: range) -> None:

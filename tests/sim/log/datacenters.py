@@ -70,6 +70,14 @@ SEVERAL_KEYS = (
     _with_another("stored", "SUNIONSTORE K K O", "SUNIONSTORE K O", "SADD K V", "SADD K V", "DEL K"),
     _with_another("expiring", "COPY K O REPLACE", "RENAME K O", "SET K 5 PX 300", "INCR K", "PEXPIRE K 200"),
 )
+_ENDINGS = "PEXPIRE K -1", "PEXPIRE K 150", "PERSIST K", "DEL K", "RENAME K O"
+SHORT_LIVED = (
+    _with_another("list", *_ENDINGS, *("RPUSH K V a", "LPOP K", "RPOP K", "LREM K 1 a") * 2),
+    _with_another("fields", *_ENDINGS, *("HSET K f 1 g V", "HSETNX K f 5", "HINCRBY K f 1", "HDEL K f") * 2),
+    _with_another("scores", *_ENDINGS, *("ZADD K 1 m", "ZINCRBY K 1 m", "ZREM K m") * 2),
+    _with_another("text", *_ENDINGS, "SET K 1 NX PX 150", "SET K 2 PX 150", "APPEND K 3", "INCR K", "INCR K"),
+)
+"""Values that are deleted, expire or move while they are written."""
 
 
 @dataclass
@@ -156,7 +164,7 @@ def bursts(seed, count, kinds, groups=40):
 
     for number in range(groups):
         kind, span_us = rng.choice(kinds), rng.choice((100_000, 300_000, 800_000))
-        for unique in range(rng.randint(3, 12)):
+        for unique in range(rng.randint(3, 25)):
             words = WRITES[kind](rng, f"{kind}:{number}:{rng.randrange(KEYS)}", f"v{unique}")
             world.at(rng.random() * span_us, write, rng.choice(machines), f"{kind}:{number}:", words)
     world.run(rng.random() * 0.3)

@@ -3,6 +3,7 @@
 import pytest
 
 from dynomite_mp.cluster.log import local_copy
+from dynomite_mp.cluster.log.batches import Batches
 from dynomite_mp.cluster.log.ports import Limits
 from dynomite_mp.proto.log.messages import AT_MAJORITY, Contents
 from dynomite_mp.proto.redis import transactions
@@ -318,3 +319,13 @@ def test_a_node_that_restarts_beside_a_majority_does_not_lead_alone(world, backo
     world.run(start_s)
     follower.start_store()
     assert [ask(follower, *words) for words in (("GET", "n"), ("SET", "lock", "second", "NX"))] == [b"1", None]
+
+
+def test_an_internal_error_in_a_transaction_is_reported_and_the_shard_goes_on(world, monkeypatch, caplog):
+    _, other, _ = leader_first(world)
+    with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
+        patch.setattr(Batches, "_add_command", lambda *_: 1 / 0)
+        ask(other, "INCR", "n")
+    assert "an internal error has ended a transaction" in caplog.text
+    assert timed(other, "INCR", "n")[0] == 2
+    assert timed(other, "INCR", "n")[1] < 0.1 and all(replica_of(one).role for one in world.machines.values())

@@ -7,6 +7,7 @@ from dynomite_mp.cluster.log.ports import Limits
 from tests.kit.operations import Error
 from tests.sim.log.datacenters import (
     SEVERAL_KEYS,
+    SHORT_LIVED,
     RemotePlan,
     RemoteRun,
     bursts,
@@ -90,9 +91,10 @@ def test_writes_on_both_sides_of_a_partition_are_merged_by_the_rules(before, ear
 
 
 @pytest.mark.parametrize("count", [2, 3])
-@pytest.mark.parametrize("seed", range(8))
-def test_commands_with_several_keys_leave_all_datacenters_equal(seed, count):
-    assert bursts(seed, count, SEVERAL_KEYS) == []
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("kinds", [SEVERAL_KEYS, SHORT_LIVED[:1], SHORT_LIVED[1:]], ids=["several", "list", "others"])
+def test_commands_with_several_keys_and_short_lived_values_leave_all_datacenters_equal(kinds, seed, count):
+    assert bursts(seed, count, kinds) == []
 
 
 @pytest.mark.parametrize(
