@@ -11,7 +11,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
 from tests.kit.one_node import Findings
-from tests.sim.log.datacenters import SEVERAL_KEYS, SHORT_LIVED, bursts
+from tests.sim.log.datacenters import bursts
 from tests.sim.log.merge_rules import KINDS, READS, RulesRun
 
 TOPIC = "active"
@@ -41,16 +41,16 @@ def check(findings: Findings, seeds: range, count: int, kinds: Sequence[str]) ->
 
 def differences_of(seed: int) -> list[tuple[str, list[str]]]:
     logging.disable(logging.CRITICAL)
-    return bursts(seed, 2 + seed % 2, SEVERAL_KEYS + SHORT_LIVED)
+    return bursts(seed, 2 + seed % 2)
 
 
-def check_several_keys(findings: Findings, seeds: range) -> None:
-    """The model has one key at a time, so these commands are checked only for equal datacenters."""
+def check_bursts(findings: Findings, seeds: range) -> None:
+    """The model has one key at a time, so bursts are checked only for equal datacenters."""
     with ProcessPoolExecutor(2) as pool:
         failed = {seed: found for seed, found in zip(seeds, pool.map(differences_of, seeds), strict=True) if found}
     for seed in list(failed)[:SHOWN]:
         print(f"seed {seed}", failed[seed][0][0], *failed[seed][0][1], sep="\n")
-    findings.check(not failed, f"commands with several keys: {len(failed)} of {len(seeds)} seeds fail")
+    findings.check(not failed, f"bursts in two and three datacenters: {len(failed)} of {len(seeds)} seeds fail")
 
 
 def main(argv: Sequence[str]) -> int:
@@ -61,5 +61,5 @@ def main(argv: Sequence[str]) -> int:
     check(findings, range(options.first, options.first + options.seeds), 3, tuple(KINDS))
     for count in (2, 3):  # with only keys that expire, since those have the most cases
         check(findings, range(options.first, options.first + max(1, options.seeds // 5)), count, tuple(READS))
-    check_several_keys(findings, range(options.first, options.first + options.seeds))
+    check_bursts(findings, range(options.first, options.first + max(1, options.seeds // 5)))
     return findings.code

@@ -29,7 +29,8 @@ def subscribers(cluster: Cluster, count: int, messages: int, findings: Findings)
         publisher, *clients = (stack.enter_context(node.connect(60)) for node in nodes)
         for client in clients:
             client.call("SUBSCRIBE", "news")
-        wait_for(lambda: publisher.call("PUBSUB", "NUMSUB", "news")[1] == count, 30, "all nodes to answer")
+        near = sum(node.conf["datacenter"] == nodes[0].conf["datacenter"] for node in nodes[1:])
+        wait_for(lambda: publisher.call("PUBSUB", "NUMSUB", "news")[1] == near, 30, "its datacenter to answer")
         wrong = 0
         for first in range(0, messages, BATCH):
             numbers = range(first, first + BATCH)

@@ -50,34 +50,21 @@ WRITES = {
         ("HSET", key, "f", unique), ("RPUSH", key, unique), ("LPOP", key), ("PEXPIRE", key, 60_000),
     ]),
 }  # fmt: skip
-ONE_KEY = tuple(WRITES)
-
-
-def _with_another(kind, *requests):
-    """Each request is a template in which K is the key, O is another key of that kind, and V is a unique value."""
-
-    def make(rng, key, unique):
-        other = rng.choice([one for one in (f"{key[:-1]}{number}" for number in range(KEYS)) if one != key])
-        return [{"K": key, "O": other, "V": unique}.get(word, word) for word in rng.choice(requests).split()]
-
-    WRITES[kind] = make
-    return kind
-
-
-SEVERAL_KEYS = (
-    _with_another("created", "MSETNX K 1 O 2", "MSETNX K 3 K 4", "MSET K 1 O 2", "DEL K O", "DEL K", "INCR K", "SET K 5 NX"),
-    _with_another("copied", "COPY K O REPLACE", "COPY K O", "RENAME K O", "SET K 5", "INCR K", "INCR K", "DEL K"),
-    _with_another("stored", "SUNIONSTORE K K O", "SUNIONSTORE K O", "SADD K V", "SADD K V", "DEL K"),
-    _with_another("expiring", "COPY K O REPLACE", "RENAME K O", "SET K 5 PX 300", "INCR K", "PEXPIRE K 200"),
-)
-_ENDINGS = "PEXPIRE K -1", "PEXPIRE K 150", "PERSIST K", "DEL K", "RENAME K O"
-SHORT_LIVED = (
-    _with_another("list", *_ENDINGS, *("RPUSH K V a", "LPOP K", "RPOP K", "LREM K 1 a") * 2),
-    _with_another("fields", *_ENDINGS, *("HSET K f 1 g V", "HSETNX K f 5", "HINCRBY K f 1", "HDEL K f") * 2),
-    _with_another("scores", *_ENDINGS, *("ZADD K 1 m", "ZINCRBY K 1 m", "ZREM K m") * 2),
-    _with_another("text", *_ENDINGS, "SET K 1 NX PX 150", "SET K 2 PX 150", "APPEND K 3", "INCR K", "INCR K"),
-)
-"""Values that are deleted, expire or move while they are written."""
+ANY_TYPE = (
+    "PEXPIRE K -1", "PEXPIRE K 20", "PEXPIRE K 150", "PEXPIRE K 60000", "PERSIST K", "DEL K", "DEL K O", "RENAME K O",
+    "COPY K O", "COPY K O REPLACE", "SET K 7", "SET K 8 PX 100",
+)  # fmt: skip
+BY_TYPE = {
+    "string": (
+        "SET K V NX", "SET K 1 NX PX 60", "MSETNX K 1 O 2", "MSETNX K 3 K 4", "MSET K 1 O 2", "INCR K", "APPEND K 3",
+        "SET K 5 KEEPTTL",
+    ),
+    "list": ("RPUSH K V a", "LPUSH K a", "LPOP K", "RPOP K", "LREM K 1 a"),
+    "hash": ("HSET K f 1 g V", "HSET K V 1", "HSETNX K f 5", "HINCRBY K f 1", "HDEL K f"),
+    "set": ("SADD K V", "SADD K a", "SREM K a", "SUNIONSTORE K K O", "SUNIONSTORE K O"),
+    "zset": ("ZADD K 1 m", "ZADD K 2 V", "ZINCRBY K 1 m", "ZREM K m"),
+}  # fmt: skip
+"""Templates of `bursts`. K and O are two keys, and V is a unique value."""
 
 
 @dataclass
@@ -92,7 +79,7 @@ class RemotePlan:
     delay_ms: int = 80
     link: Link = field(default_factory=Link)
     think_ms: float = 60
-    kinds: tuple[str, ...] = ONE_KEY
+    kinds: tuple[str, ...] = tuple(WRITES)
     limits: Limits = field(default_factory=Limits)
     may_lose: bool = False
     """The faults lose data, so only equality is checked."""
@@ -151,28 +138,32 @@ def settle_all(world):
     raise AssertionError("the datacenters never stop writing:\n" + described(world))
 
 
-def bursts(seed, count, kinds, groups=40):
-    """Each group of keys gets a few concurrent writes and is then left alone, so no later write hides a difference.
-    Returns the differences, each with the writes of its group."""
+def bursts(seed, count, groups=60):
+    """Each pair of keys gets a burst of a few kinds of writes and is then left alone, so no later write hides a
+    difference between the datacenters. Returns the differences, each with the writes of its keys."""
     world, *machines = datacenters(count, seed=seed)
     rng, sent = world.rng, {}
 
-    def write(machine, group, words):
-        words = tuple(str(word).encode() for word in words)
-        sent.setdefault(group, []).append(f"{world.now_us // 1000} {machine.datacenter} {b' '.join(words).decode()}")
-        send(machine, words, "DC_QUORUM", lambda *_: None)
+    def write(machine, prefix, words):
+        sent.setdefault(prefix, []).append(f"{world.now_us // 1000} {machine.datacenter} {' '.join(words)}")
+        send(machine, tuple(map(str.encode, words)), "DC_QUORUM", lambda *_: None)
 
     for number in range(groups):
-        kind, span_us = rng.choice(kinds), rng.choice((100_000, 300_000, 800_000))
-        for unique in range(rng.randint(3, 25)):
-            words = WRITES[kind](rng, f"{kind}:{number}:{rng.randrange(KEYS)}", f"v{unique}")
-            world.at(rng.random() * span_us, write, rng.choice(machines), f"{kind}:{number}:", words)
+        kind, span_us = rng.choice(list(BY_TYPE)), rng.choice((100_000, 300_000, 800_000))
+        templates = rng.sample(BY_TYPE[kind], rng.randint(1, 3)) + rng.sample(ANY_TYPE, rng.randint(0, 3))
+        prefix, swapped_share = f"{kind}:{number}:", rng.choice((0, 0.3))
+        for unique in range(rng.randint(3, 20)):
+            key, other = "ba" if rng.random() < swapped_share else "ab"
+            values = {"K": prefix + key, "O": prefix + other, "V": f"v{unique}"}
+            words = [values.get(word, word) for word in rng.choice(templates).split()]
+            world.at(rng.random() * span_us, write, rng.choice(machines), prefix, words)
     world.run(rng.random() * 0.3)
-    end = REMOTE_FAULTS[rng.choice(("none", "none", "datacenter", "two_datacenters", "stall"))](world, machines[0])
+    fault = rng.choice(("none", "none", "datacenter", "two_datacenters", "stall", "kill"))
+    end = REMOTE_FAULTS[fault](world, machines[0])
     world.run(1)
     end()
     settle_all(world)
-    return [(text, own) for text in remote_differences(world) for group, own in sent.items() if f"'{group}" in text]
+    return [(text, own) for text in remote_differences(world) for prefix, own in sent.items() if f"'{prefix}" in text]
 
 
 class RemoteRun:

@@ -123,7 +123,7 @@ def _set(keys: Keys, key: bytes, value: bytes, *options: bytes) -> bytes:
     unknown = [name for name in names if name not in SET_OPTIONS and not name.isdigit()]
     if unknown:
         raise Unsupported(f"SET {unknown}")
-    if b"KEEPTTL" not in names:
+    if b"KEEPTTL" not in names or keys.get(key) is None:
         keys.expiries.pop(key, None)
     if b"PXAT" in names:
         keys.expiries[key] = int(options[names.index(b"PXAT") + 1])

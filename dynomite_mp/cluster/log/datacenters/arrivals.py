@@ -172,7 +172,7 @@ class Arrivals:
         sender, absent = entry.place, set(executed.absent)
         self._merger.now_ms = self._host.wall_us() // 1000  # a deadline may have passed during the transaction
         for key, has_existed in self._merger.expected.items():
-            if key in absent and (has_existed or self._merger.lacks_deadline(key)):
+            if (has_existed and key in absent) or self._merger.lacks_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
             elif has_existed is False and key in executed.present and not self._is_filling:
                 self.to_publish.setdefault(key, (True, WHOLE))

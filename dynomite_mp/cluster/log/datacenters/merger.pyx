@@ -49,13 +49,14 @@ cdef class Merger:
     cdef readonly Lifetimes lifetimes
     cdef dict merged                # the writes to keys of the window, which gets them only after the transaction
     cdef dict dated                 # of those, the last one that has created its key or changed its expiry
+    cdef dict deadlines             # the earliest that this transaction gives each key
     cdef Py_ssize_t reads
 
     def __init__(self, Window window not None, datastore, own, now_ms, note_conflict):
         self.window, self.datastore, self.new = window, datastore, datastore.conflicts
         self.own, self.now_ms = own, now_ms
         self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind)
-        self.to_want, self.expected, self.merged, self.dated = {}, {}, {}, {}
+        self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
 
     def read_ahead(self, Arrived entry not None, writes, Py_ssize_t per_pause):
         cdef KeyWindow window
@@ -118,6 +119,8 @@ cdef class Merger:
         deadline = write[5] if kind == EXPECT else entry.present.get(key, 0)
         cdef int64_t passed = deadline if 0 < deadline <= self.now_ms else 0
         cdef bint is_expiry = kind == MODIFY and self.window.kind(write) == EXPIRY
+        if write[5] > 0:
+            self.deadlines[key] = min(write[5], self.deadlines.get(key, write[5]))
         if window is not None:
             label = self.label_of(write)
             found = window.concurrent(entry.origin, entry.seen, label, self.new)
@@ -191,11 +194,12 @@ cdef class Merger:
             self.to_want[key] = place, needed or is_needed, max(before, form, WHOLE if is_needed else OFFER)
         return 0
 
-    def lacks_deadline(self, bytes key):
-        cdef KeyWindow window = self.window.keys.get(key)
+    def lacks_deadline(self, bytes key, bint was_absent):
+        cdef KeyWindow window = self.window.keys.get(key) if was_absent else None
         cdef int64_t now = self.now_ms * 1000
-        return window is not None and window.lifetime.first_deadline <= now and (
-            self.lifetimes.of(key, now, True).lacks_deadline)
+        cdef bint has_passed = key in self.deadlines and self.deadlines[key] <= self.now_ms
+        has_passed = has_passed or (window is not None and window.lifetime.first_deadline <= now)
+        return has_passed and self.lifetimes.of(key, now, was_absent).lacks_deadline
 
 
 cdef Item rival_of(Concurrent found, str label):

@@ -13,8 +13,8 @@ from collections import deque
 
 from dynomite_mp.cluster.log.datacenters.origins import number_of
 from dynomite_mp.proto.log.entries import (
-    CANCELLED, EXPECT, FROM_REMOTE, FROM_REMOTE_VALUE, MODIFY, NEW_KEY, OVERWRITE, PUBLISHED, REPLAY, RESTATE, WANTED,
-    remembered, unpack,
+    CANCELLED, EXPECT, FROM_REMOTE, FROM_REMOTE_VALUE, MODIFY, NEW_KEY, OVERWRITE, PUBLISHED, REMINDER, REPLAY, RESTATE,
+    WANTED, remembered, unpack,
 )
 
 cdef extern from "Python.h":
@@ -77,7 +77,9 @@ cdef class KeyWindow:
             item = self.all[found.read]
             kind = item.write[0]
             if item.label is None and kind == CANCELLED:
-                found.conflicts.note(item.clock, item.write, item.origin == origin)
+                is_reminder = item.write[4].startswith(REMINDER)
+                is_seen = not item.is_unseen(origin, found.seen) if is_reminder else item.origin == origin
+                found.conflicts.note(item.clock, item.write, is_seen)
             elif item.label is not None and item.is_unseen(origin, found.seen):
                 found.conflicts.note(item.clock, item.write, False)
                 last = found.latest.get(item.label)

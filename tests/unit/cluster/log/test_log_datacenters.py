@@ -5,17 +5,7 @@ import pytest
 from dynomite_mp.cluster.log.datacenters import exchange
 from dynomite_mp.cluster.log.ports import Limits
 from tests.kit.operations import Error
-from tests.sim.log.datacenters import (
-    SEVERAL_KEYS,
-    SHORT_LIVED,
-    RemotePlan,
-    RemoteRun,
-    bursts,
-    call,
-    datacenter_of,
-    remote_differences,
-    settle_all,
-)
+from tests.sim.log.datacenters import RemotePlan, RemoteRun, bursts, call, datacenter_of, remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, ask, partition, send, started
 from tests.sim.log.world import UNIX_START_US, World
 
@@ -91,10 +81,18 @@ def test_writes_on_both_sides_of_a_partition_are_merged_by_the_rules(before, ear
 
 
 @pytest.mark.parametrize("count", [2, 3])
-@pytest.mark.parametrize("seed", range(4))
-@pytest.mark.parametrize("kinds", [SEVERAL_KEYS, SHORT_LIVED[:1], SHORT_LIVED[1:]], ids=["several", "list", "others"])
-def test_commands_with_several_keys_and_short_lived_values_leave_all_datacenters_equal(kinds, seed, count):
-    assert bursts(seed, count, kinds) == []
+@pytest.mark.parametrize("seed", range(10))
+def test_bursts_of_writes_with_several_keys_and_short_lives_leave_all_datacenters_equal(seed, count):
+    assert bursts(seed, count) == []
+
+
+def test_a_lock_can_be_taken_again_after_a_third_datacenter_has_let_it_expire():
+    world, one, other, third = datacenters(3)
+    for machine, text in ((one, "SET lock first NX"), (other, "PEXPIRE lock 1"), (one, "SET lock second NX")):
+        assert call(machine, *text.split()) in (b"OK", 1)
+        world.run(0.15)
+    settled(world)
+    assert ask(third, "GET", "lock") == b"second"
 
 
 @pytest.mark.parametrize(
