@@ -275,8 +275,10 @@ def lead_first(nodes: Sequence[Node]) -> list[Node]:
 
 
 def queued(node: Node) -> int:
-    now = figures(node)
-    return sum(now.get(name, 0) for name in QUEUES)
+    """The log always has heartbeats on their way to a distant datacenter, so its backlog counts in their place."""
+    now, status = figures(node), node.status()
+    remote = [row["waiting"] for row in status["datacenters"] if not row["is_local"] and status["replication"] == "log"]
+    return sum(now.get(name, 0) for name in QUEUES if not (remote and name == "peer_out_queue")) + sum(remote)
 
 
 # ---- what a datastore holds ------------------------------------------------------------------------------------------

@@ -34,7 +34,7 @@ def subscribers(cluster: Cluster, count: int, messages: int, findings: Findings)
         wrong = 0
         for first in range(0, messages, BATCH):
             numbers = range(first, first + BATCH)
-            wrong += sum(told != count for told in many(publisher, [("PUBLISH", "news", one) for one in numbers]))
+            wrong += sum(told != near for told in many(publisher, [("PUBLISH", "news", one) for one in numbers]))
             wrong += sum(int(client.reply()[2]) != one for client in clients for one in numbers)
         wrong += sum(client.call("PING")[0] != b"pong" for client in clients)
     findings.check(not wrong, f"{count} subscribers in two datacenters, {messages} messages: {wrong} wrong")
