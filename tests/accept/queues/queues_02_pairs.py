@@ -14,12 +14,14 @@ from __future__ import annotations
 
 import argparse
 import os
+import random
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from dynomite_mp.store.managed import bundled_binary
-from tests.kit.cluster import running_cluster
+from tests.kit.faults import FAULTS, PARTITIONS, running_stage
 from tests.kit.load.pair_load import Answers
 from tests.kit.load.write_pairs import Pair, all_pairs
 from tests.kit.one_node import Findings
@@ -44,12 +46,16 @@ def run(layout: str, seconds: float, options: argparse.Namespace) -> Outcome:
     """Start a cluster, say what is going to be sent, and race."""
     store = bundled_binary() if options.valkey else None
     environ = {"PATH": f"{Path(store).parent}:{os.environ['PATH']}"} if store else {}
-    with running_cluster(LAYOUTS[layout], environ=environ) as cluster:
+    with running_stage(LAYOUTS[layout], environ=environ) as stage:
+        cluster = stage.cluster
         ways, left_out = known_ways(cluster.nodes[0])
         pairs = all_pairs(ways, [word for word in options.only.split(",") if word])
         if not pairs:
             raise SystemExit(f"no pair has any of {options.only}")
         print(*described(pairs, left_out), sep="\n", flush=True)
+        if options.partition:
+            cut = partial(FAULTS[options.partition], stage, cluster.nodes[0], random.Random(options.seed))
+            return race(cluster, pairs, seconds, options.seed, look_on_s=options.look_on, fault=cut)
         return race(cluster, pairs, seconds, options.seed, look_on_s=options.look_on)
 
 
@@ -82,7 +88,8 @@ def tell_refused(answers: Answers) -> None:
         print(f"   never accepted by the datastore: {' '.join(useless)}")
 
 
-def tell(layout: str, outcome: Outcome, findings: Findings) -> None:
+def tell(layout: str, outcome: Outcome, findings: Findings, *, is_partitioned: bool) -> None:
+    """A partition causes errors, and its merge may take longer."""
     answers = outcome.answers
     rate = answers.sent / outcome.load_s
     least, most = min(answers.by_pair.values()), max(answers.by_pair.values())
@@ -96,14 +103,14 @@ def tell(layout: str, outcome: Outcome, findings: Findings) -> None:
     )
     for (pair, label, text), count in answers.failed.most_common(SHOWN):
         print(f"      {count} x {label} of {pair}: {text}")
-    findings.check(not answers.failed, f"{layout}: {answers.failed.total()} errors of a node")
+    findings.check(is_partitioned or not answers.failed, f"{layout}: {answers.failed.total()} errors of a node")
     if outcome.differences:
         for line in summed(outcome.differences):
             print(f"      {line}")
         later = f"equal after {outcome.equal_s:.1f} s" if outcome.equal_s else f"{len(outcome.still)} to the end"
         print(f"   {layout}: {later}")
     findings.check(
-        not outcome.differences,
+        not (outcome.still if is_partitioned else outcome.differences),
         f"{layout}: {EQUAL_AFTER_S:g} s after the load {len(outcome.differences)} of {outcome.keys} keys differ",
     )
 
@@ -115,6 +122,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--only", default="", metavar="CMD[,CMD]",
                         help="pairs that have one of these commands; CMD+CMD is one pair")  # fmt: skip
     parser.add_argument("--layout", choices=list(LAYOUTS), help="default: all that have replicas")
+    parser.add_argument("--partition", choices=sorted(PARTITIONS), help="of the first node, during the load")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--look-on", type=float, default=LOOK_ON_S, metavar="SECONDS",
                         help=f"how long to wait until differences go away (default: {LOOK_ON_S:g})")  # fmt: skip
@@ -123,5 +131,5 @@ def main(argv: Sequence[str]) -> int:
     seconds = options.seconds or (SHORT_SECONDS if options.short else SECONDS)
     findings = Findings()
     for layout in [options.layout] if options.layout else list(LAYOUTS)[:-1]:
-        tell(layout, run(layout, seconds, options), findings)
+        tell(layout, run(layout, seconds, options), findings, is_partitioned=bool(options.partition))
     return findings.code

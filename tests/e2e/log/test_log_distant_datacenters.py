@@ -123,6 +123,23 @@ def test_concurrent_creations_and_scores_are_merged_by_the_rules(cluster, client
     cluster.wait_equal()
 
 
+@pytest.mark.parametrize("options", [(), ("NX",)])
+def test_places_that_both_datacenters_add_are_all_kept(clients, options):
+    key = f"places:{len(options)}"
+    for client, name in zip(clients, ("one", "other"), strict=True):
+        assert client.call("GEOADD", key, *options, 13.4, 52.5, name, 2.35, 48.9, name.upper()) == 2
+    wait_for(lambda: in_both(clients, "ZCARD", key) == [4, 4], 10, "all places")
+
+
+def test_a_renamed_key_and_a_stored_result_reach_the_other_datacenter(cluster, clients):
+    one, other = clients
+    assert (one.call("ZADD", "old", 1, "a"), one.call("RENAME", "old", "new")) == (1, b"OK")
+    assert one.call("ZUNIONSTORE", "union", 2, "new", "part") == 1
+    assert other.call("ZADD", "part", 1, "b") == 1
+    cluster.wait_equal()
+    assert [other.call("ZRANGE", key, 0, -1) for key in ("old", "new", "part", "union")] == [[], [b"a"], [b"b"], [b"a"]]
+
+
 def test_nodes_open_several_connections_to_another_datacenter(cluster):
     near, remote = cluster.nodes
 

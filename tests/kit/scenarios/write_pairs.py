@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import hiredis
 
 from tests.kit.cluster import Cluster, many, targets
+from tests.kit.faults import Strike
 from tests.kit.load.pair_load import Answers, Course, run_clients
 from tests.kit.load.write_pairs import Pair, Way, full_keys, pair_of_key, unwritten, written_ways
 from tests.kit.load.write_rows import FILLS, LIBRARY, SCRIPT
@@ -95,14 +96,19 @@ def fill(cluster: Cluster, course: Course, dumps: Mapping[str, bytes]) -> None:
 def race(
     cluster: Cluster, pairs: Sequence[Pair], seconds: float, seed: int, *,
     equal_after_s: float = EQUAL_AFTER_S, look_on_s: float = LOOK_ON_S,
+    fault: Callable[[], Strike] | None = None,
 ) -> Outcome:  # fmt: skip
-    """All pairs for so long; equal_after_s later replicas are compared, until they are equal or for look_on_s."""
+    """All pairs for so long; equal_after_s later replicas are compared, until they are equal or for look_on_s.
+    The fault lasts as long as the load."""
     course = Course.of(pairs, seconds, max(1, round(seconds / TURN_S)), seed)
     dumps = make_dumps(cluster.nodes[0], {pair.kind for pair in pairs})
     prepare_scripts(cluster)
     fill(cluster, course, dumps)
+    strike = fault() if fault is not None else None
     started = time.monotonic()
     answers = run_clients(course, targets(cluster.nodes), dumps)
+    if strike is not None:
+        strike.mend()
     outcome = Outcome(pairs, 0, answers.ended - started, answers)
     time.sleep(max(0.0, answers.ended + equal_after_s - time.monotonic()))
     outcome.differences = outcome.still = differing(cluster.nodes, PREFIX)

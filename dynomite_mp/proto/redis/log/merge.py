@@ -30,6 +30,7 @@ MEANINGS: Final = {
     **dict.fromkeys((b"hincrby", b"hincrbyfloat"), Meaning("hash", "add", 2)),
     **dict.fromkeys((b"sadd", b"srem"), Meaning("set", "assign", 1)),
     b"zadd": Meaning("zset", "assign", 2, 1),
+    b"geoadd": Meaning("zset", "assign", 3, 2),
     b"zrem": Meaning("zset", "assign", 1),
     b"zincrby": Meaning("zset", "add", 2, 1),
     **dict.fromkeys((b"lpush", b"rpush", b"lpushx", b"rpushx"), Meaning("list", "push")),

@@ -34,14 +34,14 @@ cdef class WriteParser:
 
     cdef dict forms                 # by name: meaning, step, place of the field, kind, label, place of a fraction
     cdef list by_id
-    cdef tuple other, zadd, zadd_incr
+    cdef tuple other, zadd, zadd_incr, geoadd
     cdef bytes command
     cdef Parsed last
 
     def __init__(self, meanings, other, float_steps):
         self.forms = {name: described(one, float_steps.get(name.decode(), 0)) for name, one in meanings.items()}
         self.other, self.zadd_incr = described(other, 0), described(meanings[b"zadd"]._replace(action="add"), 0)
-        self.zadd = self.forms[b"zadd"]
+        self.zadd, self.geoadd = self.forms[b"zadd"], self.forms[b"geoadd"]
         self.by_id = [self.other if row is None else self.forms.get(row.name.encode(), self.other) for row in BY_ID]
 
     cpdef Parsed parsed(self, tuple write):
@@ -64,7 +64,7 @@ cdef class WriteParser:
         if write[0] != MODIFY:
             return "overwrite" if write[0] == OVERWRITE else ""
         cdef tuple form = self.form_of(write)
-        return self.parsed(write).label if form[5] or form is self.zadd else form[4]
+        return self.parsed(write).label if form[5] or form is self.zadd or form is self.geoadd else form[4]
 
     cdef tuple form_of(self, tuple write):
         """Reads only the command's name, which costs much less than to divide it."""
@@ -77,7 +77,8 @@ cdef class WriteParser:
         cdef Py_ssize_t first = 2, step, field_at, fraction_at, at
         found.name = words[0].lower()
         cdef tuple form = self.forms.get(found.name, self.other)
-        while found.name == b"zadd" and first < len(words) and words[first].lower() in ZADD_OPTIONS:
+        cdef bint has_options = form is self.zadd or form is self.geoadd
+        while has_options and first < len(words) and words[first].lower() in ZADD_OPTIONS:
             form = self.zadd_incr if words[first].lower() == b"incr" else form
             first += 1
         found.meaning, step, field_at, _, found.label, fraction_at = form
