@@ -274,7 +274,8 @@ class Leader:
         if fetch.cursor is not None:
             after, keys = yield from copy.datastore.scan(fetch.cursor, fetch.page_keys)
             cursor = after or None
-        writes = yield from copy.datastore.values(keys, fetch.is_portable, self._around.wall_ms())
+        read = copy.datastore.values if fetch.cursor is None else copy.datastore.page_values
+        writes = yield from read(keys, fetch.is_portable, self._around.wall_ms())
         self._around.send(
             member, self._shard.name, Values(self.term, fetch.number, copy.log.last, writes, cursor, copy.origins)
         )
