@@ -147,7 +147,7 @@ class Transfer:
         self._is_portable = self._is_portable or bool(applied.dirty)
 
     def _own_part(self, store: Datastore, entry: Entry) -> Entry | None:
-        owns, writes = self._owns, []
+        owns, writes = self._owns, list[Write]()
         for whole in (write for operation in entry.operations for write in operation[4]):
             if not whole[2] and whole[0] != CANCELLED:
                 raise Interrupted("a flush or a script may have written keys that the log does not name")
