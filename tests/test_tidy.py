@@ -27,6 +27,7 @@ FLAT_DISPATCH_LIMIT = 100
 LONG_FILES: dict[str, str] = {
     # "path": "reason",
     "tests/test_architecture.py": "each import rule stands beside the test that shows it can fail",
+    "tests/sim/log/store_commands.py": "one table of commands, with a short function for each",
     "dynomite_mp/cluster/log/replica.py": "one state machine: the roles of a replica and the changes between them",
     "dynomite_mp/config/reading.py": "one pass over a configuration, from text to checked values",
     "dynomite_mp/config/settings.py": "one table",
