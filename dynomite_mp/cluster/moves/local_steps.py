@@ -223,13 +223,18 @@ class LocalSteps:
             self._cleaning, self._next_ms = (store, cursor), self._now_ms + deletion_ms(cluster_map.rate)
             if cursor:
                 return
-        current = {shard.name for shard in layout.shards[layout.nodes[me].dc]} if me in layout.nodes else set()
-        former = [name for name in self._host.shards_on_disk() if name not in current]
+        former = self.former_shards(cluster_map, me)
         yield self._host.forget([*former, NAME])
         self._host.remove_files(former)
         self._cleaning = None
         if self._store.save(replace(self._store.stored, held=(), has_leftovers=False)):
             log.info("this node has deleted the keys and logs that it no longer needs")
+
+    def former_shards(self, cluster_map: ClusterMap, me: str) -> list[str]:
+        """Those that have files at this node and are not in that map."""
+        layout = cluster_map.layout
+        current = {shard.name for shard in layout.shards[layout.nodes[me].dc]} if me in layout.nodes else set()
+        return [name for name in self._host.shards_on_disk() if name not in current]
 
     # ---- what the others are told
 

@@ -259,6 +259,10 @@ class Mover:
         kept = replace(kept, awaits_others=stored.awaits_others, abstains=after.is_paused and me != stored.id)
         if before.is_paused and after.generation == before.next_generation:
             kept = replace(kept, held=union(stored.held, before.layout.ranges_of(me)), awaits_others=True)
+        has_left = before.is_paused and me in before.participants and me not in before.lost
+        if after.generation != before.generation and (me in after.layout.nodes or has_left) and not after.target:
+            # On a new disk it has started with the shards of its file, which a change may have replaced since.
+            kept = replace(kept, has_leftovers=kept.has_leftovers or bool(self.steps.former_shards(after, me)))
         if not self.store.save(kept):
             return
         log.info("cluster map %d: %s", after.version, described(after))

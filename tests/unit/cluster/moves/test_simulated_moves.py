@@ -4,7 +4,7 @@ import pytest
 
 from dynomite_mp.cluster.moves.transfer import Transfer
 from tests.sim.log import runs
-from tests.sim.log.move_runs import Plan, Run
+from tests.sim.log.move_runs import FAULTS, Plan, Run
 from tests.sim.log.moves import MoveHost, MovingWorld, described
 
 PLANS = {
@@ -21,6 +21,22 @@ def test_a_change_keeps_every_write(name):
     run = Run(PLANS[name], 1).go()
     assert run.problems == []
     assert run.has_struck == bool(run.plan.fault)
+
+
+def test_a_new_machine_that_has_missed_the_switch_deletes_the_position_of_its_former_shard():
+    assert Run(Plan("grow_one_rack", fault="new_machine", role="driver", state="accepted"), 303).go().problems == []
+
+
+def test_a_machine_that_is_replaced_after_a_change_keeps_nothing_of_the_shards_in_its_file():
+    world = MovingWorld(1, 2)
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    world.change(add=[("dc1", "r0")])
+    assert world.run(30, world.is_settled), described(world)
+    FAULTS["new_machine"](world, world.members[0])()
+    world.run(1)
+    assert world.run(30, world.is_settled), described(world)
+    assert world.misplaced() == []
 
 
 def test_a_copy_that_ignores_the_log_is_caught(monkeypatch):
