@@ -307,7 +307,7 @@ class SteadyClient:
         except TimeoutError:
             if time.monotonic() - began < CONNECT_TIMEOUT_S + STOOD_STILL_S:
                 raise
-            return await self._connect()  # this process stood still; see SteadyLoad.watch
+            return await self._connect()  # this process was paused; see SteadyLoad.watch
         self.link = link
         if host != self.host:
             self.host, self.came_s = host, self.load.now_s()
