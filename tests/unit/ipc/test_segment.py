@@ -144,7 +144,8 @@ def test_a_segment_outlives_the_descriptor(fabric: Fabric) -> None:
     for link in Path("/proc/self/fd").iterdir():
         with contextlib.suppress(FileNotFoundError):  # that of the listing itself
             targets.append(str(link.readlink()))
-    assert targets and not [target for target in targets if "dynomite-mp" in target]
+    assert targets and not [target for target in targets if fabric.name in target]
+    assert fabric.name in Path("/proc/self/maps").read_text()
 
 
 def test_no_slab_of_that_name() -> None:
