@@ -7,7 +7,7 @@ This module has no state and makes no decisions. Callers go through DataPath.pro
 """
 
 from dynomite_mp.proto.buffer cimport Buf, buf_append
-from dynomite_mp.proto.command_lookup cimport CommandRow, command_lookup
+from dynomite_mp.proto.command_lookup cimport CONFLICT_OVERWRITE, EFFECT_KEYS, CommandRow, command_lookup
 from dynomite_mp.proto.frames cimport RequestScan
 from dynomite_mp.proto.memcache.client_notes cimport as_noted, note_request
 from dynomite_mp.proto.memcache.client_text cimport limit_data, next_text, text_as_array
@@ -33,7 +33,7 @@ from dynomite_mp.proto.redis.resp cimport (
 from dynomite_mp.proto.redis.wire_errors cimport (
     append_error, append_protocol_error, append_unknown_command, error_closes, error_text, row_of,
 )
-from dynomite_mp.proto.verdicts cimport EFFECT_FAILED, EFFECT_NOTHING, EFFECT_WRITTEN
+from dynomite_mp.proto.verdicts cimport EFFECT_FAILED, EFFECT_NOTHING, EFFECT_SAME, EFFECT_WRITTEN
 
 from dynomite_mp.enums import DataStore
 from dynomite_mp.proto.memcache import effects as memcache_effects
@@ -58,6 +58,8 @@ cdef object arguments_redis(const char* p, const RequestScan* s):
 
 cdef int effect_redis(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
                       Buf* out) except -2:
+    if row.effect == EFFECT_KEYS:                   # its reply does not tell the result
+        return EFFECT_NOTHING if is_error(reply, reply_len) else EFFECT_SAME
     return effect_of(row, p, s, reply, reply_len, out)
 
 
@@ -114,7 +116,10 @@ cdef int put_effect(bytes effect, Buf* out) except -2:
 
 cdef int effect_memcache(const CommandRow* row, const char* p, RequestScan* s, const char* reply, size_t reply_len,
                          Buf* out) except -2:
-    return put_effect(memcache_effects.effect_of(array_args(p, s), reply[:reply_len]), out)
+    if row.conflict == CONFLICT_OVERWRITE:
+        return EFFECT_SAME
+    make = memcache_effects.repetition_of if row.effect == EFFECT_KEYS else memcache_effects.effect_of
+    return put_effect(make(array_args(p, s), reply[:reply_len]), out)
 
 
 cdef Protocol MEMCACHE = REDIS

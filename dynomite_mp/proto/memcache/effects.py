@@ -37,6 +37,20 @@ def effect_of_probe(words: Words, reply: bytes, probed: bytes, now_ms: int) -> b
     return put(words[1], item_in(probed, now_ms // 1000), is_binary=is_binary)
 
 
+def repetition_of(words: Words, reply: bytes) -> bytes:
+    """Return the effect of append, incr and the like under fan-out, which has no probes: the same command.
+
+    Only the primary can check a cas id, so the others get none.
+    """
+    if reply.startswith(UNCHANGED):
+        return b""
+    if reply.startswith(FAILED):
+        return put(words[1], None)
+    name, key, *rest = words[2][:-2].split(b" ")
+    line = b" ".join((name, key, *(word for word in rest if not word.startswith(b"C")))) + b"\r\n"
+    return request(*words[:2], line, *words[3:])
+
+
 def _flags(line: bytes, first: int = 2) -> dict[bytes, bytes]:
     return {word[:1]: word[1:] for word in line[:-2].split(b" ")[first:] if word}
 

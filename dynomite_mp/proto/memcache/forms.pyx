@@ -103,7 +103,10 @@ cdef int with_absolute_expiry(const CommandRow* row, const char* p, const Reques
     cdef size_t size = 0, begin, behind
     cdef int64_t seconds
     cdef char* to
-    cdef Span old = s.args[2]
+    cdef Span old
+    if s.argc < 3 or row.effect != EFFECT_EXPIRE_AT:
+        return EXPIRY_AS_IS
+    old = s.args[2]
     if row.split == SPLIT_NONE:
         size = absolute_line(p, &old, now_ms // 1000, room)
     elif nth_arg(p, s, s.argc - 1, &old):
@@ -199,8 +202,6 @@ def absolute_request(bytes asked, int64_t now_ms):
     row = own_row(asked, &scan, NULL) if next_request(asked, len(asked), &scan) == FRAME_OK and scan.argc else NULL
     if row == NULL:
         raise ProtocolError("no request for memcached")
-    if scan.argc < 3 or row.effect != EFFECT_EXPIRE_AT:
-        return asked
     buf_init(&out)
     try:
         made = with_absolute_expiry(row, asked, &scan, now_ms, &out)

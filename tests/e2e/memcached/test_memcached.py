@@ -156,6 +156,13 @@ def test_a_cluster_answers_as_memcached_does(cluster):
     assert memcached_commands.run(cluster, 1500, 2) == []
 
 
+def test_fan_out_answers_as_memcached_does_and_reaches_every_rack():
+    layout = {"dc1": {"r1": "oo", "r2": "o"}, "dc2": {"r1": "o"}}
+    with running_cluster(layout, data_store="memcache", replication="fanout", peer_silence_ms=3000) as pinned:
+        assert memcached_commands.run(pinned, 1500, 2) == []
+        assert memcached_commands.run_binary(pinned, 500, 2) == []
+
+
 def test_an_empty_memcached_is_filled_and_an_eviction_deletes_nothing(cluster):
     first, _, whole, far = cluster.nodes
     items = dict.fromkeys(KEYS, b"5")

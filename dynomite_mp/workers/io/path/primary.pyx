@@ -16,7 +16,7 @@ from libc.string cimport memset
 
 from dynomite_mp.cluster.route cimport NO_OWNER, PLAN_AT_PRIMARY, PLAN_ONE_WRITE, PLAN_TO_PRIMARY
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport EFFECT_KEYS, CommandRow, command_row
+from dynomite_mp.proto.command_lookup cimport CommandRow, command_row
 from dynomite_mp.proto.dnode.header cimport (
     DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_LEAD, EXTENSION_MOST, Extension, encode_extension,
 )
@@ -113,8 +113,6 @@ cdef class Primary:
         cdef int made
         if self.fanout.forms.done is not None:
             return self.fanout.forms.take_effect(p, n)
-        if row.effect == EFFECT_KEYS:               # its reply does not tell the result
-            return b"" if self.protocol.is_error(reply, reply_len) else p[:n]
         request_scan_reset(&scan)
         self.protocol.next_request(p, n, &scan)
         buf_clear(&self.written)
