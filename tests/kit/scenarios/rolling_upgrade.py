@@ -6,22 +6,29 @@ counts as unknown.
 
 import collections
 import itertools
+import re
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 import hiredis
 
 from tests.kit.admin_port import get
 from tests.kit.cluster import Cluster, is_in_sync
+from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import Node, Resp, wait_for
+from tests.kit.scenarios.memcached_commands import store_of
 
 SETTINGS = {"hash_tag": '"{}"', "datastore_persistence": "aof_everysec"}
+MEMCACHED_SETTINGS = {"data_store": "memcache"}
 SCRIPT = "return redis.call('INCR', KEYS[1])"
 COUNTERS = ("incr", "eval", "{multi}a", "watch")
 REST_S = 0.002
+
+Problems = Iterator[str]
 
 
 class Unknown(Exception):
@@ -29,7 +36,7 @@ class Unknown(Exception):
 
 
 class Ledger:
-    """The clients run while the `with` block does."""
+    """Redis clients, which run while the `with` block does."""
 
     def __init__(self, nodes: list[Node]) -> None:
         self._nodes = nodes
@@ -55,13 +62,19 @@ class Ledger:
             client.result()
 
     def wait_for_more(self, rounds: int) -> None:
-        wanted = len(self.jobs) + rounds
-        wait_for(lambda: len(self.jobs) >= wanted, 60, f"{rounds} more rounds of requests")
+        wanted = len(self.appended) + rounds
+        wait_for(lambda: len(self.appended) >= wanted, 60, f"{rounds} more rounds of requests")
+
+    def connect(self, node: Node) -> Any:
+        return node.connect(30)
+
+    def wait_equal(self, cluster: Cluster) -> None:
+        cluster.wait_equal()
 
     def _client(self, node: Node) -> None:
         while not self._stop.is_set():
             try:
-                with node.connect(30) as client:
+                with self.connect(node) as client:
                     while not self._stop.wait(REST_S):
                         self._round(client, node)
             except (OSError, Unknown):
@@ -102,23 +115,85 @@ class Ledger:
         if job := self._call(client, "pop", ("BLPOP", "jobs", 0.05)):
             self.taken.append(job[1])
 
-    def problems(self, client: Resp) -> Iterator[str]:
-        for key in COUNTERS:
-            values, final = self.counted[key], int(client.call("GET", key))
+    def _lost_or_repeated(self, counters: Sequence[str], read: Callable[[str], Any], listed: list[bytes]) -> Problems:
+        for key in counters:
+            values, final = self.counted[key], int(read(key))
             if len(set(values)) < len(values):
                 yield f"{key}: {len(values) - len(set(values))} values were given twice"
             if not len(values) <= final <= len(values) + self.unknown[key]:
                 yield f"{key} is {final} after {len(values)} acknowledged and {self.unknown[key]} unknown increments"
-        if client.call("GET", "{multi}a") != client.call("GET", "{multi}b"):
-            yield "a transaction was applied in part"
-        if wrong := [key for key, values in self.stored.items() if client.call("GET", key) not in values]:
+        if wrong := [key for key, values in self.stored.items() if read(key) not in values]:
             yield f"{len(wrong)} keys lack their last value, such as {wrong[0]}"
-        listed = client.call("LRANGE", "list", 0, -1)
         if len(set(listed)) < len(listed) or not set(self.appended) <= set(listed):
             yield f"list: {len(set(self.appended) - set(listed))} lost, {len(listed) - len(set(listed))} repeated"
+
+    def problems(self, client: Resp) -> Problems:
+        yield from self._lost_or_repeated(COUNTERS, partial(client.call, "GET"), client.call("LRANGE", "list", 0, -1))
+        if client.call("GET", "{multi}a") != client.call("GET", "{multi}b"):
+            yield "a transaction was applied in part"
         seen = self.taken + client.call("LRANGE", "jobs", 0, -1)
         if len(set(seen)) < len(seen) or len(set(self.jobs) - set(seen)) > self.unknown["pop"]:
             yield f"jobs: {len(set(self.jobs) - set(seen))} lost, {len(seen) - len(set(seen))} given twice"
+
+
+class MemcachedLedger(Ledger):
+    def __enter__(self) -> Ledger:
+        with Text(self._nodes[0].host) as client:
+            assert {client.set(b"incr", b"0"), client.set(b"cas", b"0"), client.set(b"list", b"")} == {b"STORED\r\n"}
+        return super().__enter__()
+
+    def connect(self, node: Node) -> Text:
+        return Text(node.host)
+
+    def wait_equal(self, cluster: Cluster) -> None:
+        keys = [b"incr", b"cas", b"list", *(key.encode() for key in self.stored)]
+        with Text(cluster.nodes[0].host) as client:
+            wanted = {key: (value, cluster.owners(key)) for key, value in client.get(keys).items()}
+
+        def is_equal(node: Node) -> bool:
+            with store_of(node) as store:
+                return store.get(keys) == {key: value for key, (value, owners) in wanted.items() if node in owners}
+
+        wait_for(lambda: all(map(is_equal, cluster.nodes)), 30, "equal replicas", poll_s=0.2)
+
+    def _ask(self, client: Text, subject: str, request: bytes, wanted: bytes) -> bytes:
+        """Any reply that does not match `wanted` counts as an error."""
+        began_s = time.monotonic()
+        try:
+            reply = client.call(request)
+        except OSError:
+            self.unknown[subject] += 1
+            raise
+        self.longest_s = max(self.longest_s, time.monotonic() - began_s)
+        if not re.match(wanted, reply):
+            self.unknown[subject] += 1
+            self.errors.append(f"{time.strftime('%X')} {client.sock.getpeername()[0]} {subject}: {reply!r}")
+            raise Unknown
+        return reply
+
+    def _round(self, client: Text, node: Node) -> None:
+        name = b"%d" % next(self._names)
+        for key in (f"set:{name.decode()}", f"last:{node.host}", f"deleted:{name.decode()}"):
+            self.stored.setdefault(key, {None}).add(name)
+            self._ask(client, "set", b"set %b 0 3600 %d\r\n%b" % (key.encode(), len(name), name), b"STORED")
+            self.stored[key] = {name}
+        self.stored[key].add(None)
+        self._ask(client, "delete", b"delete " + key.encode(), b"DELETED")
+        self.stored[key] = {None}
+        self.counted["incr"].append(int(self._ask(client, "incr", b"incr incr 1", rb"\d")))
+        *_, cas_id, seen, _ = self._ask(client, "gets", b"gets cas", b"VALUE").split()
+        value = b"%d" % (int(seen) + 1)
+        swap = b"cas cas 0 0 %d %b\r\n%b" % (len(value), cas_id, value)
+        if self._ask(client, "cas", swap, b"STORED|EXISTS").startswith(b"STORED"):
+            self.counted["cas"].append(int(value))
+        self._ask(client, "list", b"append list 0 0 %d\r\n%b " % (len(name) + 1, name), b"STORED")
+        self.appended.append(name)
+
+    def problems(self, client: Text) -> Problems:
+        def read(key: str) -> Any:
+            return client.get([key.encode()]).get(key.encode())
+
+        return self._lost_or_repeated(("incr", "cas"), read, read("list").split())
 
 
 def is_ready(node: Node) -> bool:
@@ -130,7 +205,8 @@ def is_ready(node: Node) -> bool:
 
 def upgrade(cluster: Cluster, replace: Callable[[Node], None], rounds: int) -> tuple[Ledger, list[str]]:
     """`replace` prepares a stopped node for its next start. The clients do `rounds` between any two steps."""
-    with Ledger([node for node in cluster.nodes if node.conf["datacenter"] == "dc1"]) as ledger:
+    kind = MemcachedLedger if cluster.nodes[0].conf.get("data_store") == "memcache" else Ledger
+    with kind([node for node in cluster.nodes if node.conf["datacenter"] == "dc1"]) as ledger:
         for node in cluster.nodes:
             ledger.wait_for_more(rounds)
             node.stop()
@@ -140,6 +216,6 @@ def upgrade(cluster: Cluster, replace: Callable[[Node], None], rounds: int) -> t
             wait_for(lambda node=node: is_ready(node), 60, f"{node} to catch up")
         wait_for(lambda: all(map(is_in_sync, cluster.nodes)), 60, "the switch to the log")
         ledger.wait_for_more(rounds)
-    cluster.wait_equal()
-    with cluster.nodes[0].connect(30) as client:
+    ledger.wait_equal(cluster)
+    with ledger.connect(cluster.nodes[0]) as client:
         return ledger, list(ledger.problems(client))

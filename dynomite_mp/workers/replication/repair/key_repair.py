@@ -110,13 +110,21 @@ class KeyRepair:
         for look in range(LOOKS_MAX):
             if look:
                 await asyncio.sleep(self._settle_s)
-            now = {key: states for key, states in (await self._ask(suspects)).items() if not are_equal(states.values())}
+            seen = {key: self._as_lost(states) for key, states in (await self._ask(suspects)).items()}
+            now = {key: states for key, states in seen.items() if not are_equal(states.values())}
             await self._mend({key: states for key, states in now.items() if states == before.get(key)})
             before = {key: states for key, states in now.items() if states != before.get(key)}
             suspects = list(before)
             if not suspects:
                 return
         await self._mend(before, are_changing=True)
+
+    def _as_lost(self, states: States) -> States:
+        """A datastore that evicts reports every missing key as evicted. If it has missed writes, it gets them all."""
+        return {
+            address: KeyState() if address in self.lacking and state.expires_ms == EVICTED_MS else state
+            for address, state in states.items()
+        }
 
     async def _mend(self, different: Mapping[bytes, States], *, are_changing: bool = False) -> None:
         are_apart = await self._are_apart({address for states in different.values() for address in states})

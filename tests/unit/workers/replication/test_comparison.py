@@ -71,6 +71,14 @@ def test_what_a_datastore_has_evicted_it_does_not_get_back(cluster: Cluster) -> 
     assert cluster.own.held[evicted] == KeyState(expires_ms=EVICTED_MS)
 
 
+def test_a_datastore_that_evicts_is_filled_if_it_has_missed_writes(cluster: Cluster) -> None:
+    (key,) = own_keys(cluster, 1)
+    cluster.put(key, KeyState(1))
+    cluster.own.held[key] = KeyState(expires_ms=EVICTED_MS)
+    found = cluster.run(lacking=[address for address, trees in cluster.trees.items() if trees is cluster.own])
+    assert (found.keys_differing, found.keys_mended, cluster.own.held[key]) == (1, 1, KeyState(1))
+
+
 def test_without_mending_the_divergence_is_only_counted(cluster: Cluster) -> None:
     (key,) = own_keys(cluster, 1)
     cluster.put(key, KeyState(1))
