@@ -55,7 +55,7 @@ def run(earlier: str, store: str, layout: str, level: str, io_workers: int, find
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
     add_earlier_option(parser)
-    parser.add_argument("--layout", choices=LAYOUTS, nargs="+", default=["1x3", "3x2", "2x2"])
+    parser.add_argument("--layout", choices=LAYOUTS, nargs="+", default=["1x3", "3x2", "2x2x2"])
     parser.add_argument("--store", choices=STORES, nargs="+", default=list(STORES))
     parser.add_argument("--level", type=str.upper, choices=LEVELS, default="DC_ONE")
     parser.add_argument("--io-workers", type=int, default=1)

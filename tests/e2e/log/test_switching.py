@@ -1,13 +1,26 @@
 """How a cluster comes to run the replication log, and how it stops running it."""
 
+import itertools
+import socket
+import time
+from functools import partial
 from pathlib import Path
 
+import hiredis
 import pytest
 
+from dynomite_mp.proto.dnode.frames import DnodeFramer, ExtensionFields, encode_frame, pack_extension
+from dynomite_mp.proto.dnode.header import (
+    DNODE_REQ,
+    EXTENSION_LEAD,
+    EXTENSION_ORIGIN,
+    EXTENSION_RESENT,
+    EXTENSION_STAMP,
+)
 from dynomite_mp.proto.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, is_error, stored, wait_role
 from tests.kit.cluster import Cluster, is_normal, many
-from tests.kit.nodes import seed_line, wait_for
+from tests.kit.nodes import PEER_PORT, seed_line, wait_for
 from tests.kit.scenarios.rolling_upgrade import SETTINGS, upgrade
 
 GOSSIP = {"replication": "log", "enable_gossip": True, "datacenter": "dc1", "tokens": "0", **PATIENT}
@@ -113,3 +126,30 @@ def test_a_cluster_switches_to_the_log_while_clients_write(nodes):
     cluster.start()
     _, problems = upgrade(cluster, lambda node: node.conf.pop("replication"), rounds=20)
     assert not problems
+
+
+def test_the_primary_leads_for_an_earlier_release_that_has_no_replica_of_the_key(nodes):
+    cluster = Cluster(nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="fanout", **PATIENT))
+    cluster.start()
+    written = {"fields": EXTENSION_STAMP | EXTENSION_ORIGIN, "origin_node": 99, "origin_boot": 1, "conflict_class": 3}
+
+    def ask(node, key, sequence, flags):
+        stamp = time.time_ns() // 1_000_000 << 16
+        data = pack_extension(ExtensionFields(clock=stamp, stamp=stamp, flags=flags, sequence=sequence, **written))
+        with socket.create_connection((node.host, PEER_PORT), 30) as sock:
+            sock.sendall(encode_frame(1, DNODE_REQ, hiredis.pack_command(("RPUSH", key, "a")), version=2, data=data))
+            framer = DnodeFramer()
+            return next(frame for part in iter(partial(sock.recv, 4096), b"") for frame in framer.feed(part)).payload
+
+    def pushed_once():
+        """Until the nodes have heard of each other, they may differ on the primary."""
+        sequence = next(sequences)
+        replies = [ask(node, sequence, sequence, EXTENSION_LEAD) for node in cluster.nodes]
+        return sequence if [reply[:1] for reply in sorted(replies)] == [b"-", b"-", b":"] else None
+
+    sequences = itertools.count(1)
+    key = wait_for(pushed_once, 30)
+    wait_for(lambda: all(stored(node, "LLEN", key) == 1 for node in cluster.nodes))
+    for node in cluster.nodes:  # as after a lost reply
+        ask(node, key, key, EXTENSION_RESENT)
+        assert stored(node, "LLEN", key) == 1

@@ -4,6 +4,7 @@ from libc.stdint cimport uint32_t
 
 from dynomite_mp.proto.buffer cimport Buf
 from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.proto.frames cimport RequestScan
 from dynomite_mp.proto.protocol cimport Protocol
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.fanout cimport Fanout
@@ -26,6 +27,7 @@ cdef class Primary:
 
     cdef int rack_of(self, uint32_t token) except -2
     cdef bint is_here(self, uint32_t token) except -1
+    cdef bint may_lead(self, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int dispatch(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int outcome(self, Request* request, int what, const char* reply, size_t reply_len,
                      const char* p, size_t n) except -1

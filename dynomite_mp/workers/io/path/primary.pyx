@@ -3,6 +3,8 @@
     coordinator --- request ---> a node of an earlier release     it treats the request as its own client's
                 --- request ---> the primary of this release      executes it, then sends its effect to the other racks
 
+A node of an earlier release looks for a leader instead. If no replica of the key runs that release, the primary is it.
+
 cluster.switch ranks the nodes, and the primary is the reachable replica with the highest rank. There is no election, so
 each side of a partition has a primary of its own. A cluster with Netflix Dynomite nodes has none.
 
@@ -16,11 +18,11 @@ from libc.string cimport memset
 
 from dynomite_mp.cluster.route cimport NO_OWNER, PLAN_AT_PRIMARY, PLAN_ONE_WRITE, PLAN_TO_PRIMARY
 from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport CommandRow, command_row
+from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, KEYS_NONE, CommandRow, command_row
 from dynomite_mp.proto.dnode.header cimport (
     DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_LEAD, EXTENSION_MOST, Extension, encode_extension,
 )
-from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, request_scan_reset
+from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, Span, request_scan_reset
 from dynomite_mp.proto.verdicts cimport EFFECT_NOTHING, EFFECT_WRITTEN
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.codes cimport STATE_NORMAL
@@ -76,6 +78,14 @@ cdef class Primary:
         cdef int rack = self.rack_of(token)
         return rack != NO_RACK and self.owners.table.owner(rack, token) == self.owners.table.local_node
 
+    cdef bint may_lead(self, const char* p, RequestScan* scan, const CommandRow* row) except -1:
+        """Return whether this node executes a request for which a node of an earlier release needs a leader."""
+        cdef Span key
+        cdef uint32_t token = 0
+        return (self.owners.has_primary and row.access == ACCESS_WRITE and row.key_kind != KEYS_NONE
+                and self.protocol.first_key(p, scan, row, &key) > 0
+                and self.owners.token(p + key.off, key.len, &token) and self.is_here(token))
+
     cdef int dispatch(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         """Return TAKEN, HOLD, or DOWN if the request is to follow its ordinary plan."""
         cdef int rack = self.owners.table.my_rack if request.is_errand else self.rack_of(request.token)
@@ -84,6 +94,8 @@ cdef class Primary:
             if not request.is_write:
                 return DOWN
             request.mode = PLAN_AT_PRIMARY
+            if request.stamp:
+                self.fanout.stamps.restamp(request, p, n)
             return self.fanout.to_datastore(request, rack, row, p, n, request.parent == NULL)
         if node == NO_OWNER or request.is_errand:
             return DOWN

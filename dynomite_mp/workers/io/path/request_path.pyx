@@ -276,8 +276,12 @@ cdef class RequestPath(DataPath):
                 return self.answers.answer(peer, self.protocol.pong, self.protocol.pong_len)
             return self.answers.refuse(peer, E_SEVERAL_NODES)
         flags = peer.group | (WITH_FORWARD if is_forward else WITH_LOCAL_ONLY)
-        if extension != NULL and extension.flags & EXTENSION_LEAD:  # an earlier release looks for its leader
-            return self.answers.refuse(peer, E_NOT_LEAD)
+        if extension != NULL and extension.flags & EXTENSION_LEAD:  # an earlier release asks each rack in turn
+            if not self.primary.may_lead(p, scan, row):
+                return self.answers.refuse(peer, E_NOT_LEAD)
+            peer.goes_first = False
+            flags = peer.group | (WITH_FORWARD if self.stamps.is_remote(extension) else WITH_ERRAND | (
+                extension.flags >> EXTENSION_LEVEL_SHIFT & EXTENSION_LEVEL_MASK) << LEVEL_SHIFT)
         if extension != NULL and extension.flags & EXTENSION_FORCE_READ:
             flags |= WITH_FORCE
         if extension != NULL and extension.flags & EXTENSION_ERRAND:

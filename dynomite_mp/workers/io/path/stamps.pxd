@@ -23,6 +23,8 @@ cdef class Stamps:
     cdef char[EXTENSION_MOST] outgoing
 
     cdef void stamp(self, Request* request, const char* p, size_t n) noexcept
+    cdef void restamp(self, Request* request, const char* p, size_t n) noexcept
+    cdef bint is_remote(self, const Extension* extension) noexcept
     cdef int adopt(self, Request* request, const Extension* extension) except -1
     cdef bint admit(self, const Request* request, list keys) except -1
     cdef int not_executed(self, const Request* request) except -1

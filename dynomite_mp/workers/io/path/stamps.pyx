@@ -36,6 +36,10 @@ cdef tuple id_of(const Request* request):
     return request.id.origin_node, request.id.origin_boot, request.id.origin_worker, request.id.sequence
 
 
+cdef inline bint is_other_mark(uint64_t origin_worker, Owners owners) noexcept:
+    return origin_worker >> DATACENTER_SHIFT not in (0, owners.table.dc_mark)
+
+
 cdef class Stamps:
     def __cinit__(self, DataPath path, Owners owners):
         self.path = path
@@ -54,6 +58,15 @@ cdef class Stamps:
         request.id.origin_boot = self.boot_id
         request.id.origin_worker = self.owners.shard_index | self.owners.table.dc_mark << DATACENTER_SHIFT
         request.id.sequence = self.sequence
+
+    cdef void restamp(self, Request* request, const char* p, size_t n) noexcept:
+        """Give a write the time of its execution. It keeps its id, by which replicas recognise a repetition."""
+        request.stamp = self.clock.now(unix_ns())
+        request.conflict = <uint8_t>self.path.protocol.effect_conflict(p, n)
+
+    cdef bint is_remote(self, const Extension* extension) noexcept:
+        """Return whether a frame has a write that began in another datacenter."""
+        return extension.fields & EXTENSION_ORIGIN != 0 and is_other_mark(extension.origin_worker, self.owners)
 
     cdef int adopt(self, Request* request, const Extension* extension) except -1:
         """Take a write's id and timestamp from a peer's frame. A timestamp that is too far ahead is replaced."""
@@ -75,10 +88,9 @@ cdef class Stamps:
 
     cdef bint admit(self, const Request* request, list keys) except -1:
         """Return whether this node's datastore is to execute a write that has a timestamp."""
-        cdef uint64_t mark = request.id.origin_worker >> DATACENTER_SHIFT
         return self.recent is None or not request.is_write or self.recent.admit(
             keys, request.stamp, id_of(request), request.conflict, request.marks & EXTENSION_RESENT != 0,
-            mark != 0 and mark != self.owners.table.dc_mark)
+            is_other_mark(request.id.origin_worker, self.owners))
 
     cdef int not_executed(self, const Request* request) except -1:
         """The datastore has not executed an admitted write, so its hint must not count as a duplicate."""
