@@ -38,6 +38,7 @@ NOT_HERE = re.compile(
     r"|server_timedout_total"
     r"|datastore_dropped_requests|ring_(failed|dropped|handler)|boot_failures|_created|silent"
     r"|clock_skews|hints_|key_cop|lead_|(missed|refused|restamped|skipped)_writes|repairs?_|_log_"
+    r"|forwarded_requests|published_keys|refused_connections|_tls_|datastore_(evicted|expired)_keys"
 )
 
 
@@ -53,6 +54,7 @@ def main(argv: Sequence[str]) -> int:
         clients_that_misbehave(node)
         stack.enter_context(datastore_that_fails(node, store))
         crash_of_a_worker(node)
+        send(node, b"SET hit 1\r\nGET hit\r\nGET miss\r\n")  # the datastore is new, and so are its counters
         time.sleep(1.5)
         after = samples(node)
         moved = {name for name, value in after.items() if value != before.get(name, 0.0)}
@@ -102,7 +104,7 @@ def ordinary_load(node: Node, seconds: float) -> None:
 
 def bad_requests(node: Node) -> None:
     """What is answered with an error."""
-    for data in (b"*1\r\n$x\r\n", b"NOSUCH a\r\n", b"GET\r\n", b"MONITOR\r\n", b"SET w 1\r\nLPUSH w 1\r\n"):
+    for data in (b"*1\r\n$x\r\n", b"NOSUCH a\r\n", b"GET\r\n", b"SYNC\r\n", b"SET w 1\r\nLPUSH w 1\r\n"):
         send(node, data)
 
 
