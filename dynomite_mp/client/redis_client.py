@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Any, Self
 
 import redis
-from redis.client import Pipeline
+from redis.client import Pipeline, PubSub
 from redis.connection import Connection, SSLConnection
 
 from dynomite_mp.client import redis_options
@@ -138,6 +138,15 @@ class DynoPool(redis.ConnectionPool):
         super().disconnect(inuse_connections)
 
 
+class DynoPubSub(PubSub):
+    def execute_command(self, *args: Any) -> None:
+        """redis-py subscribes again after a reconnect only if it has taken the connection itself. Celery assigns one,
+        and would wait on the new connection for ever."""
+        if self.connection is not None:
+            self.connection.register_connect_callback(self.on_connect)
+        super().execute_command(*args)
+
+
 _MADE_FOR: weakref.WeakKeyDictionary[Any, DynoPool] = weakref.WeakKeyDictionary()
 
 
@@ -175,6 +184,11 @@ class DynoRedis(redis.Redis):
         if transaction is None:
             transaction = bool(self.connection_pool.connection_kwargs.get("db")) and not pin
         return DynoPipeline(self, transaction, pin)
+
+    def pubsub(self, **options: Any) -> PubSub:
+        if dispatcher := getattr(self, "_event_dispatcher", None):
+            options.setdefault("event_dispatcher", dispatcher)
+        return DynoPubSub(self.connection_pool, **options)
 
     def drain(self, host: Host | str, timeout_s: float = 30.0) -> bool:
         """No more traffic for it; returns when what is in flight has ended, False if that takes too long."""

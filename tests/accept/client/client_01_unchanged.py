@@ -28,8 +28,8 @@ def main(argv: Sequence[str]) -> int:
                 findings.check(
                     not found, "\n".join([f"shop, {kind}, database {database}: {len(found)} differ", *found])
                 )
-        for name in programs.THROUGH_DYNO:
+        for name, with_kills in (*((name, False) for name in programs.THROUGH_DYNO), ("dyno_celery", True)):
             with tempfile.TemporaryDirectory() as folder:
-                is_good, line = programs.run(cluster, name, jobs, Path(folder), False)
+                is_good, line = programs.run(cluster, name, jobs, Path(folder), with_kills)
             findings.check(is_good, f"{name}: {line}")
     return findings.code

@@ -12,6 +12,7 @@ from redis.retry import Retry
 
 from dynomite_mp.client import DynoRedis, NoAvailableHostsError, PoolTimeoutError, UnknownOutcomeError
 from dynomite_mp.client.health import ErrorWindow
+from dynomite_mp.client.redis_versions import MAJOR
 from dynomite_mp.errors import WIRE_ERRORS
 from tests.kit.nodes import wait_for
 from tests.unit.client.played_nodes import CLOSE, SILENCE
@@ -260,6 +261,21 @@ def test_a_subscription_leaves_a_drained_host_and_keeps_its_level(played, connec
     (second,) = wait_for(moved, 10, "the subscription elsewhere")
     assert [b"DYNO_CONFIG:CONN_CONSISTENCY", b"DC_QUORUM"] in second.everything
     subscriber.reset() if isinstance(subscriber, redis.client.PubSub) else subscriber.aclose()
+
+
+def test_a_subscription_on_a_connection_that_its_framework_has_taken_is_renewed(played):
+    """Celery takes it from the pool, and then reads without a timeout."""
+    with DynoRedis(port=played.nodes[0].port, host="127.0.0.1") as client, client.pubsub() as subscriber:
+        subscriber.connection = client.connection_pool.get_connection(*["_"] * (MAJOR < 6))
+        subscriber.subscribe("news")
+
+        def subscribed():
+            subscriber.parse_response(block=False)
+            return [node for node in played.nodes if [b"SUBSCRIBE", b"news"] in node.everything]
+
+        (first,) = wait_for(subscribed, 10)
+        assert client.drain(first.address)
+        wait_for(lambda: len(subscribed()) == 2, 10, "the subscription elsewhere")
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
