@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 import hiredis
 
 from tests.kit import rdb_values as kit
-from tests.kit.cluster import READ_WHOLE, canonical
+from tests.kit.cluster import READ_WHOLE, RESERVED, canonical
 from tests.kit.nodes import Node, Resp
 
 PREFIX = b"many:"
@@ -80,9 +80,9 @@ def differing(link: Resp, expected: list[bytes]) -> int:
 
 
 def keys_in(nodes: Sequence[Node]) -> int:
-    """Return the number of keys in the datastores of these nodes."""
+    """Return the number of clients' keys in the datastores of these nodes."""
     total = 0
     for node in nodes:
         with node.store() as store:
-            total += store.call("DBSIZE")
+            total += store.call("DBSIZE") - len(store.call("KEYS", RESERVED + b"*"))
     return total

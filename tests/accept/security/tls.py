@@ -165,7 +165,7 @@ def rotate(old_ca, findings):
         findings.check(failovers(cluster) == before, f"{failovers(cluster) - before} lost links or failovers")
         cluster.wait_equal()
         first.call("ACL", "SETUSER", "app", "on", ">app", "+ping")
-        findings.check(last.call("AUTH", "app", "app") == b"OK", "a new user logs in at the other datacenter")
+        wait_for(lambda: last.call("AUTH", "app", "app") == b"OK", 30, "a new user at the other datacenter")
 
 
 def upgrade(_ca, findings):

@@ -48,7 +48,7 @@ def hops(cluster: Cluster, work: Callable[[], object]) -> tuple[int, set[str]]:
         {name: now - was[name] for name, now in figures(node).items()}
         for node, was in zip(cluster.nodes, before, strict=True)
     ]
-    asked = [one["client_responses"] - one["dnode_client_requests"] for one in grown]  # the first counts peers too
+    asked = [one["client_read_requests"] + one["client_write_requests"] for one in grown]
     racks = {
         str(node.conf["rack"]) for node, count in zip(cluster.nodes, asked, strict=True) if count > sum(asked) / 10
     }
