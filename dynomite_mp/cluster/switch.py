@@ -188,6 +188,11 @@ def obstacle(peers: Peers, facts: Facts) -> str:
     return "hints are still being delivered" if facts.backlog_ms > BACKLOG_MS else ""
 
 
+def with_log(peers: Peers) -> str:
+    """Return the name of a peer that runs the log, or ""."""
+    return min((name for name, report in peers.items() if report and report.phase >= Phase.SWITCHED), default="")
+
+
 def by_rank(reports: Mapping[str, Report]) -> list[str]:
     """Order the nodes for the choice of a primary, the best first.
 

@@ -15,7 +15,8 @@ ADDRESSES: Final = Path("hints", "addresses")  # of the cluster's nodes; only fa
 def prepare(data_dir: Path, *, is_pinned: bool) -> None:
     """Work out the phase for a start, and store it. The caller must hold the data directory's lock.
 
-    An earlier release may have used the directory since the phase was stored.
+    An earlier release may have used the directory since the phase was stored. A pinned node that has run the log keeps
+    its phase, until its first io worker has found no peer that still runs the log.
     """
     if is_pinned and any(path.stat().st_size for path in (data_dir / "log").glob("*/outbox-*")):
         raise ConfigError(
@@ -27,7 +28,8 @@ def prepare(data_dir: Path, *, is_pinned: bool) -> None:
         phase = read(data_dir)
     else:
         phase = Phase.FANOUT if not known and (data_dir / "hints").exists() else Phase.UNDECIDED
-    write(data_dir, Phase.FANOUT if is_pinned or (known > 1 and phase is not Phase.DRAINED) else phase)
+    fans_out = (is_pinned and phase < Phase.SWITCHED) or (known > 1 and phase is not Phase.DRAINED)
+    write(data_dir, Phase.FANOUT if fans_out else phase)
 
 
 def read(data_dir: Path) -> Phase:

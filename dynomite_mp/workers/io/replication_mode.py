@@ -20,9 +20,9 @@ from typing import Any, Final, NamedTuple
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.cluster.log.shards import has_replicas, member_of
-from dynomite_mp.cluster.switch import Facts, Gate, Phase, Release, Report, Switch, by_rank, obstacle
+from dynomite_mp.cluster.switch import Facts, Gate, Phase, Release, Report, Switch, by_rank, obstacle, with_log
 from dynomite_mp.cluster.topology import Topology
-from dynomite_mp.errors import ProtocolError
+from dynomite_mp.errors import ConfigError, ProtocolError
 from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.proto.dnode.questions import OWN_NODE, about_mode, answer_of, call_answered
 from dynomite_mp.workers import stored_phase
@@ -72,7 +72,10 @@ class ReplicationMode:
         self._broadcasts, self._replication, self._on_change = broadcasts, replication, on_change
         self._loop = asyncio.get_running_loop()
         self._is_first = context.index == 0
-        self._phase = stored_phase.read(context.data_dir)
+        stored = stored_phase.read(context.data_dir)
+        self._phase = stored if context.config.has_log else Phase.FANOUT
+        self._is_leaving_log = self._phase is not stored and self._is_first
+        self._refusal: ConfigError | None = None
         self._switch: Switch | None = None  # from when the first io worker knows of replicas
         self._task: asyncio.Task[None] | None = None
         self._news = asyncio.Event()
@@ -114,6 +117,12 @@ class ReplicationMode:
             await self._has_started.wait()
         elif self._is_first and self._phase >= Phase.SWITCHED:
             self._store(Phase.UNDECIDED)
+        if self._refusal is not None:
+            raise self._refusal
+        if self._is_leaving_log:
+            self._store(Phase.FANOUT)
+            self._is_leaving_log = False
+            self._tell_processes()
         if self._is_first and not (self._switch and self._switch.has_log):
             await self._log.forget()
 
@@ -182,6 +191,15 @@ class ReplicationMode:
             facts = facts._replace(backlog_ms=math.inf if backlog_ms is None else backlog_ms)
         had_log, now_s = switch.has_log, self._loop.time()
         switch.step(now_s, peers, facts, has_unheard=has_unheard)
+        if self._is_leaving_log and switch.is_starting:
+            return
+        if self._is_leaving_log and (logging_peer := with_log(peers)):
+            self._refusal = ConfigError(
+                f"this node has `replication: fanout`, but {logging_peer} runs the replication log",
+                "remove the setting, or stop all nodes before you start one with it",
+            )
+            self._has_started.set()
+            await self._loop.create_future()
         if switch.phase is not self._phase:
             self._store(switch.phase)
             self._tell_peers()
@@ -315,7 +333,9 @@ class ReplicationMode:
         self._on_change()
 
     def _tell_processes(self) -> None:
-        if self._switch is None or (self._switch.is_starting and self._phase is Phase.UNDECIDED):
+        if self._switch is None or self._is_leaving_log:
+            return
+        if self._switch.is_starting and self._phase is Phase.UNDECIDED:
             return
         self._replication.log_state(self.mode.has_log, self._log.is_in_sync)
         if self._context.config.io_workers > 1:

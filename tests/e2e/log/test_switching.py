@@ -121,6 +121,25 @@ def test_a_pinned_node_keeps_new_nodes_on_fan_out_and_is_named_in_their_status(n
     Cluster([first, second, other]).wait_equal()
 
 
+def test_one_node_cannot_leave_the_log_alone_and_keeps_its_position(nodes):
+    cluster = Cluster(nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, **PATIENT | SETTINGS))
+    cluster.start()
+    cluster.wait_leading()
+    first, _, pinned = cluster.nodes
+    assert first.call("INCR", "deleted") == 1
+    cluster.wait_equal()
+    pinned.stop()
+    assert first.call("DEL", "deleted") == 1
+    pinned.conf["replication"] = "fanout"
+    pinned.start(wait=False)
+    assert pinned.wait(60) != 0 and "runs the replication log" in pinned.log()
+    del pinned.conf["replication"]
+    pinned.start()
+    cluster.wait_leading()
+    cluster.wait_equal()
+    assert stored(pinned, "EXISTS", "deleted") == 0 and "full sync" not in pinned.log()
+
+
 def test_a_cluster_switches_to_the_log_while_clients_write(nodes):
     cluster = Cluster(nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="fanout", **SETTINGS, **PATIENT))
     cluster.start()
