@@ -109,7 +109,7 @@ test: build $(VENV)/.test-installed $(OLDEST_REDIS_PY)/.installed $(VENV)/.serve
 	@$(PY) -m compileall -q -x '/test_|programs_as_written' tests
 	$(PYTEST) -q -n 2 --dist worksteal tests/test_*.py $(wildcard tests/unit tests/property tests/kit/tests tests/stress)
 	PYTHONPATH=$(OLDEST_REDIS_PY) $(PYTEST) -q -n 2 --dist worksteal tests/unit/client
-	$(PYTEST) -q -n 4 --dist worksteal -m "not slow" tests/e2e  # they wait more than they work; neighbours share a cluster
+	$(PYTEST) -q -n 4 --dist loadfile -m "not slow" tests/e2e  # they wait more than they work; a file's tests share a cluster, in order
 
 .PHONY: accept
 accept: build $(VENV)/.test-installed $(VENV)/.servers ## measure what is promised; TOPIC="a b" picks some, ARGS are passed on

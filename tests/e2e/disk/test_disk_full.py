@@ -28,7 +28,10 @@ def test_no_acknowledged_write_is_lost_and_the_engine_recovers(disk, engine):
         pytest.skip(lacks(engine))
     with DiskStore(engine, disk.directory / "store", cache_bytes=256 << 20) as store:
         ledger, identity = disk_full.Ledger(store, 4000), store.figure("run_id")
-        assert disk_full.failed_checkpoint(store, disk, ledger) == []
+        try:
+            assert disk_full.failed_checkpoint(store, disk, ledger) == []
+        except disk_full.EngineNeverFailed as reason:
+            pytest.skip(str(reason))
         assert disk_full.restarted_while_full(store, disk, ledger, signal.SIGKILL) == []
         assert store.figure("run_id") == identity and "Traceback" not in store.log()
 

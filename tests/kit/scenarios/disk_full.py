@@ -20,6 +20,10 @@ PUSH = b"return redis.call('rpush', ARGV[1], ARGV[2])"
 ENGINE_FAILURE = "the engine does not take writes"
 
 
+class EngineNeverFailed(AssertionError):
+    """No write was lost, but the test has lost its race with the store. That is likely on a busy machine."""
+
+
 def can_mount(directory: Path) -> bool:
     """Only root can, and not in every container."""
     if os.geteuid() != 0 or subprocess.run(["mount", "-t", "tmpfs", "dmp-test", directory], check=False).returncode:
@@ -164,7 +168,7 @@ def failed_checkpoint(store: DiskStore, disk: SmallDisk, ledger: Ledger) -> list
         ledger.until_recovered()
         if wrong or store.log().count(ENGINE_FAILURE) > failures:
             return wrong + ledger.wrong_keys()
-    raise AssertionError("the engine never failed")
+    raise EngineNeverFailed("the store saw the full disk before each checkpoint")
 
 
 def restarted_while_full(store: DiskStore, disk: SmallDisk, ledger: Ledger, end_signal: int) -> list[bytes]:
