@@ -12,13 +12,17 @@ the datastore and nothing in the data path waits for it; it may die at any time.
 """
 
 import asyncio
+import contextlib
 import itertools
 import os
 import socket
+import time
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from dynomite_mp.ipc.proxies import SupervisorProxy
+from dynomite_mp.ipc.proxies import IoProxy, SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.metrics.node import identity_of
 from dynomite_mp.node.users_in_force import UsersInForce
 from dynomite_mp.workers.admin import http_server as admin_http
@@ -34,31 +38,47 @@ from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.links.security import HANDSHAKE_S, SECURITY
 
 COMMAND_DEADLINE_S: Final = 5.0
+PROBE_DEADLINE_S: Final = 2.0
 REFUSALS: Final = frozenset({401, 403, 503})
 
 
 class SupervisorLink:
     """Sends COMMANDs and pairs them with their results."""
 
-    def __init__(self, supervisor: SupervisorProxy) -> None:
-        self._supervisor = supervisor
+    def __init__(self, supervisor: SupervisorProxy, io_workers: Sequence[IoProxy] = ()) -> None:
+        self._supervisor, self._io_workers = supervisor, io_workers
         self._ids = itertools.count(1)
         self._waiting: dict[int, asyncio.Future[tuple[bool, Any]]] = {}
 
     async def set(self, key: str, value: str | int) -> None:
-        request_id = next(self._ids)
-        waiting = self._waiting[request_id] = asyncio.get_running_loop().create_future()
+        """Return when the setting is in effect for clients."""
         try:
-            if not self._supervisor.command("set", [key, value], request_id):
-                raise CommandRefused(503, "the supervisor has too many orders waiting; try again")
-            async with asyncio.timeout(COMMAND_DEADLINE_S):
-                done, detail = await waiting
+            with self._expecting() as (request_id, waiting):
+                if not self._supervisor.command("set", [key, value], request_id):
+                    raise CommandRefused(503, "the supervisor has too many orders waiting; try again")
+                async with asyncio.timeout(COMMAND_DEADLINE_S):
+                    done, detail = await waiting
         except TimeoutError:
             raise CommandRefused(504, f"the supervisor did not answer within {COMMAND_DEADLINE_S:.0f} s") from None
-        finally:
-            del self._waiting[request_id]
         if not done:
             raise CommandRefused(501, str(detail) if detail else f"{key} cannot be changed while the node runs")
+        await asyncio.gather(*map(self._wait_for_rings, self._io_workers))
+
+    async def _wait_for_rings(self, io: IoProxy) -> None:
+        """The order is in the worker's ring, but the worker may read its clients first. It answers a probe only when it
+        reads its rings. A worker that does not answer serves no clients either, and gets the order later."""
+        with self._expecting() as (nonce, waiting):
+            if io.ping_probe(nonce, time.monotonic_ns()):
+                await asyncio.wait([waiting], timeout=PROBE_DEADLINE_S)
+
+    @contextlib.contextmanager
+    def _expecting(self) -> Iterator[tuple[int, asyncio.Future[tuple[bool, Any]]]]:
+        request_id = next(self._ids)
+        self._waiting[request_id] = asyncio.get_running_loop().create_future()
+        try:
+            yield request_id, self._waiting[request_id]
+        finally:
+            del self._waiting[request_id]
 
     def result(self, request_id: int, done: bool, detail: Any) -> None:
         """Deliver a result. Ignore one for a request that has timed out, or that an earlier admin process sent."""
@@ -84,7 +104,8 @@ class AdminWorker(Worker):
     def __init__(self, context: WorkerContext) -> None:
         super().__init__(context)
         self.settings = LiveSettings.of(context.config)
-        self.link = SupervisorLink(self.proxies.supervisor)
+        io_workers = [proxy for _, proxy in self.proxies if isinstance(proxy, IoProxy)]
+        self.link = SupervisorLink(self.proxies.supervisor, io_workers)
         self._views = ClusterViews(context.config, context.data_dir)
         self._topology = TopologyLink(self.proxies.io(0))
         self._listeners: list[asyncio.Server] = []
@@ -143,6 +164,11 @@ class AdminWorker(Worker):
 
     def on_command_result(self, request_id: int, ok: bool, detail: Any) -> None:
         self.link.result(request_id, ok, detail)
+
+    def on_ping_probe(self, sender: Endpoint, nonce: int, sent_ns: int, is_answer: bool) -> None:
+        super().on_ping_probe(sender, nonce, sent_ns, is_answer)
+        if is_answer:
+            self.link.result(nonce, True, None)
 
     def on_report_request(self, *fields: Any) -> None:
         if self._watch is not None:

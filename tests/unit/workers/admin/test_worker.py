@@ -18,7 +18,7 @@ from dynomite_mp.ipc.proxies import Proxies, dispatch
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.workers.admin.routes import CommandRefused
 from dynomite_mp.workers.admin.worker import AdminWorker, SupervisorLink
-from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.base import Worker, WorkerContext
 from tests.unit.workers.admin.admin_client import one_turn
 from tests.unit.workers.admin.admin_node import CONFIG, FakeNode, fake_node
 
@@ -69,10 +69,16 @@ class Stage:
                 keep_fds=frozenset(),
             )
         )
+        context = self.worker.context
+        ports = [node.port(Role.IO, end.index) for end, _ in self.worker.proxies if end.role is Role.IO]
+        self.reading = [Worker(replace(context, role=Role.IO, port=port)) for port in ports]
 
     async def turns(self) -> None:
         while True:
             self.supervisor.turn()
+            for io in self.reading:
+                for sender, ring in io.port.inbound:
+                    io.drain_ring(sender, ring)
             for sender, ring in self.worker.port.inbound:
                 self.worker.drain_ring(sender, ring)
             await one_turn()
@@ -120,6 +126,21 @@ def test_a_setting_goes_through_the_supervisor_and_comes_back(stage: Stage) -> N
 
     stage.run(talk)
     assert stage.supervisor.commands == [("set", ("log_level", 9))]
+
+
+def test_ok_waits_until_the_io_workers_have_read_the_order(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dynomite_mp.workers.admin.worker.PROBE_DEADLINE_S", 60)
+
+    async def talk() -> None:
+        busy = stage.reading.pop()
+        asked = asyncio.ensure_future(stage.worker.link.set("timeout_factor", 2))
+        for _ in range(20):
+            await one_turn()
+        assert stage.worker.settings.timeout_factor == 2 and not asked.done()
+        stage.reading.append(busy)
+        await asyncio.wait_for(asked, 20)
+
+    stage.run(talk)
 
 
 def test_what_the_supervisor_refuses_does_not_hold(stage: Stage) -> None:
