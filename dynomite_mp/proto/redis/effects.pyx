@@ -21,7 +21,7 @@ member on each replica. So only the leader pops, and the followers are told what
 This module sends nothing. Relative expiries must already be absolute (expiry.pyx).
 
 Invariants:
-- Every row of class lead, ordered or commute has a rule, except those in _APART. This is checked at import.
+- Every replicated write has a rule, because a primary sends nothing without one. This is checked at import.
 - An error has no effect. The exception is a script, which may have written before it failed.
 - A replica that equals the leader stays equal if it applies the effects in the order of the leader's replies.
 """
@@ -92,12 +92,11 @@ _ALWAYS = (
     "append bitfield setbit setrange incr incrby incrbyfloat decr decrby hmset hset hincrby hincrbyfloat hexpire"
     " hexpireat hpexpire hpexpireat hpersist lpush rpush lset ltrim zadd zincrby geoadd xgroup|create xgroup|setid"
     " xgroup|createconsumer xgroup|delconsumer xsetid json.arrappend json.arrinsert json.arrtrim json.clear json.del"
-    " json.forget json.merge json.mset json.numincrby json.set json.strappend del unlink")
+    " json.forget json.merge json.mset json.numincrby json.set json.strappend del unlink mset setex psetex pfadd")
 _IF_SOME = (
     "expire expireat pexpire pexpireat persist hdel linsert lpushx rpushx lrem sadd srem zrem zremrangebylex"
     " zremrangebyrank zremrangebyscore xack xdel xtrim xgroup|destroy")
-# Exceptions: the reply of PFADD does not matter; EXISTS resyncs a key; DEL and UNLINK use the leader only at quorum.
-_APART = {"pfadd", "exists", "del", "unlink"}
+_APART = {"exists"}         # a read, which resyncs a key
 
 _RULES = {
     **{name: _rule(FORM_SAME, ANY_REPLY) for name in _ALWAYS.split()},
@@ -144,7 +143,7 @@ _RULES = {
 def _build_rules():
     cdef Rule* rule
     lead = {row.name for row in COMMANDS if row.routing == "normal" and (
-        row.conflict in ("lead", "ordered", "commute") or row.leader_if)} - _APART
+        row.conflict in ("lead", "ordered", "commute", "overwrite") or row.leader_if)} - _APART
     if lead != _RULES.keys() - _APART:
         raise InternalError(f"effects: no rule of {sorted(lead ^ _RULES.keys())}", "compare redis/command_rows.py")
     for name, (form, happened, word, extra, step, names_key, first, last) in _RULES.items():

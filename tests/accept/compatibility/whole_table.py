@@ -15,7 +15,8 @@ from tests.kit.scenarios.all_commands import run
 
 TOPIC = "whole_table"
 TITLE = "random commands of the whole table get the replies of a bare server"
-LAYOUTS = {"1": {"dc1": {"r1": "o"}}, "3x2": {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}}}
+RACKS = {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}}
+LAYOUTS = {"1": {"dc1": {"r1": "o"}}, "3x2": RACKS, "3x2-fanout": RACKS}
 
 
 def main(argv: Sequence[str]) -> int:
@@ -26,7 +27,7 @@ def main(argv: Sequence[str]) -> int:
     options, findings = parser.parse_args(argv), Findings()
     count = 5000 if options.short else 50_000
     for layout in options.layout:
-        with running_cluster(LAYOUTS[layout]) as cluster:
+        with running_cluster(LAYOUTS[layout], replication="fanout" if "fanout" in layout else "log") as cluster:
             for database in (0, 1):
                 found, refused, left = run(cluster, database, count, options.seed + database)
                 print(*found[:20], f"not drawn: {sorted(left)}", sep="\n")

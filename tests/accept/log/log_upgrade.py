@@ -2,8 +2,8 @@
 
     make accept TOPIC=log_upgrade ARGS="--earlier /path/to/earlier/.venv/bin/dynomite-mp --layout 1x3 3x2"
 
-Redis clients run SET, INCR, EVAL, MULTI, WATCH, RPUSH and BLPOP. memcached clients run set, delete, incr, cas and
-append. The cluster must switch to the log automatically.
+Redis clients run SET, MSET, INCR, EVAL, MULTI, WATCH, RPUSH and BLPOP. memcached clients run set, delete, incr, cas
+and append. The cluster must switch to the log automatically.
 """
 
 import argparse

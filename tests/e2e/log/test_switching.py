@@ -117,7 +117,7 @@ def test_a_pinned_node_keeps_new_nodes_on_fan_out_and_is_named_in_their_status(n
             second.conf["replication"] = "fanout"
     wait_for(lambda: "r2/0@dc1 has `replication: fanout`" in first.status()["fanout_reason"], 30)
     assert "replication: fan-out, because r2" in first.command("status", "--conf", str(first.conf_path)).stdout
-    assert first.call("INCR", "n") == 1
+    assert [first.call("INCR", "n"), first.call("PFADD", "seen", "a"), first.call("MSET", "k", "v")] == [1, 1, b"OK"]
     Cluster([first, second, other]).wait_equal()
 
 

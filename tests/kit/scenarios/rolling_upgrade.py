@@ -101,6 +101,10 @@ class Ledger:
             self.stored.setdefault(key, {None}).add(name)
             self._call(client, "set", ("SET", key, name))
             self.stored[key] = {name}
+        key = f"mset:{name.decode()}"
+        self.stored[key] = {None, name}
+        self._call(client, "mset", ("MSET", key, name))
+        self.stored[key] = {name}
         self.counted["incr"].append(self._call(client, "incr", ("INCR", "incr")))
         self.counted["eval"].append(self._call(client, "eval", ("EVAL", SCRIPT, 1, "eval")))
         multi = ("MULTI",), ("INCR", "{multi}a"), ("INCR", "{multi}b"), ("EXEC",)
