@@ -49,8 +49,8 @@ LESS = {"init_module": "O0", "utility_code_def": "O1"}
 
 PACKAGE = Path("dynomite_mp")
 COPIES = Path("build/cython")
-APART = {PACKAGE / "proto"}
-"""Folders whose files stay modules of their own: those of proto/redis stand between them."""
+APART = {PACKAGE / "protocol"}
+"""Folders whose files stay modules of their own: those of protocol/redis stand between them."""
 SERVER_MODULE = PACKAGE / "disk/workbench_module.c"
 """Plain C that a Valkey loads, not Python. It is built as an extension only to be installed like one."""
 IMPORT = re.compile(r"^from (dynomite_mp[\w.]+) c?import (?:\([^)]*\)|.*)", re.MULTILINE)

@@ -13,6 +13,8 @@ import click
 
 from dynomite_mp import cli
 from dynomite_mp.config.settings_text import describe_markdown
+from dynomite_mp.datastore.inspection import Usage
+from dynomite_mp.datastore.redis.merge import MEANINGS, RULES
 from dynomite_mp.errors import RETIRED_ERRORS, WIRE_ERRORS, Fate, WireError
 from dynomite_mp.ipc.counter_table import histogram_names
 from dynomite_mp.ipc.layout import HISTOGRAM_BUCKETS
@@ -20,9 +22,7 @@ from dynomite_mp.ipc.slab import HistogramValues
 from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics
 from dynomite_mp.metrics.prometheus import MetricsInput, SlabCollector
 from dynomite_mp.metrics.report import NodeReport
-from dynomite_mp.proto.redis.commands import COMMANDS, MOST_COMMANDS, WITH_SLOTS, Command, key_spec
-from dynomite_mp.proto.redis.log.merge import MEANINGS, RULES
-from dynomite_mp.store.inspection import Usage
+from dynomite_mp.protocol.redis.commands import COMMANDS, MOST_COMMANDS, WITH_SLOTS, Command, key_spec
 from dynomite_mp.workers.admin.routes import ROUTES
 from dynomite_mp.workers.io.commands.administration import PASSED_ON
 

@@ -166,7 +166,7 @@ _PROTOCOL: tuple[Row, ...] = (
     ),
 )
 
-# Commands that are not served, by the reason. Named in the routing column of proto/redis/commands.py.
+# Commands that are not served, by the reason. Named in the routing column of protocol/redis/commands.py.
 _REFUSED: tuple[Row, ...] = (
     ("blocking_not_built", "nodes do not block for each other; send the command to the client port"),
     ("transactions_not_built", "transactions are not served yet; send the commands without MULTI or use a script"),

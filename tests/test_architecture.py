@@ -1,18 +1,20 @@
 """Which module may import which, kept by reading every .py, .pyx, .pxd and .pyi of the package.
 
-    L8  cli
-    L7  deploy
-    L6  local_cluster
-    L5  supervisor
-    L4  workers         io, replication, gossip, admin: none imports another; all use links and base
-    L3  metrics  client  disk  backup
-    L2  cluster  store  node
-    L1  proto  ipc  config
+    L9  cli
+    L8  deploy
+    L7  local_cluster
+    L6  supervisor
+    L5  workers  compat     io, replication, gossip, admin: none imports another; all use links and base
+    L4  metrics  client  disk  backup
+    L3  replication
+    L2  membership  datastore  node
+    L1  protocol  ipc  config
     L0  errors, enums, log
 
-A module imports strictly lower layers and its own package; `cimport` counts. proto/ and cluster/ hold no clock, socket,
-randomness or event loop: what they need of those is passed in. Replication asks a datastore through its dialect, and
-names no command of any store. Every file is imported by something.
+A module imports strictly lower layers and its own package; `cimport` counts. compat/ builds on the workers' parts, and
+only the wiring imports it. Code that decides (PURE) holds no clock, socket, randomness or event loop: what it needs of
+those is passed in. Replication asks a datastore through its dialect, and names no command of any store. Every file is
+imported by something.
 
 Tests share code through tests/kit: nothing else imports tests/e2e or tests/accept, and neither imports the other.
 """
@@ -25,7 +27,7 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.proto.redis.commands import COMMANDS
+from dynomite_mp.protocol.redis.commands import COMMANDS
 
 ROOT = Path(__file__).resolve().parents[1]
 PACKAGE = "dynomite_mp"
@@ -33,14 +35,15 @@ PACKAGE = "dynomite_mp"
 # By the first folder or file below the package.
 LAYERS = {
     "errors": 0, "enums": 0, "log": 0, "joined_parts": 0,
-    "proto": 1, "ipc": 1, "config": 1,
-    "cluster": 2, "store": 2, "node": 2,
-    "metrics": 3, "client": 3, "disk": 3, "backup": 3,
-    "workers": 4,
-    "supervisor": 5,
-    "local_cluster": 6,
-    "deploy": 7,
-    "cli": 8, "__main__": 8, "settings": 8,
+    "protocol": 1, "ipc": 1, "config": 1,
+    "membership": 2, "datastore": 2, "node": 2,
+    "replication": 3,
+    "metrics": 4, "client": 4, "disk": 4, "backup": 4,
+    "workers": 5, "compat": 5,
+    "supervisor": 6,
+    "local_cluster": 7,
+    "deploy": 8,
+    "cli": 9, "__main__": 9, "settings": 9,
 }  # fmt: skip
 # Beyond the layers: the client library works where there is no shared memory.
 FORBIDDEN = {("client", "ipc")}
@@ -48,23 +51,26 @@ FORBIDDEN = {("client", "ipc")}
 ENTRY_POINTS = {"cli", "__main__", "settings", "disk.__main__"}
 # Each is a process of its own.
 ROOMS = {"workers.io", "workers.replication", "workers.gossip", "workers.admin"}
+# These create and connect the parts of a process.
+WIRING = {"supervisor.boot", *(f"{process}.worker" for process in ROOMS)}
 
 ANCESTORS_MOST = 2
 SUITES = ("tests.e2e.", "tests.accept.")
 
-PURE = ("proto", "cluster")
+PURE = ("protocol", "membership", "replication", "datastore.interface", "datastore.redis", "datastore.memcached")
+READS_CLOCK = {"datastore.memcached.dialect"}  # its queries serve the workers, and the simulator runs none of them
 IMPURE = {
     "asyncio", "datetime", "fcntl", "mmap", "multiprocessing", "os", "random", "secrets", "select", "selectors",
     "signal", "socket", "ssl", "subprocess", "tempfile", "threading", "time", "uuid", "uvloop",
 }  # fmt: skip
 # What is to work with another kind of store as well; its Cython modules carry commands of clients.
-ANY_STORE = "workers.replication"
-ONE_STORE = "store.redis"
-# Workers go by the table of the cluster's protocol (proto.protocol). What clients ask of a node itself is another thing
-# with each protocol: a module there for each.
-ANY_PROTOCOL = "workers."
+ANY_STORE = ("workers.replication", "compat.fanout.hint_", "compat.fanout.catch_up", "compat.fanout.incomplete_logs")
+ONE_STORE = "datastore.redis.dialect"
+# Workers go by the table of the cluster's protocol (protocol.protocol). What clients ask of a node itself is another
+# thing with each protocol: a module there for each.
+ANY_PROTOCOL = ("workers.", "compat.")
 EACH_PROTOCOL = "workers.io.commands."
-ONE_PROTOCOL = "proto.redis."
+ONE_PROTOCOL = ("protocol.redis.", "datastore.redis.")
 NODES_WORDS = {"DYNO"}  # by which they ask each other
 STORES_WORDS = {command.name.partition("|")[0].upper() for command in COMMANDS} - NODES_WORDS
 
@@ -193,6 +199,11 @@ def wrong_directions(tree: Tree) -> list[str]:
             found.append(f"{where}: {edge.importer if upper is None else target} is in no layer")
         elif group(edge.importer) == group(target):
             continue
+        elif group(target) == "compat":
+            if edge.importer not in WIRING and not edge.typing_only:
+                found.append(f"{where}: only the wiring may use compat")
+        elif (group(edge.importer), group(target)) == ("compat", "workers"):
+            continue
         elif (group(edge.importer), group(target)) in FORBIDDEN:
             found.append(f"{where}: {group(edge.importer)} may not use {group(target)}")
         elif lower > upper:
@@ -249,9 +260,11 @@ def cycles(tree: Tree) -> list[str]:
 def impurities(tree: Tree) -> list[str]:
     found = []
     for edge in tree.imports:
-        if group(edge.importer) not in PURE or edge.typing_only or edge.target in PASSED_IN:
+        if not edge.importer.startswith(PURE) or edge.typing_only or edge.target in PASSED_IN:
             continue
         top = edge.target.partition(".")[0]
+        if top == "time" and edge.importer in READS_CLOCK:
+            continue
         header = edge.target.removeprefix("header:") if edge.target.startswith("header:") else ""
         if top in IMPURE or IMPURE_C.match(edge.target) or (header and IMPURE_HEADERS.fullmatch(header)):
             found.append(f"{edge.importer} (line {edge.line}) uses {edge.target}: pass it in")
@@ -261,7 +274,7 @@ def impurities(tree: Tree) -> list[str]:
 def one_stores_words(tree: Tree) -> list[str]:
     """Commands in code, comments or docstrings that are to hold for every store, and ways around the dialect."""
     found = [
-        f"{edge.importer} (line {edge.line}) uses {ONE_STORE}: ask store.dialect"
+        f"{edge.importer} (line {edge.line}) uses {ONE_STORE}: ask datastore.dialect"
         for edge in tree.imports
         if tree.own_target(edge) == ONE_STORE and group(edge.importer) != group(ONE_STORE)
     ]
@@ -269,13 +282,13 @@ def one_stores_words(tree: Tree) -> list[str]:
         if path.suffix == ".py" and tree.name(path).startswith(ANY_STORE):
             for number, line in enumerate(path.read_text().split("\n"), 1):
                 for word in sorted(STORES_WORDS.intersection(re.findall(r"(?<![A-Z_.])[A-Z]{2,}(?!\w)", line))):
-                    found.append(f"{tree.name(path)} (line {number}) says {word}: ask store.dialect")
+                    found.append(f"{tree.name(path)} (line {number}) says {word}: ask datastore.dialect")
     return found
 
 
 def one_protocols_functions(tree: Tree) -> list[str]:
     return [
-        f"{edge.importer} (line {edge.line}) uses {edge.target}: ask proto.protocol or store.dialect"
+        f"{edge.importer} (line {edge.line}) uses {edge.target}: ask protocol.protocol or datastore.dialect"
         for edge in tree.imports
         if edge.importer.startswith(ANY_PROTOCOL)
         and not edge.importer.startswith(EACH_PROTOCOL)
@@ -391,7 +404,7 @@ def test_every_file_is_imported_by_something(tree):
 
 
 def package(tmp_path: Path, **files: str) -> Tree:
-    """A small package; `proto__resp_pyx="..."` is proto/resp.pyx."""
+    """A small package; `protocol__resp_pyx="..."` is protocol/resp.pyx."""
     for name, text in files.items():
         stem, _, suffix = name.rpartition("_")
         path = tmp_path / PACKAGE / (stem.replace("__", "/") + "." + suffix)
@@ -401,35 +414,42 @@ def package(tmp_path: Path, **files: str) -> Tree:
 
 
 def test_an_upward_import_is_named(tmp_path):
-    tree = package(tmp_path, proto__resp_py="def f():\n    from ..workers import base\n", workers__base_py="")
-    assert wrong_directions(tree) == ["proto.resp -> workers.base (line 2): L1 imports L4"]
+    tree = package(tmp_path, protocol__resp_py="def f():\n    from ..workers import base\n", workers__base_py="")
+    assert wrong_directions(tree) == ["protocol.resp -> workers.base (line 2): L1 imports L5"]
+
+
+def test_only_the_wiring_imports_compat(tmp_path):
+    text = "from dynomite_mp.compat import switch\n"
+    tree = package(tmp_path, workers__io__worker_py=text, workers__io__timer_py=text, compat__switch_py="")
+    assert wrong_directions(tree) == ["workers.io.timer -> compat.switch (line 1): only the wiring may use compat"]
 
 
 def test_a_protocol_on_the_way_is_named(tmp_path):
     tree = package(
         tmp_path,
-        workers__links__conn_pyx="from dynomite_mp.proto.redis.resp cimport next_reply\n",
-        proto__redis__resp_pxd="",
+        workers__links__conn_pyx="from dynomite_mp.protocol.redis.resp cimport next_reply\n",
+        protocol__redis__resp_pxd="",
     )
     assert one_protocols_functions(tree) == [
-        "workers.links.conn (line 1) uses dynomite_mp.proto.redis.resp.next_reply: ask proto.protocol or store.dialect"
+        "workers.links.conn (line 1) uses dynomite_mp.protocol.redis.resp.next_reply: "
+        "ask protocol.protocol or datastore.dialect"
     ]
 
 
 def test_a_sibling_cimport_is_named(tmp_path):
     tree = package(
         tmp_path,
-        ipc__ring_pyx="from dynomite_mp.proto.buffer cimport (\n    Buf,\n    buf_len)\n",
-        proto__buffer_pxd="",
-        proto__buffer_pyx="cimport dynomite_mp.ipc.ring\n",
+        ipc__ring_pyx="from dynomite_mp.protocol.buffer cimport (\n    Buf,\n    buf_len)\n",
+        protocol__buffer_pxd="",
+        protocol__buffer_pyx="cimport dynomite_mp.ipc.ring\n",
         ipc__ring_pxd="",
     )
     assert wrong_directions(tree) == [
-        "ipc.ring -> proto.buffer (line 1): siblings of L1",
-        "ipc.ring -> proto.buffer (line 1): siblings of L1",
-        "proto.buffer -> ipc.ring (line 1): siblings of L1",
+        "ipc.ring -> protocol.buffer (line 1): siblings of L1",
+        "ipc.ring -> protocol.buffer (line 1): siblings of L1",
+        "protocol.buffer -> ipc.ring (line 1): siblings of L1",
     ]
-    assert cycles(tree) == ["ipc.ring -> proto.buffer -> ipc.ring"]
+    assert cycles(tree) == ["ipc.ring -> protocol.buffer -> ipc.ring"]
 
 
 def test_stubs_may_name_each_other(tmp_path):
@@ -439,16 +459,19 @@ def test_stubs_may_name_each_other(tmp_path):
 
 
 def test_relative_imports_inside_a_package_are_fine(tmp_path):
-    tree = package(tmp_path, proto__a_pyx="from .b cimport x\nfrom . cimport c\n", proto__b_pxd="", proto__c_pxd="")
+    tree = package(
+        tmp_path, protocol__a_pyx="from .b cimport x\nfrom . cimport c\n", protocol__b_pxd="", protocol__c_pxd=""
+    )
     assert wrong_directions(tree) == []
-    assert {tree.own_target(edge) for edge in tree.imports} == {"proto.b", "proto.c"}
+    assert {tree.own_target(edge) for edge in tree.imports} == {"protocol.b", "protocol.c"}
 
 
 def test_lower_layers_are_fine_and_the_client_stays_off_the_rings(tmp_path):
     tree = package(
         tmp_path,
-        client__pool_py="from dynomite_mp.cluster import token\nimport dynomite_mp.ipc.ring\nimport dynomite_mp.errors",
-        cluster__token_py="", ipc__ring_py="", errors_py="", config__values_py="from dynomite_mp import errors\n",
+        client__pool_py="from dynomite_mp.membership import token\nimport dynomite_mp.ipc.ring\n"
+        "import dynomite_mp.errors",
+        membership__token_py="", ipc__ring_py="", errors_py="", config__values_py="from dynomite_mp import errors\n",
     )  # fmt: skip
     assert wrong_directions(tree) == ["client.pool -> ipc.ring (line 2): client may not use ipc"]
 
@@ -483,14 +506,14 @@ def test_a_stray_module_is_named(tmp_path):
 def test_a_clock_is_named(tmp_path):
     tree = package(
         tmp_path,
-        cluster__failure_py="import time\nfrom typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    import random\n",
-        proto__resp_pyx='from posix.time cimport clock_gettime\ncdef extern from "<sys/socket.h>":\n    pass\n',
+        membership__failure_py="import time\nfrom typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    import random\n",
+        protocol__resp_pyx='from posix.time cimport clock_gettime\ncdef extern from "<sys/socket.h>":\n    pass\n',
         workers__io_py="import time\n",
     )
     assert impurities(tree) == [
-        "cluster.failure (line 1) uses time: pass it in",
-        "proto.resp (line 1) uses posix.time.clock_gettime: pass it in",
-        "proto.resp (line 2) uses header:sys/socket.h: pass it in",
+        "membership.failure (line 1) uses time: pass it in",
+        "protocol.resp (line 1) uses posix.time.clock_gettime: pass it in",
+        "protocol.resp (line 2) uses header:sys/socket.h: pass it in",
     ]
 
 
@@ -499,26 +522,27 @@ def test_a_command_of_a_store_is_named(tmp_path):
         tmp_path,
         workers__replication__sizes_py='ask("DBSIZE")\nsend(b"*1\\r\\n$4\\r\\nPING\\r\\n")\n# DYNO, OTHER_TYPE\n',
         workers__replication__missed_pyx='"""SET, of a client"""\n',
-        workers__io__link_py="from dynomite_mp.store.redis import Redis\nPING = 1\n",
-        store__dialect_py="from dynomite_mp.store.redis import Redis\n",
-        store__redis_py="",
+        workers__io__link_py="from dynomite_mp.datastore.redis.dialect import Redis\nPING = 1\n",
+        datastore__dialect_py="from dynomite_mp.datastore.redis.dialect import Redis\n",
+        datastore__redis__dialect_py="",
     )
     assert one_stores_words(tree) == [
-        "workers.io.link (line 1) uses store.redis: ask store.dialect",
-        "workers.replication.sizes (line 1) says DBSIZE: ask store.dialect",
-        "workers.replication.sizes (line 2) says PING: ask store.dialect",
+        "workers.io.link (line 1) uses datastore.redis.dialect: ask datastore.dialect",
+        "workers.replication.sizes (line 1) says DBSIZE: ask datastore.dialect",
+        "workers.replication.sizes (line 2) says PING: ask datastore.dialect",
     ]
 
 
 def test_a_file_that_nothing_imports_is_named(tmp_path):
     tree = package(
         tmp_path,
-        cli_py="from dynomite_mp.proto import used\n",
-        proto__used_py="",
-        proto__lost_py="",
-        proto__named_py="",
+        cli_py="from dynomite_mp.protocol import used\n",
+        protocol__used_py="",
+        protocol__lost_py="",
+        protocol__named_py="",
     )
-    assert unused(tree, {"t": 'import_module("dynomite_mp.proto.named")'}) == ["proto.lost is imported by nothing"]
+    tests = {"t": 'import_module("dynomite_mp.protocol.named")'}
+    assert unused(tree, tests) == ["protocol.lost is imported by nothing"]
 
 
 def test_an_import_between_suites_is_named():

@@ -9,7 +9,7 @@ from dynomite_mp.backup.progress import Problems, Progress, now_ms
 from dynomite_mp.backup.rdb_file import Batch
 from dynomite_mp.backup.target import Target
 from dynomite_mp.errors import StoreError
-from dynomite_mp.proto.redis.snapshot import RdbEntry
+from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
 RECHECKS_S: Final = (0.05, 0.5, 1.5)  # a write may still be on its way to the replica that is read
 RECHECKED_DIFFERENCES: Final = 100  # with more than these, waiting would not change the verdict

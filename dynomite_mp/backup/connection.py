@@ -11,7 +11,7 @@ import hiredis
 
 from dynomite_mp.errors import BackupError
 from dynomite_mp.node.connections import Destination
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.requests import request
 
 CONNECT_S: Final = 5.0
 TIMEOUT_S: Final = 60.0

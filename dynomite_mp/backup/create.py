@@ -29,10 +29,10 @@ from dynomite_mp.backup.progress import Progress, now_ms
 from dynomite_mp.backup.rdb_file import Batch, RdbWriter, compressed, header_of, read_batches
 from dynomite_mp.backup.replica import PsyncRefused, Replica
 from dynomite_mp.backup.servers import Memcached, RedisServer, fetched
-from dynomite_mp.cluster.continuum import Continuum
-from dynomite_mp.cluster.topology import LARGEST_TOKEN
 from dynomite_mp.errors import BackupError
-from dynomite_mp.proto.redis.snapshot import RdbReader
+from dynomite_mp.membership.continuum import Continuum
+from dynomite_mp.membership.topology import LARGEST_TOKEN
+from dynomite_mp.protocol.redis.snapshot import RdbReader
 
 log = logging.getLogger(__name__)
 

@@ -24,8 +24,8 @@ from dynomite_mp.backup.rdb_file import (
 )
 from dynomite_mp.backup.restore import Backup
 from dynomite_mp.backup.target import Tally, without_expired
-from dynomite_mp.cluster.token import tagged
-from dynomite_mp.proto.redis.snapshot import RdbEntry, RdbReader
+from dynomite_mp.membership.token import tagged
+from dynomite_mp.protocol.redis.snapshot import RdbEntry, RdbReader
 
 
 class _Incomplete(Exception):

@@ -23,8 +23,8 @@ from dynomite_mp.backup.progress import Problems, Progress, now_ms
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
 from dynomite_mp.backup.target import Tally, Target, without_expired
 from dynomite_mp.errors import BackupError
-from dynomite_mp.proto.redis import patterns
-from dynomite_mp.proto.redis.snapshot import RdbEntry, RdbReader
+from dynomite_mp.protocol.redis import patterns
+from dynomite_mp.protocol.redis.snapshot import RdbEntry, RdbReader
 
 CHECKPOINT_S: Final = 0.5
 SAMPLED_KEYS: Final = 16

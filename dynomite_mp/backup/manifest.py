@@ -17,10 +17,10 @@ from typing import Any, Final
 
 from dynomite_mp.backup.location import Location, Missing
 from dynomite_mp.backup.rdb_file import Batch
-from dynomite_mp.cluster.token import HASH_NAMES, KeysIn, tagged
-from dynomite_mp.cluster.topology import LARGEST_TOKEN
 from dynomite_mp.errors import BackupError
-from dynomite_mp.proto.redis.databases import anchor
+from dynomite_mp.membership.token import HASH_NAMES, KeysIn, tagged
+from dynomite_mp.membership.topology import LARGEST_TOKEN
+from dynomite_mp.protocol.redis.databases import anchor
 
 FORMAT: Final = 1
 MANIFEST: Final = "manifest.json"

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp.errors import BackupError, StoreError
-from dynomite_mp.proto.log.entries import RESERVED
-from dynomite_mp.proto.redis.snapshot import FLAGS_FIELD, RdbEntry, RdbReader, crc64
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.redis.snapshot import FLAGS_FIELD, RdbEntry, RdbReader, crc64
 
 PIECE_BYTES: Final = 128 * 1024
 TRAILER_BYTES: Final = 10  # version and checksum of a DUMP payload

@@ -30,10 +30,10 @@ from dynomite_mp.backup.source import Source, slot_of
 from dynomite_mp.backup.spool import Spool
 from dynomite_mp.backup.target import RedisTarget
 from dynomite_mp.errors import BackupError
-from dynomite_mp.proto.redis.commands import command_of
-from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.plain_values import has_ambiguous_element
-from dynomite_mp.proto.redis.request_writer import request_of
+from dynomite_mp.protocol.redis.commands import command_of
+from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element
+from dynomite_mp.protocol.redis.request_writer import request_of
 
 READ_BYTES: Final = 256 * 1024
 BATCH_COMMANDS: Final = 5000

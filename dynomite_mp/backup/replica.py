@@ -9,7 +9,7 @@ from typing import Final
 
 from dynomite_mp.backup.connection import TIMEOUT_S, Connection, Unavailable
 from dynomite_mp.errors import BackupError
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.requests import request
 
 ACK_S: Final = 0.2
 RECONNECT_S: Final = 1.0

@@ -15,7 +15,7 @@ from dynomite_mp.backup.location import Location
 from dynomite_mp.backup.manifest import BackupFile, Manifest, checked_pieces
 from dynomite_mp.backup.progress import Progress, now_ms, time_text
 from dynomite_mp.backup.rdb_file import Batch
-from dynomite_mp.proto.redis.snapshot import RdbEntry
+from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
 NOTED_GAP_MS: Final = 1000
 

@@ -14,9 +14,9 @@ from typing import Final
 from dynomite_mp.backup.connection import Connection, Unavailable, is_error
 from dynomite_mp.backup.progress import Progress
 from dynomite_mp.config.values import Address
+from dynomite_mp.datastore import managed
 from dynomite_mp.errors import BackupError
 from dynomite_mp.node.connections import Destination
-from dynomite_mp.store import managed
 
 POLL_S: Final = 0.05
 PR_SET_PDEATHSIG: Final = 1

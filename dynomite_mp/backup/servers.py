@@ -14,9 +14,9 @@ from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_err
 from dynomite_mp.backup.progress import now_ms
 from dynomite_mp.backup.rdb_file import Batch, is_reserved, packed_string, sealed, version_of
 from dynomite_mp.errors import BackupError, Fate
-from dynomite_mp.proto.memcache import items
-from dynomite_mp.proto.redis.refusals import fate
-from dynomite_mp.proto.redis.snapshot import RdbEntry
+from dynomite_mp.protocol.memcache import items
+from dynomite_mp.protocol.redis.refusals import fate
+from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
 SCAN_KEYS: Final = 1000
 FETCH_BYTES: Final = 2 << 20

@@ -12,9 +12,9 @@ from dynomite_mp.backup.progress import Progress
 from dynomite_mp.backup.rdb_file import Batch, is_reserved
 from dynomite_mp.backup.replica import RECONNECT_S
 from dynomite_mp.backup.servers import RedisServer
-from dynomite_mp.cluster.token import hash_key, tagged
 from dynomite_mp.config.values import Address
 from dynomite_mp.errors import BackupError
+from dynomite_mp.membership.token import hash_key, tagged
 from dynomite_mp.node.connections import Destination
 
 SCHEMES: Final = {"redis": False, "valkey": False, "unix": False, "rediss": True, "valkeys": True}  # whether TLS

@@ -22,10 +22,10 @@ from dynomite_mp.backup.progress import Problems, Progress, now_ms
 from dynomite_mp.backup.rdb_file import Batch, version_of
 from dynomite_mp.backup.servers import Memcached, RedisServer, is_temporary, item_line
 from dynomite_mp.errors import BackupError, StoreError
-from dynomite_mp.proto.redis import patterns
-from dynomite_mp.proto.redis.plain_values import has_ambiguous_element, plain_value
-from dynomite_mp.proto.redis.request_writer import request_of
-from dynomite_mp.proto.redis.snapshot import RdbEntry
+from dynomite_mp.protocol.redis import patterns
+from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element, plain_value
+from dynomite_mp.protocol.redis.request_writer import request_of
+from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
 PATIENCE_S: Final = 60.0
 RETRY_S: Final = 0.2

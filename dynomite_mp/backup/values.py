@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.backup.rdb_file import TRAILER_BYTES, VALKEY_VERSIONS, packed_length, packed_string, sealed, version_of
 from dynomite_mp.errors import StoreError
-from dynomite_mp.proto.redis.plain_values import has_ambiguous_element, listpack_elements, plain_value
-from dynomite_mp.proto.redis.snapshot import length_at, string_at
+from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element, listpack_elements, plain_value
+from dynomite_mp.protocol.redis.snapshot import length_at, string_at
 
 PORTABLE_VERSION: Final = 10  # Redis 7.0; every later Redis and every Valkey loads it
 PORTABLE_TYPES: Final = 19

@@ -240,9 +240,9 @@ def hash_command(key: str, conf: str | None) -> None:
 
     Without --conf there is no cluster to ask, and only the token is printed.
     """
-    from dynomite_mp.cluster.continuum import continuum_of
-    from dynomite_mp.cluster.token import hash_key, tagged
-    from dynomite_mp.cluster.view import configured_topology
+    from dynomite_mp.membership.continuum import continuum_of
+    from dynomite_mp.membership.token import hash_key, tagged
+    from dynomite_mp.membership.view import configured_topology
 
     config = load(conf)
     hashed = tagged(os.fsencode(key), config.hash_tag or None)
@@ -262,8 +262,8 @@ def hash_command(key: str, conf: str | None) -> None:
 @commands.command()
 def version() -> None:
     """Versions of dynomite-mp, Python and the datastore."""
+    from dynomite_mp.datastore import managed
     from dynomite_mp.errors import StoreError
-    from dynomite_mp.store import managed
 
     click.echo(f"dynomite-mp {__version__}")
     click.echo(f"python {sys.version.split()[0]}")

@@ -10,7 +10,7 @@ from dynomite_mp.client.errors import DynoUnsupportedError
 
 WORD: Final = 0xFFFFFFFF
 MIXER: Final = 0x5BD1E995
-DATABASE_MARK: Final = 0xDB5A17  # as in proto/key_names.pxd
+DATABASE_MARK: Final = 0xDB5A17  # as in protocol/key_names.pxd
 
 Hash = Callable[[bytes], int]
 
@@ -52,7 +52,7 @@ def database_token(database: int) -> int:
 
 def _hash_of(name: str) -> Hash:
     try:
-        from dynomite_mp.cluster.token import hash_key, hash_kind
+        from dynomite_mp.membership.token import hash_key, hash_kind
     except ImportError:
         if name not in IN_PYTHON:
             raise DynoUnsupportedError(f"hash {name} needs the server's code: pip install dynomite-mp") from None

@@ -11,7 +11,7 @@ from dynomite_mp.client.calls import Command
 from dynomite_mp.client.gateway import Merge, Pieces
 from dynomite_mp.client.ring import Replicas, Ring
 from dynomite_mp.client.shapes import Args, Shape
-from dynomite_mp.proto.redis.commands import KeySpec
+from dynomite_mp.protocol.redis.commands import KeySpec
 
 FIRST: Final = KeySpec("range", 1, 1, 1)
 

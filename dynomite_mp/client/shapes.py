@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from dynomite_mp.proto.redis.commands import CONTAINERS, Command, KeySpec, LeaderIf, command_of, key_spec
+from dynomite_mp.protocol.redis.commands import CONTAINERS, Command, KeySpec, LeaderIf, command_of, key_spec
 
 KEPT_MOST: Final = 2000
 OF_ALL_KEYS: Final = frozenset({"dbsize", "keys", "scan", "randomkey"})

@@ -13,11 +13,11 @@ import psutil
 from setproctitle import setproctitle
 
 from dynomite_mp import log
+from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import free_space
 from dynomite_mp.disk.data_set import BOOT_ID, DataSet
 from dynomite_mp.disk.server import Server
 from dynomite_mp.errors import DynomiteError
-from dynomite_mp.store.engines import DiskOptions
 
 SWITCH_S = 0.0005  # the longest that the writer thread may keep the GIL from the server's thread
 MALLOC = {-8: 2, -3: 1 << 20, -1: 8 << 20}

@@ -2,7 +2,7 @@
 cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint32_t
 
-from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.protocol.buffer cimport Buf
 
 
 cdef enum:

@@ -10,7 +10,7 @@ from libc.stdlib cimport qsort
 from libc.string cimport memcmp, memcpy, memset
 
 from dynomite_mp.disk.record_table cimport ROW_BYTES
-from dynomite_mp.proto.buffer cimport buf_append, buf_free, buf_len, buf_ptr
+from dynomite_mp.protocol.buffer cimport buf_append, buf_free, buf_len, buf_ptr
 
 
 cdef int by_row(const void* left, const void* right) noexcept nogil:

@@ -19,6 +19,7 @@ import time
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.datastore.engines import ENGINES, DiskOptions
 from dynomite_mp.disk import free_space, journal, layout
 from dynomite_mp.disk.engines import Engine
 from dynomite_mp.disk.journal import Journal
@@ -27,9 +28,8 @@ from dynomite_mp.disk.loans import Loans, Replay, Versions
 from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.value_limit import ValueLimit
 from dynomite_mp.disk.workbench import Workbench
-from dynomite_mp.proto.redis.replies import text_of
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.store.engines import ENGINES, DiskOptions
+from dynomite_mp.protocol.redis.replies import text_of
+from dynomite_mp.protocol.redis.requests import request
 
 log = logging.getLogger("dynomite_mp.disk")
 

@@ -1,6 +1,6 @@
 # Commands on hashes, executed on the records. See hash_commands.pyx.
 from dynomite_mp.disk.records cimport Records
-from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.protocol.frames cimport RequestScan
 
 
 # Adds the parts that the request needs to the batch that Records.fetch reads. Returns True if the key's own record has

@@ -13,13 +13,13 @@ from dynomite_mp.disk.records cimport KIND_FIELDS, Piece, Records, must_append
 from dynomite_mp.disk.string_commands cimport (
     DIGITS_MOST, Call, Executor, decimal, plain, say_none, say_number, say_ok, say_text, word,
 )
-from dynomite_mp.proto.buffer cimport ByteBuffer, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport command_lookup
-from dynomite_mp.proto.frames cimport ArgWalk, RequestScan, Span
-from dynomite_mp.proto.redis.request_writer cimport put_array
-from dynomite_mp.proto.redis.resp cimport arg_integer, walk_args, walk_next
+from dynomite_mp.protocol.buffer cimport ByteBuffer, buf_len, buf_ptr
+from dynomite_mp.protocol.command_lookup cimport command_lookup
+from dynomite_mp.protocol.frames cimport ArgWalk, RequestScan, Span
+from dynomite_mp.protocol.redis.request_writer cimport put_array
+from dynomite_mp.protocol.redis.resp cimport arg_integer, walk_args, walk_next
 
-from dynomite_mp.proto.redis.commands import COMMAND_IDS
+from dynomite_mp.protocol.redis.commands import COMMAND_IDS
 
 cdef enum:
     NAMES = 1                   # variant bits of the commands that list a hash

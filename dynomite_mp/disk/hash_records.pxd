@@ -3,7 +3,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from dynomite_mp.disk.record_table cimport Entry
 from dynomite_mp.disk.records cimport HashHead, Piece, Records
-from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.protocol.buffer cimport Buf
 
 
 cdef struct Field:

@@ -23,11 +23,11 @@ from dynomite_mp.disk.records cimport (
     KIND_FIELDS, KIND_HASH, KIND_PART, HashHead, Piece, Records, expiry_in, head_of, key_in, must_append, row_named,
     value_in,
 )
-from dynomite_mp.proto.buffer cimport Buf, ByteBuffer, buf_clear, buf_len, buf_ptr
-from dynomite_mp.proto.redis.snapshot cimport Text, checksum, take_number, take_text, text_of
+from dynomite_mp.protocol.buffer cimport Buf, ByteBuffer, buf_clear, buf_len, buf_ptr
+from dynomite_mp.protocol.redis.snapshot cimport Text, checksum, take_number, take_text, text_of
 
 from dynomite_mp.disk.layout import Record
-from dynomite_mp.proto.redis.plain_values import plain_value
+from dynomite_mp.protocol.redis.plain_values import plain_value
 
 cdef enum:
     INLINE_BYTES = 2048         # of fields in the key's own record

@@ -14,13 +14,13 @@ from dynomite_mp.disk.loans import Job, Versions
 from dynomite_mp.disk.string_commands import has_fast_path
 from dynomite_mp.disk.value_limit import ValueLimit, grown_key
 from dynomite_mp.disk.workbench import Name, Workbench
-from dynomite_mp.proto.redis import field_expiry
-from dynomite_mp.proto.redis.blocking import FORMS
-from dynomite_mp.proto.redis.commands import CONTAINERS, Command
-from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.plain_values import plain_value
-from dynomite_mp.proto.redis.replies import NULLS, Error, elements_of, encode_reply, is_error, text_of
-from dynomite_mp.proto.redis.requests import integer_of, request
+from dynomite_mp.protocol.redis import field_expiry
+from dynomite_mp.protocol.redis.blocking import FORMS
+from dynomite_mp.protocol.redis.commands import CONTAINERS, Command
+from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.plain_values import plain_value
+from dynomite_mp.protocol.redis.replies import NULLS, Error, elements_of, encode_reply, is_error, text_of
+from dynomite_mp.protocol.redis.requests import integer_of, request
 
 log = logging.getLogger("dynomite_mp.disk")
 

@@ -12,9 +12,9 @@ from typing import Final
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.layout import Record
-from dynomite_mp.proto.redis import patterns
-from dynomite_mp.proto.redis.replies import Error, Reply
-from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.protocol.redis import patterns
+from dynomite_mp.protocol.redis.replies import Error, Reply
+from dynomite_mp.protocol.redis.requests import integer_of
 
 SHIFT: Final = 64 - 40
 END: Final = 1 << 64

@@ -26,10 +26,10 @@ from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
 from dynomite_mp.disk.workbench import SELECT, Name, Workbench
-from dynomite_mp.proto.redis import field_expiry
-from dynomite_mp.proto.redis.plain_values import plain_value
-from dynomite_mp.proto.redis.replies import NULLS, is_error, text_of
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis import field_expiry
+from dynomite_mp.protocol.redis.plain_values import plain_value
+from dynomite_mp.protocol.redis.replies import NULLS, is_error, text_of
+from dynomite_mp.protocol.redis.requests import request
 
 LOAN_COST: Final = 400  # bytes that a checked-out key uses in this process
 SETTLED_AT_ONCE: Final = 256

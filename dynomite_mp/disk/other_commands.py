@@ -19,8 +19,8 @@ from dynomite_mp.disk.loans import Job
 from dynomite_mp.disk.script_calls import Query, ScriptCalls
 from dynomite_mp.disk.session import Session
 from dynomite_mp.disk.upkeep import Upkeep
-from dynomite_mp.proto.redis.commands import Command, command_of
-from dynomite_mp.proto.redis.replies import (
+from dynomite_mp.protocol.redis.commands import Command, command_of
+from dynomite_mp.protocol.redis.replies import (
     OK_LINE,
     Error,
     array_of,
@@ -30,7 +30,7 @@ from dynomite_mp.proto.redis.replies import (
     plain_text,
     pushed,
 )
-from dynomite_mp.proto.redis.requests import integer_of, request
+from dynomite_mp.protocol.redis.requests import integer_of, request
 
 PASSED: Final = re.compile(
     r"(command|function|script|slowlog|latency|commandlog|pubsub|memory|object|xinfo|xgroup)(\|(?!debug).*)?"

@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from dynomite_mp.disk.record_table cimport Entry, RecordTable, Row
-from dynomite_mp.proto.buffer cimport Buf, buf_append
+from dynomite_mp.protocol.buffer cimport Buf, buf_append
 
 
 cdef enum:

@@ -18,7 +18,7 @@ from dynomite_mp.disk.checkpoint cimport Checkpoint
 from dynomite_mp.disk.record_table cimport (
     IS_CHANGED, IS_LEAVING, IS_PINNED, IS_USED, ROW_BYTES, Entry, RecordTable, Row, hash_row, read_row, write_row,
 )
-from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_len, buf_ptr
+from dynomite_mp.protocol.buffer cimport buf_clear, buf_forget, buf_free, buf_len, buf_ptr
 
 from dynomite_mp.disk.layout import NOTE_RECORD, PARTS
 from dynomite_mp.errors import StoreError

@@ -10,10 +10,10 @@ from typing import Final
 from dynomite_mp.disk.jobs import keys_elsewhere
 from dynomite_mp.disk.loans import Loans
 from dynomite_mp.disk.value_limit import grown_key
-from dynomite_mp.proto.redis.commands import command_of
-from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.replies import Reply, encode_reply
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.commands import command_of
+from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.replies import Reply, encode_reply
+from dynomite_mp.protocol.redis.requests import request
 
 REFUSED: Final = frozenset({"flushdb", "flushall", "swapdb", "migrate"})
 

@@ -18,7 +18,7 @@ from dynomite_mp.disk.other_commands import OtherCommands
 from dynomite_mp.disk.session import Session
 from dynomite_mp.disk.upkeep import Upkeep
 from dynomite_mp.errors import StoreError
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.requests import request
 
 log = logging.getLogger("dynomite_mp.disk")
 

@@ -2,8 +2,8 @@
 cimport cython
 
 from dynomite_mp.disk.records cimport Records
-from dynomite_mp.proto.buffer cimport Buf
-from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.protocol.buffer cimport Buf
+from dynomite_mp.protocol.frames cimport RequestScan
 
 
 @cython.final

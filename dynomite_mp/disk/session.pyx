@@ -15,14 +15,14 @@ from posix.unistd cimport read, write
 from dynomite_mp.disk.hash_commands cimport want_fields
 from dynomite_mp.disk.records cimport DATABASES_MOST, Records, must_append
 from dynomite_mp.disk.string_commands cimport Call, execute_plain, may_be_plain, want_keys
-from dynomite_mp.proto.buffer cimport (
+from dynomite_mp.protocol.buffer cimport (
     buf_consume, buf_free, buf_len, buf_produce, buf_ptr, buf_reserve, buf_room, buf_shrink_idle, buf_tail,
 )
-from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_OK, ArgWalk, RequestScan, Span, arg_is, request_scan_reset
-from dynomite_mp.proto.redis.resp cimport arg_integer, next_request, walk_args, walk_next
+from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_OK, ArgWalk, RequestScan, Span, arg_is, request_scan_reset
+from dynomite_mp.protocol.redis.resp cimport arg_integer, next_request, walk_args, walk_next
 
-from dynomite_mp.proto.redis.framer import frame_requests
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.framer import frame_requests
+from dynomite_mp.protocol.redis.requests import request
 
 cdef enum:
     RECEIVED_AT_ONCE = 65536

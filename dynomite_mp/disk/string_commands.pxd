@@ -3,8 +3,8 @@ from libc.stdint cimport int64_t, uint8_t
 
 from dynomite_mp.disk.record_table cimport Entry
 from dynomite_mp.disk.records cimport Piece, Records
-from dynomite_mp.proto.buffer cimport Buf
-from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.protocol.buffer cimport Buf
+from dynomite_mp.protocol.frames cimport RequestScan
 
 
 cdef enum:

@@ -10,16 +10,16 @@ from libc.string cimport memcpy
 from dynomite_mp.disk.hash_records cimport hash_dump
 from dynomite_mp.disk.record_table cimport Entry, Row
 from dynomite_mp.disk.records cimport KIND_FIELDS, KIND_STRING, Piece, Records, expiry_in, key_in, must_append, value_in
-from dynomite_mp.proto.command_lookup cimport command_lookup
-from dynomite_mp.proto.frames cimport ArgWalk, RequestScan, Span, arg_is
-from dynomite_mp.proto.redis.request_writer cimport put_array, put_bulk
-from dynomite_mp.proto.redis.resp cimport arg_integer, walk_args, walk_next
-from dynomite_mp.proto.redis.snapshot cimport Text, checksum, take_text, text_of
+from dynomite_mp.protocol.command_lookup cimport command_lookup
+from dynomite_mp.protocol.frames cimport ArgWalk, RequestScan, Span, arg_is
+from dynomite_mp.protocol.redis.request_writer cimport put_array, put_bulk
+from dynomite_mp.protocol.redis.resp cimport arg_integer, walk_args, walk_next
+from dynomite_mp.protocol.redis.snapshot cimport Text, checksum, take_text, text_of
 
 from dynomite_mp.disk.layout import TYPE_NAMES
 from dynomite_mp.errors import StoreError
-from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMAND_IDS
-from dynomite_mp.proto.redis.plain_values import plain_value
+from dynomite_mp.protocol.redis.commands import COMMAND_BY_NAME, COMMAND_IDS
+from dynomite_mp.protocol.redis.plain_values import plain_value
 
 cdef enum:
     IN_SECONDS = 1              # variant bits of the commands that take or return a time

@@ -16,8 +16,8 @@ from typing import Final
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.workbench import SELECT, Name, Workbench
 from dynomite_mp.errors import StoreError
-from dynomite_mp.proto.redis.replies import NULLS
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.replies import NULLS
+from dynomite_mp.protocol.redis.requests import request
 
 USED: Final = re.compile(rb"used_memory:(\d+)")
 DUMP_SIZE: Final = re.compile(rb"serializedlength:(\d+)")

@@ -22,12 +22,12 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import layout
 from dynomite_mp.errors import StoreError
-from dynomite_mp.proto.redis.framer import ReplyFramer
-from dynomite_mp.proto.redis.replies import elements_of, is_error, text_of
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.store.engines import DiskOptions
+from dynomite_mp.protocol.redis.framer import ReplyFramer
+from dynomite_mp.protocol.redis.replies import elements_of, is_error, text_of
+from dynomite_mp.protocol.redis.requests import request
 
 PR_SET_PDEATHSIG: Final = 1
 LOG_KEPT_BYTES: Final = 1 << 20

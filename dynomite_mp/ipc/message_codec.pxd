@@ -43,7 +43,7 @@ cdef struct ShardRequest:
 
 cdef struct ShardReply:
     uint64_t req_id
-    uint32_t status               # EXTENSION_* of proto.dnode.header
+    uint32_t status               # EXTENSION_* of protocol.dnode.header
     const char* reply
     uint32_t reply_len
 

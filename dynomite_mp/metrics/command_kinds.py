@@ -8,8 +8,8 @@ Kept from it: LREM and SUNION, the expensive ones, count twice, under their own 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from dynomite_mp.proto.memcache import commands as memcache
-from dynomite_mp.proto.redis.commands import COMMANDS, command_class
+from dynomite_mp.protocol.memcache import commands as memcache
+from dynomite_mp.protocol.redis.commands import COMMANDS, command_class
 
 _ROWS: Final = (*COMMANDS, *memcache.COMMANDS)
 COMMAND_NAMES: Final = tuple(row.name for row in _ROWS)

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from dynomite_mp.cluster.log.shards import Shard, member_of, shards_of
-from dynomite_mp.cluster.topology import LARGEST_TOKEN, Datacenter
 from dynomite_mp.ipc.bulletin import ReplicaRow
+from dynomite_mp.membership.topology import LARGEST_TOKEN, Datacenter
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, node_id
+from dynomite_mp.replication.log.shards import Shard, member_of, shards_of
 
 SERVING: Final = "serving"
 """The role of a working replica in a cluster without the replication log."""

@@ -10,11 +10,11 @@ a cluster uses one port on all nodes. The same holds for hash and hash tag, whic
 
 from typing import Any
 
-from dynomite_mp.cluster.gossip.snapshot import NodeRow
-from dynomite_mp.cluster.topology import Node
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.bulletin import Bulletin, seen_state
+from dynomite_mp.membership.gossip.snapshot import NodeRow
+from dynomite_mp.membership.topology import Node
+from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics.node import NodeIdentity
 
 NO_PORT = "0"

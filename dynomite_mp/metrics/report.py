@@ -8,16 +8,16 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dynomite_mp.cluster.places import DISAGREES
-from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.datastore.inspection import Usage
 from dynomite_mp.enums import NodeState, Role
 from dynomite_mp.ipc.bulletin import REFUSED, CertificateRow, LagRow, RepairRow, ReplicaRow
+from dynomite_mp.membership.places import DISAGREES
+from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.metrics.cluster import peers_of
 from dynomite_mp.metrics.health import REPORT_STALE_NS, heartbeat_age_ns, node_state
 from dynomite_mp.metrics.node import NodeMetrics
 from dynomite_mp.metrics.samples import HotKey, Latency
-from dynomite_mp.proto.redis.commands import COMMANDS
-from dynomite_mp.store.inspection import Usage
+from dynomite_mp.protocol.redis.commands import COMMANDS
 
 BLOCKING: Final = frozenset(row.name for row in COMMANDS if row.tested_by == "blocking") | {
     "xread", "xreadgroup", "wait", "waitaof",

@@ -15,7 +15,6 @@ from typing import Any
 
 import psutil
 
-from dynomite_mp.cluster.places import DISAGREES
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import PeerTls
 from dynomite_mp.enums import NodeState, ProcessState, Role
@@ -30,6 +29,7 @@ from dynomite_mp.ipc.bulletin import (
     ReplicaRow,
 )
 from dynomite_mp.ipc.slab import SHM_DIRECTORY, ProcessValues, RingValues, Slab, SlabError
+from dynomite_mp.membership.places import DISAGREES
 from dynomite_mp.metrics.cluster import DatacenterStatus, PeerStatus, datacenters_of, peers_of
 from dynomite_mp.metrics.command_kinds import memcache_requests
 from dynomite_mp.metrics.health import NO_DATASTORE, node_state, ready

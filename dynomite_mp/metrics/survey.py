@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
-from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.metrics.coverage import ShardHealth, shard_health
 from dynomite_mp.metrics.report import NodeReport, node_id
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import ConfigError
-from dynomite_mp.proto.redis.acl import DEFAULT, WORD, User, default_user, guest_of, users_of
+from dynomite_mp.protocol.redis.acl import DEFAULT, WORD, User, default_user, guest_of, users_of
 
 log = logging.getLogger("dynomite_mp.supervisor")
 

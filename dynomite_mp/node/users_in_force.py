@@ -24,7 +24,7 @@ from dynomite_mp.errors import ConfigError
 from dynomite_mp.node import user_file
 from dynomite_mp.node.user_changes import Changes
 from dynomite_mp.node.user_file import Users
-from dynomite_mp.proto.redis.acl import User, users_of
+from dynomite_mp.protocol.redis.acl import User, users_of
 
 FILE_NAME: Final = "users-in-force"
 OUTDATED_KEPT: Final = 100  # records, beyond one for each user

@@ -16,10 +16,13 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from dynomite_mp import log
+from dynomite_mp.compat import stored_phase
 from dynomite_mp.config import reading as configuration
 from dynomite_mp.config.credentials import Credentials
 from dynomite_mp.config.process_title import process_title
 from dynomite_mp.config.reading import Config
+from dynomite_mp.datastore import managed
+from dynomite_mp.datastore.managed import ManagedStore
 from dynomite_mp.enums import DataStore, ExitCode
 from dynomite_mp.errors import ConfigError, DynomiteError
 from dynomite_mp.ipc.segment import forget
@@ -28,13 +31,10 @@ from dynomite_mp.node import users_in_force
 from dynomite_mp.node.identity import NodeIdentity
 from dynomite_mp.node.lock import Held, LockedFile
 from dynomite_mp.node.paths import NodePaths
-from dynomite_mp.store import managed
-from dynomite_mp.store.managed import ManagedStore
 from dynomite_mp.supervisor import checks
 from dynomite_mp.supervisor.listeners import Listeners
 from dynomite_mp.supervisor.notify import Notifier
 from dynomite_mp.supervisor.process import raise_file_limit
-from dynomite_mp.workers import stored_phase
 
 _LEFTOVER_EXTRA_MS = 5_000
 _LEFTOVER_POLL_S = 0.05

@@ -8,15 +8,15 @@ Not here: problems that may be gone at the next attempt, such as an address in u
 import os
 from collections.abc import Mapping
 
-from dynomite_mp.cluster.topology import Topology
-from dynomite_mp.cluster.view import configured_topology
 from dynomite_mp.config.credentials import Credentials, read_credentials
 from dynomite_mp.config.reading import Config
+from dynomite_mp.datastore import managed
 from dynomite_mp.enums import DataStore, SecureServerOption
 from dynomite_mp.errors import TopologyError
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.membership.view import configured_topology
 from dynomite_mp.node.paths import NodePaths
 from dynomite_mp.node.user_file import read_users
-from dynomite_mp.store import managed
 from dynomite_mp.workers.cluster_view import read_stored
 
 

@@ -31,11 +31,11 @@ from typing import Any
 
 from dynomite_mp import __version__, log
 from dynomite_mp.config.process_title import process_title, set_title
+from dynomite_mp.datastore.probe import StoreProbe
 from dynomite_mp.enums import ExitCode, ProcessState, Role
 from dynomite_mp.ipc.proxies import Proxies, receivers
 from dynomite_mp.ipc.segment import SegmentError
 from dynomite_mp.ipc.wiring import Endpoint
-from dynomite_mp.store.probe import StoreProbe
 from dynomite_mp.supervisor import boot, process, reload
 from dynomite_mp.supervisor import restart_policy as policy
 from dynomite_mp.supervisor.boot import Boot, BootError, StartOptions
@@ -429,7 +429,7 @@ class Supervisor:
                 self._tell(child, verb, arg)
 
     def _store_answers(self) -> bool:
-        from dynomite_mp.store.dialect import DIALECTS  # imported late, so that the datastore starts first
+        from dynomite_mp.datastore.dialect import DIALECTS  # imported late, so that the datastore starts first
 
         store = self.parts.store
         return store is not None and self._probe.answers(store.socket_path, DIALECTS[self.config.data_store])

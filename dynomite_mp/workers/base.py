@@ -39,6 +39,7 @@ from dynomite_mp import log
 from dynomite_mp.config.credentials import Credentials
 from dynomite_mp.config.process_title import process_title, set_title
 from dynomite_mp.config.reading import Address, Config
+from dynomite_mp.datastore.dialect import DIALECTS, Dialect
 from dynomite_mp.enums import ExitCode, Role
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.ipc.proxies import Proxies, receivers
@@ -47,7 +48,6 @@ from dynomite_mp.ipc.segment import Port
 from dynomite_mp.ipc.spill import SpillDirectory
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.node import credential_memory
-from dynomite_mp.store.dialect import DIALECTS, Dialect
 from dynomite_mp.workers.links.distance import DISTANCE
 from dynomite_mp.workers.links.security import SECURITY
 

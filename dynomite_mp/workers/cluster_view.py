@@ -12,15 +12,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from dynomite_mp.cluster.gossip.snapshot import NodeRow, is_secured
-from dynomite_mp.cluster.moves.cluster_map import ClusterMap, Layout, layout_of
-from dynomite_mp.cluster.moves.pinning import would_hide_keys
-from dynomite_mp.cluster.moves.ports import Stored
-from dynomite_mp.cluster.token import hash_key, tagged
-from dynomite_mp.cluster.topology import Node, Topology
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import TopologyError
+from dynomite_mp.membership.gossip.snapshot import NodeRow, is_secured
+from dynomite_mp.membership.token import hash_key, tagged
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.membership.view import ClusterView
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, layout_of
+from dynomite_mp.replication.moves.pinning import would_hide_keys
+from dynomite_mp.replication.moves.ports import Stored
 
 MAP_FILE: Final = "cluster-map.json"
 

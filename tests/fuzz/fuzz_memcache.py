@@ -10,11 +10,11 @@ import sys
 import time
 from collections.abc import Iterator
 
-from dynomite_mp.proto.memcache import binary, command_lines
-from dynomite_mp.proto.memcache.client_text import requests_in
-from dynomite_mp.proto.memcache.commands import COMMANDS, Manner
-from dynomite_mp.proto.memcache.forms import text_of
-from dynomite_mp.proto.redis.transactions import words_of
+from dynomite_mp.protocol.memcache import binary, command_lines
+from dynomite_mp.protocol.memcache.client_text import requests_in
+from dynomite_mp.protocol.memcache.commands import COMMANDS, Manner
+from dynomite_mp.protocol.memcache.forms import text_of
+from dynomite_mp.protocol.redis.transactions import words_of
 from tests.fuzz.fuzz_proto import mutated
 from tests.kit.load.memcache_mix import CAS, MemcacheMix
 from tests.kit.load.memcache_packets import random_packet

@@ -26,8 +26,8 @@ from pathlib import Path
 
 import hiredis
 
-from dynomite_mp.proto.dnode.frames import DnodeFrame, DnodeFramer, encode_frame, unpack_extension
-from dynomite_mp.proto.dnode.header import (
+from dynomite_mp.protocol.dnode.frames import DnodeFrame, DnodeFramer, encode_frame, unpack_extension
+from dynomite_mp.protocol.dnode.header import (
     DNODE_REQ,
     DNODE_REQ_FORWARD,
     DNODE_VERSION_BATCHES,

@@ -18,7 +18,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from dynomite_mp.errors import ProtocolError
-from dynomite_mp.proto.redis.framer import ReplyFramer, RequestFramer, frame_blind, frame_keys
+from dynomite_mp.protocol.redis.framer import ReplyFramer, RequestFramer, frame_blind, frame_keys
 from tests.models import resp_model
 
 Answer = tuple[list[tuple[Any, ...]], int, str | None]

@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import uvloop
 
-from dynomite_mp.cluster import topology
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc.segment import Fabric
 from dynomite_mp.ipc.wiring import expand
+from dynomite_mp.membership import topology
 from dynomite_mp.workers.replication.calls import CallWays, PeerCalls
 from tests.kit.nodes import PEER_PORT, Node
 

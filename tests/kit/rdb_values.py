@@ -3,7 +3,7 @@
 import os
 import random
 
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
 from tests.kit.cluster import READ_WHOLE, many
 from tests.kit.load.bare_store import BareStore, find_store_binary
 from tests.kit.nodes import Resp

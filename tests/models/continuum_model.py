@@ -1,4 +1,4 @@
-"""The slow, clear twin of cluster/continuum.pyx: looks at every token."""
+"""The slow, clear twin of membership/continuum.pyx: looks at every token."""
 
 from collections.abc import Sequence
 

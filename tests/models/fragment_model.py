@@ -1,4 +1,4 @@
-"""The slow, clear twin of proto/redis/fragment.pyx, and a datastore of one dict that answers the commands it splits.
+"""The slow, clear twin of protocol/redis/fragment.pyx, and a datastore of one dict that answers the commands it splits.
 
 Works on lists of arguments and lists of elements; bytes are framed by resp_model.
 """
@@ -6,7 +6,7 @@ Works on lists of arguments and lists of elements; bytes are framed by resp_mode
 from collections.abc import Sequence
 
 from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME
+from dynomite_mp.protocol.redis.commands import COMMAND_BY_NAME
 from tests.models import resp_model
 
 PART_FAILED = WIRE_ERRORS["part_failed"].line

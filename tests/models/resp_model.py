@@ -1,4 +1,4 @@
-"""The slow, clear twin of proto/redis/resp.pyx: frames RESP by regular expressions and recursion.
+"""The slow, clear twin of protocol/redis/resp.pyx: frames RESP by regular expressions and recursion.
 
 Works on all the bytes there are at once. What the bytes so far do not decide ends the frames without an error.
 """

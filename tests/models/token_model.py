@@ -1,4 +1,4 @@
-"""The slow, clear twin of cluster/token.pyx: every hash of Dynomite in plain arithmetic."""
+"""The slow, clear twin of membership/token.pyx: every hash of Dynomite in plain arithmetic."""
 
 import hashlib
 import zlib

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynomite_mp.cluster.continuum import Continuum
+from dynomite_mp.membership.continuum import Continuum
 from tests.models import continuum_model
 
 TOKENS = st.integers(0, 2**32 - 1) | st.sampled_from([0, 1, 2**31, 2**32 - 2, 2**32 - 1])

@@ -4,8 +4,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynomite_mp.errors import ProtocolError
-from dynomite_mp.proto.dnode.crypto import PeerCipher
-from dynomite_mp.proto.dnode.frames import whole_request
+from dynomite_mp.protocol.dnode.crypto import PeerCipher
+from dynomite_mp.protocol.dnode.frames import whole_request
 from tests.property.effort import examples
 
 KEYS = st.binary(min_size=32, max_size=32)

@@ -6,7 +6,7 @@ import msgpack
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynomite_mp.proto.dnode.frames import ExtensionFields, pack_extension, unpack_extension
+from dynomite_mp.protocol.dnode.frames import ExtensionFields, pack_extension, unpack_extension
 from tests.models import dnode_model
 from tests.property.effort import examples
 

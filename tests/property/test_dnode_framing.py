@@ -6,7 +6,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynomite_mp.proto.dnode.frames import DnodeFramer, encode_frame, frame_dnode
+from dynomite_mp.protocol.dnode.frames import DnodeFramer, encode_frame, frame_dnode
 from tests.models import dnode_model
 from tests.property.effort import examples
 

@@ -4,8 +4,8 @@ should send, fragment.pyx == the model, and the answer is one whole frame."""
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynomite_mp.proto.redis.fragment import Fragments, split
-from dynomite_mp.proto.redis.framer import frame_replies, frame_requests
+from dynomite_mp.protocol.redis.fragment import Fragments, split
+from dynomite_mp.protocol.redis.framer import frame_replies, frame_requests
 from tests.models import fragment_model as model
 from tests.property.effort import examples
 

@@ -10,7 +10,7 @@ import hypothesis.strategies as st
 from hypothesis import given, settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from dynomite_mp.workers.replication.hint_log import SEGMENT_HEAD_BYTES, HintLog
+from dynomite_mp.compat.fanout.hint_log import SEGMENT_HEAD_BYTES, HintLog
 from tests.property.effort import examples
 
 ROOM = 1 << 30

@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynomite_mp.proto.redis.plain_values import fitted, plain_value, refused_version
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.plain_values import fitted, plain_value, refused_version
+from dynomite_mp.protocol.redis.requests import request
 
 FOOTER = 10  # version and checksum
 DUMPS = [  # hash, sorted set, list, set; a stream of Redis 7.0 and one of 8.8

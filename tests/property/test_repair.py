@@ -4,8 +4,10 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynomite_mp.cluster.continuum import Continuum
-from dynomite_mp.cluster.replicas.comparison import (
+from dynomite_mp.membership.continuum import Continuum
+from dynomite_mp.membership.token import hash_key
+from dynomite_mp.protocol.redis.value_digest import value_digest
+from dynomite_mp.replication.repair.comparison import (
     ABSENT,
     LEVELS,
     TTL_TOLERANCE_MS,
@@ -17,8 +19,6 @@ from dynomite_mp.cluster.replicas.comparison import (
     judge,
     leaf_of,
 )
-from dynomite_mp.cluster.token import hash_key
-from dynomite_mp.proto.redis.value_digest import value_digest
 from tests.models import continuum_model
 
 TOKENS = st.integers(0, 2**32 - 1) | st.sampled_from([0, 1, 2**31, 2**32 - 2, 2**32 - 1])

@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynomite_mp.proto.redis.framer import ReplyFramer, RequestFramer, frame_blind, frame_replies, frame_requests
+from dynomite_mp.protocol.redis.framer import ReplyFramer, RequestFramer, frame_blind, frame_replies, frame_requests
 from tests.models import resp_model
 from tests.property.effort import examples
 

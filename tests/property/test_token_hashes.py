@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynomite_mp.cluster.token import HASH_NAMES, hash_key, parse_token, tagged
+from dynomite_mp.membership.token import HASH_NAMES, hash_key, parse_token, tagged
 from tests.models import token_model
 
 KEYS = st.binary(max_size=200) | st.binary(min_size=50, max_size=70)

@@ -5,10 +5,10 @@ Each checker says in a sentence what is wrong, or nothing.
 
 import msgpack
 
-from dynomite_mp.cluster.gossip.record import Liveness
-from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.enums import NodeState
 from dynomite_mp.errors import TopologyError
+from dynomite_mp.membership.gossip.record import Liveness
+from dynomite_mp.membership.topology import Topology
 
 from .cluster import Cluster, SimNode
 

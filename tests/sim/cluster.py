@@ -6,14 +6,14 @@ Not here: which of that happens when (scenarios.py), what must hold (checkers.py
 from dataclasses import dataclass, field
 from random import Random
 
-from dynomite_mp.cluster.gossip.failure import LAN, Timings
-from dynomite_mp.cluster.gossip.membership import Membership
-from dynomite_mp.cluster.gossip.own_record import Identity
-from dynomite_mp.cluster.gossip.post import Event, Happened, Outputs
-from dynomite_mp.cluster.gossip.record import Profile
 from dynomite_mp.config.values import Address as ConfigAddress
 from dynomite_mp.config.values import Seed
 from dynomite_mp.enums import NodeState
+from dynomite_mp.membership.gossip.failure import LAN, Timings
+from dynomite_mp.membership.gossip.membership import Membership
+from dynomite_mp.membership.gossip.own_record import Identity
+from dynomite_mp.membership.gossip.post import Event, Happened, Outputs
+from dynomite_mp.membership.gossip.record import Profile
 
 from .network import Address, Network, Weather
 

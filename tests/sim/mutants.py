@@ -8,14 +8,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
-from dynomite_mp.cluster.gossip.exchange import Exchanger
-from dynomite_mp.cluster.gossip.failure import Suspicion
-from dynomite_mp.cluster.gossip.membership import Membership
-from dynomite_mp.cluster.gossip.own_record import OwnRecord
-from dynomite_mp.cluster.gossip.packets import Kind
-from dynomite_mp.cluster.gossip.probe import Prober
-from dynomite_mp.cluster.gossip.record import Liveness, News
-from dynomite_mp.cluster.gossip.view import View
+from dynomite_mp.membership.gossip.exchange import Exchanger
+from dynomite_mp.membership.gossip.failure import Suspicion
+from dynomite_mp.membership.gossip.membership import Membership
+from dynomite_mp.membership.gossip.own_record import OwnRecord
+from dynomite_mp.membership.gossip.packets import Kind
+from dynomite_mp.membership.gossip.probe import Prober
+from dynomite_mp.membership.gossip.record import Liveness, News
+from dynomite_mp.membership.gossip.view import View
 
 MUTANTS: dict[str, "Mutant"] = {}
 

@@ -14,8 +14,8 @@ Not here: what has to hold in the end (checkers.py).
 from collections.abc import Callable
 from random import Random
 
-from dynomite_mp.cluster.gossip.record import Liveness
 from dynomite_mp.enums import NodeState
+from dynomite_mp.membership.gossip.record import Liveness
 
 from . import checkers
 from .cluster import Cluster, SimNode

@@ -10,10 +10,10 @@ import yaml
 from docs import reference_tables
 from dynomite_mp import __version__
 from dynomite_mp.config.settings import SETTINGS
+from dynomite_mp.datastore.redis.merge import MEANINGS, RULES
 from dynomite_mp.errors import RETIRED_ERRORS, WIRE_ERRORS
 from dynomite_mp.ipc import counter_table
 from dynomite_mp.metrics.prometheus import METRICS, SCALES
-from dynomite_mp.proto.redis.log.merge import MEANINGS, RULES
 from dynomite_mp.workers.admin.routes import ROUTES
 
 ROOT = Path(__file__).parents[2]

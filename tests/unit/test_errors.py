@@ -16,7 +16,7 @@ from dynomite_mp.errors import (
     TopologyError,
     wire_error_of_c_text,
 )
-from dynomite_mp.proto.redis.wire_errors import complaint, error_line
+from dynomite_mp.protocol.redis.wire_errors import complaint, error_line
 
 
 def frame(*args: bytes) -> bytes:

@@ -12,7 +12,7 @@ from Cython.Compiler import ExprNodes, Nodes
 from Cython.Compiler.TreeFragment import parse_from_strings
 
 ROOT = Path(__file__).resolve().parents[2]
-FOLDERS = sorted({path.parent for path in (ROOT / "dynomite_mp").rglob("*.pyx")} - {ROOT / "dynomite_mp/proto"})
+FOLDERS = sorted({path.parent for path in (ROOT / "dynomite_mp").rglob("*.pyx")} - {ROOT / "dynomite_mp/protocol"})
 SAME_EVERYWHERE = {"log", "_"}
 
 
@@ -110,16 +110,16 @@ def test_what_joining_would_hide_is_named(tmp_path):
 
 
 def test_a_part_is_imported_by_its_name_and_nothing_else_is():
-    assert importlib.import_module("dynomite_mp.cluster.token").hash_key
+    assert importlib.import_module("dynomite_mp.membership.token").hash_key
     with pytest.raises(ModuleNotFoundError):
-        importlib.import_module("dynomite_mp.cluster.no_such_part")
+        importlib.import_module("dynomite_mp.membership.no_such_part")
 
 
 def test_a_traceback_names_the_file_and_line_of_the_source():
-    from dynomite_mp.cluster.token import hash_kind
+    from dynomite_mp.membership.token import hash_kind
 
     with pytest.raises(ValueError, match="unknown hash") as caught:
         hash_kind("no such hash")
     last = traceback.extract_tb(caught.tb)[-1]
-    assert last.filename == "dynomite_mp/cluster/token.pyx"
+    assert last.filename == "dynomite_mp/membership/token.pyx"
     assert "raise" in (ROOT / last.filename).read_text().splitlines()[last.lineno - 1]

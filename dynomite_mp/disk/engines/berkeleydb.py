@@ -10,9 +10,9 @@ from typing import Final
 
 from berkeleydb import db
 
+from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
-from dynomite_mp.store.engines import DiskOptions
 
 ROWS_AT_ONCE: Final = 64
 PARTS: Final = db.DB_INIT_MPOOL | db.DB_INIT_LOG | db.DB_INIT_TXN | db.DB_PRIVATE | db.DB_THREAD

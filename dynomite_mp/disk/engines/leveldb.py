@@ -5,10 +5,10 @@ from collections.abc import Sequence
 
 import plyvel
 
+from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import free_space
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
-from dynomite_mp.store.engines import DiskOptions
 
 
 class Opened:

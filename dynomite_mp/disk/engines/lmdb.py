@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import lmdb
 
+from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
-from dynomite_mp.store.engines import DiskOptions
 
 MAP_MOST: Final = 1 << 45
 PAGE_COST: Final = 4096  # a changed page stays in memory until its transaction ends

@@ -21,10 +21,10 @@ from typing import Any, Final
 
 import pymysql
 
+from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
 from dynomite_mp.errors import StoreError
-from dynomite_mp.store.engines import DiskOptions
 
 log = logging.getLogger("dynomite_mp.disk")
 

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import rocksdict
 
+from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import free_space
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
-from dynomite_mp.store.engines import DiskOptions
 
 STALLED: Final = "Write stall"
 STALL_S: Final = 0.02

@@ -13,15 +13,15 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import Address, ClientAuth
+from dynomite_mp.datastore.backup_filters import Forbidden
 from dynomite_mp.enums import ClusterMode, DataStore
+from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics.health import node_state
 from dynomite_mp.metrics.node import NodeMetrics
 from dynomite_mp.metrics.report import node_id
 from dynomite_mp.node import last_backup
-from dynomite_mp.store.backup_filters import Forbidden
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 

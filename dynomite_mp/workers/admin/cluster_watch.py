@@ -7,20 +7,20 @@ asked, so a node that is down delays no survey. metrics.findings judges the resu
 import asyncio
 import shutil
 import time
+from collections.abc import Callable
 from dataclasses import asdict, replace
 from functools import partial
 from typing import Final
 
 import msgpack  # type: ignore[import-untyped]
 
-from dynomite_mp.cluster.log.shards import has_replicas
-from dynomite_mp.cluster.topology import Node
 from dynomite_mp.ipc.proxies import WorkerProxy
+from dynomite_mp.membership.topology import Node
 from dynomite_mp.metrics.documents import restored
 from dynomite_mp.metrics.report import KeyLists, NodeReport, node_id, with_own_shards_only, with_traffic
 from dynomite_mp.metrics.survey import Response, Survey
 from dynomite_mp.node import last_backup
-from dynomite_mp.workers import stored_phase
+from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.admin.backup_service import BackupService
 from dynomite_mp.workers.admin.datastore_watch import LISTED, DatastoreWatch, Shared
 from dynomite_mp.workers.admin.node_source import SlabSource
@@ -33,8 +33,14 @@ SKEW_MS_MOST: Final = 1000  # as for the replication log
 
 class ClusterWatch:
     def __init__(
-        self, context: WorkerContext, source: SlabSource, backups: BackupService, replication: WorkerProxy
+        self,
+        context: WorkerContext,
+        source: SlabSource,
+        backups: BackupService,
+        replication: WorkerProxy,
+        fans_out: Callable[[], bool],
     ) -> None:
+        self._fans_out = fans_out
         self._context = context
         self._source = source
         self._backups = backups
@@ -45,7 +51,7 @@ class ClusterWatch:
 
     @property
     def has_log(self) -> bool:
-        return has_replicas(self._source.view.topology) and not stored_phase.read(self._context.data_dir).fans_out
+        return has_replicas(self._source.view.topology) and not self._fans_out()
 
     async def own_report(self, *, with_keys: bool = False) -> NodeReport:
         usage, error = await self.datastore.usage.get()

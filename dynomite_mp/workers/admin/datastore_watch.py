@@ -11,12 +11,12 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Generic, TypeVar
 
+from dynomite_mp.datastore import inspection
+from dynomite_mp.datastore.inspection import KeySize, Usage
+from dynomite_mp.datastore.question import DatastoreUnreachable, Question, Requests, answer
 from dynomite_mp.enums import DataStore
 from dynomite_mp.metrics.report import BigKey, SlowCommand
 from dynomite_mp.metrics.samples import key_text
-from dynomite_mp.store import inspection
-from dynomite_mp.store.inspection import KeySize, Usage
-from dynomite_mp.store.question import DatastoreUnreachable, Question, Requests, answer
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.links.store_stream import replies_to
 

@@ -11,8 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics import info as info_document
 from dynomite_mp.metrics import samples, status
 from dynomite_mp.metrics.command_kinds import CLASS_OF_COMMAND, COMMAND_NAMES

@@ -17,11 +17,11 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, Protocol
 
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.enums import Consistency, NodeState
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.ipc.bulletin import RepairRow
 from dynomite_mp.log import LEVEL_MAX, LEVEL_MIN
+from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics import health
 from dynomite_mp.metrics.describe import ClusterDocument
 from dynomite_mp.metrics.node import NodeMetrics

@@ -20,6 +20,7 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from dynomite_mp.compat import stored_phase
 from dynomite_mp.ipc.proxies import IoProxy, SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.ipc.wiring import Endpoint
@@ -118,7 +119,10 @@ class AdminWorker(Worker):
         identity = identity_of(self.config, slab.created_at_ns / 1e9, os.environ)
         self._source = SlabSource(slab, identity, self._views.view)
         backups = BackupService(self.context)
-        self._watch = ClusterWatch(self.context, self._source, backups, self.proxies.replication)
+        self._watch = ClusterWatch(
+            self.context, self._source, backups, self.proxies.replication,
+            fans_out=lambda: stored_phase.read(self.context.data_dir).fans_out,
+        )  # fmt: skip
         service = RestService(self._source, self.settings, self.link, backups, self._watch)
         service.ask_topology = self._topology.ask
         self._http = HttpServer(

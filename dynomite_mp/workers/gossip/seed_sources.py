@@ -7,7 +7,7 @@
                                    '  FileSource     a file, read again when it changes
     NameCache.lookup(host) --> an address, or None while it is being looked up
 
-What the answers mean is decided in cluster/gossip/seeds.py; here are only sockets, files and time-outs.
+What the answers mean is decided in membership/gossip/seeds.py; here are only sockets, files and time-outs.
 
 Invariants: an unreachable provider or an unresolvable name is logged once and tried again with growing pauses; what was
 known stays in force meanwhile. Nothing here blocks the loop; a lookup that the C library does itself runs in a thread.
@@ -24,12 +24,12 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Protocol
 
-from dynomite_mp.cluster.gossip import seeds, seeds_dns
-from dynomite_mp.cluster.gossip.seeds import SeedError, SeedList
 from dynomite_mp.config.credentials import TlsFiles
 from dynomite_mp.config.values import Seed
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.log import fields
+from dynomite_mp.membership.gossip import seeds, seeds_dns
+from dynomite_mp.membership.gossip.seeds import SeedError, SeedList
 
 FETCH_TIMEOUT_S = 5.0
 FIRST_RETRY_S = 1.0

@@ -7,7 +7,7 @@ over TCP.
     worker: links, states,  |
     hints, C gossip text ---+          gos_interval: gossip text ----> one C node, a TCP connection of our own
 
-Not here: what the protocol says (cluster/gossip/membership.py), rings and control (workers/gossip/worker.py).
+Not here: what the protocol says (membership/gossip/membership.py), rings and control (workers/gossip/worker.py).
 
 Invariants: a datagram that cannot be sent is counted and forgotten: the protocol repeats what matters. A reader turn
 takes at most RECEIVE_LIMIT datagrams, so that timers run under a flood. The address told to others is never a wildcard.
@@ -22,15 +22,15 @@ import time
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 
-from dynomite_mp.cluster.gossip.failure import LAN, Timings
-from dynomite_mp.cluster.gossip.membership import Membership
-from dynomite_mp.cluster.gossip.own_record import Identity
-from dynomite_mp.cluster.gossip.packets import LARGEST_PACKET_BYTES
-from dynomite_mp.cluster.gossip.post import Event, Outputs
-from dynomite_mp.cluster.gossip.record import Address, Profile, is_wildcard
-from dynomite_mp.cluster.gossip.seeds import SeedError, SeedList
 from dynomite_mp.enums import NodeState, SecureServerOption
 from dynomite_mp.errors import DynomiteError
+from dynomite_mp.membership.gossip.failure import LAN, Timings
+from dynomite_mp.membership.gossip.membership import Membership
+from dynomite_mp.membership.gossip.own_record import Identity
+from dynomite_mp.membership.gossip.packets import LARGEST_PACKET_BYTES
+from dynomite_mp.membership.gossip.post import Event, Outputs
+from dynomite_mp.membership.gossip.record import Address, Profile, is_wildcard
+from dynomite_mp.membership.gossip.seeds import SeedError, SeedList
 from dynomite_mp.workers.gossip.seed_sources import NameCache, SeedPoller, SeedSource, addresses_of, is_address
 
 RECEIVE_LIMIT = 128

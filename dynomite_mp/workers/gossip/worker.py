@@ -19,17 +19,17 @@ from dataclasses import replace
 from typing import Any
 
 from dynomite_mp import __version__
-from dynomite_mp.cluster.gossip.own_record import Identity
-from dynomite_mp.cluster.gossip.post import Event
-from dynomite_mp.cluster.gossip.record import Profile
-from dynomite_mp.cluster.gossip.seeds import SeedList
 from dynomite_mp.config.credentials import node_files
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import Address, Seed, SeedProvider
 from dynomite_mp.enums import NodeState, Role
 from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.wiring import Endpoint
-from dynomite_mp.proto.dnode.introduction import ClusterIdentity, Refusal
+from dynomite_mp.membership.gossip.own_record import Identity
+from dynomite_mp.membership.gossip.post import Event
+from dynomite_mp.membership.gossip.record import Profile
+from dynomite_mp.membership.gossip.seeds import SeedList
+from dynomite_mp.protocol.dnode.introduction import ClusterIdentity, Refusal
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.gossip.seed_sources import environment, source_of

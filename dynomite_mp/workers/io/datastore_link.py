@@ -13,8 +13,8 @@ import os
 from collections.abc import Callable
 from typing import Final
 
+from dynomite_mp.datastore.dialect import Dialect
 from dynomite_mp.errors import Fate
-from dynomite_mp.store.dialect import Dialect
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.path.datastore_conn import DatastoreConn
 from dynomite_mp.workers.io.path.request_path import RequestPath

@@ -17,7 +17,7 @@ from typing import Any
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import ClientUser
 from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.proto.dnode.introduction import Refusal
+from dynomite_mp.protocol.dnode.introduction import Refusal
 from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.gauges import IoGauges
 from dynomite_mp.workers.io.path.client_conn import ClientConn

@@ -8,11 +8,11 @@ import json
 import os
 from collections.abc import Iterable
 
-from dynomite_mp.cluster.slots import Member
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.membership.slots import Member
+from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics import health
 from dynomite_mp.metrics.describe import ClusterDocument
 from dynomite_mp.metrics.node import identity_of, read_node

@@ -15,11 +15,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from dynomite_mp.cluster.log.surroundings import HEARTBEATS
-from dynomite_mp.cluster.places import place_of
-from dynomite_mp.cluster.route import RouteTable
-from dynomite_mp.cluster.topology import Topology
-from dynomite_mp.cluster.view import ClusterView
+from dynomite_mp.compat.replication_mode import ReplicationMode
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS, told
 from dynomite_mp.enums import ClusterMode, DataStore, NodeState, ProcessState, Role
@@ -29,10 +25,14 @@ from dynomite_mp.ipc.ring import SpscRing
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.ipc.spill import SpillDirectory
 from dynomite_mp.ipc.wiring import Endpoint
-from dynomite_mp.proto.dnode.questions import answer_of
+from dynomite_mp.membership.places import place_of
+from dynomite_mp.membership.route import RouteTable
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.membership.view import ClusterView
+from dynomite_mp.protocol.dnode.questions import answer_of
+from dynomite_mp.replication.log.surroundings import HEARTBEATS
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
-from dynomite_mp.workers.io.broadcasts import Broadcasts
 from dynomite_mp.workers.io.commands.dispatcher import Dispatcher
 from dynomite_mp.workers.io.commands.memcache_dispatcher import MemcacheDispatcher
 from dynomite_mp.workers.io.commands.sessions import Sessions
@@ -44,8 +44,8 @@ from dynomite_mp.workers.io.moves.worker_moves import WorkerMoves
 from dynomite_mp.workers.io.path.replication_ring import RemoteLane
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.path.shard_link import ShardLink
-from dynomite_mp.workers.io.peer_mesh import PeerMesh
-from dynomite_mp.workers.io.replication_mode import ReplicationMode
+from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
+from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.io.timer import IoTimer
 from dynomite_mp.workers.io.topology_answer import TopologyAnswer
 from dynomite_mp.workers.links.hooks import GROUP_BASIC, GROUP_TYPED

@@ -2,7 +2,7 @@
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.protocol.buffer cimport Buf
 from dynomite_mp.workers.links.socket_calls cimport SocketCalls
 from dynomite_mp.workers.links.tls_layer cimport TlsLayer
 

@@ -45,7 +45,7 @@ from posix.time cimport CLOCK_MONOTONIC, timespec
 from posix.unistd cimport close as c_close, read as c_read
 
 from dynomite_mp.ipc.clock cimport monotonic_ns
-from dynomite_mp.proto.buffer cimport (
+from dynomite_mp.protocol.buffer cimport (
     Buf, buf_clear, buf_consume, buf_free, buf_init, buf_len, buf_ptr, buf_reserve, buf_shrink_idle,
 )
 from dynomite_mp.workers.links.socket_calls cimport (

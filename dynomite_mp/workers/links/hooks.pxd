@@ -2,9 +2,9 @@
 from libc.stdint cimport uint16_t, uint64_t
 
 from dynomite_mp.ipc.counters cimport SlabWriter
-from dynomite_mp.proto.dnode.header cimport Extension
-from dynomite_mp.proto.frames cimport RequestScan
-from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.protocol.dnode.header cimport Extension
+from dynomite_mp.protocol.frames cimport RequestScan
+from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.links.conn cimport Conn, PollSet
 from dynomite_mp.workers.links.cells cimport IoCells
 from dynomite_mp.workers.links.request cimport Request, Slot

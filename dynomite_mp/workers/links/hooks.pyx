@@ -8,9 +8,9 @@ Connections never call each other. The base class handles no requests.
 from libc.stdint cimport uint16_t, uint64_t
 
 from dynomite_mp.ipc.counters cimport SlabWriter
-from dynomite_mp.proto.dnode.header cimport Extension
-from dynomite_mp.proto.frames cimport RequestScan
-from dynomite_mp.proto.protocol cimport protocol_of
+from dynomite_mp.protocol.dnode.header cimport Extension
+from dynomite_mp.protocol.frames cimport RequestScan
+from dynomite_mp.protocol.protocol cimport protocol_of
 from dynomite_mp.workers.links.conn cimport Conn, PollSet
 from dynomite_mp.workers.links.cells cimport bind_cells
 from dynomite_mp.workers.links.request cimport Request, Slot

@@ -1,18 +1,18 @@
 """Adapts the cluster's key to the data path: one cipher per connection, with errors returned as None.
 
-The cryptography is in proto.dnode.crypto.
+The cryptography is in protocol.dnode.crypto.
 """
 
 import os
 from collections.abc import Callable
 from pathlib import Path
 
-from dynomite_mp.cluster.topology import Node
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import SecureServerOption
 from dynomite_mp.errors import ConfigError, ProtocolError
-from dynomite_mp.proto.dnode.crypto import SESSION_KEY_BYTES, ClusterKey, PeerCipher
-from dynomite_mp.proto.dnode.frames import whole_reply, whole_request
+from dynomite_mp.membership.topology import Node
+from dynomite_mp.protocol.dnode.crypto import SESSION_KEY_BYTES, ClusterKey, PeerCipher
+from dynomite_mp.protocol.dnode.frames import whole_reply, whole_request
 
 
 class LinkCipher:

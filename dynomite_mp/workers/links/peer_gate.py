@@ -1,7 +1,7 @@
 """Admission at the peer port: TLS or plain text, the certificate's name, and the cluster identity.
 
 A gate sees every frame of a new connection until it has admitted or refused the other node. Nothing is served before
-that, except a PING. proto/dnode/introduction.py has the exchange, and peer_link.py has the other side.
+that, except a PING. protocol/dnode/introduction.py has the exchange, and peer_link.py has the other side.
 """
 
 import os
@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynomite_mp.config.values import PeerTls
 from dynomite_mp.enums import SecureServerOption
-from dynomite_mp.proto.dnode import introduction
-from dynomite_mp.proto.dnode.introduction import Claim, Greeting, Refusal
+from dynomite_mp.protocol.dnode import introduction
+from dynomite_mp.protocol.dnode.introduction import Claim, Greeting, Refusal
 from dynomite_mp.workers.links.security import HANDSHAKE_S, SECURITY, PeerCertificate
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@
 
 A reply with version 2 or later comes from a dynomite-mp node. Any other comes from a Netflix Dynomite node.
 
-Before a link is up, the nodes check each other's cluster identity (proto/dnode/introduction.py). With
+Before a link is up, the nodes check each other's cluster identity (protocol/dnode/introduction.py). With
 `peer_tls: prefer` the link first asks in plain text whether the other node takes TLS, and then connects again. A failed
 TLS handshake never falls back to plain text.
 
@@ -25,21 +25,21 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from dynomite_mp.cluster.places import contradiction
-from dynomite_mp.cluster.topology import Node
 from dynomite_mp.config.values import Address, PeerTls
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.ipc.bulletin import REFUSED, LagRow, PeerRow, shortened
 from dynomite_mp.ipc.counters import SlabWriter
-from dynomite_mp.proto.dnode.header import (
+from dynomite_mp.membership.places import contradiction
+from dynomite_mp.membership.topology import Node
+from dynomite_mp.protocol.dnode.header import (
     DNODE_VERSION_BATCHES,
     DNODE_VERSION_ORDERS,
     DNODE_VERSION_OURS,
     DNODE_VERSION_PLACES,
     DNODE_VERSION_UNITS,
 )
-from dynomite_mp.proto.dnode.introduction import NONCE_BYTES, PING, Claim, Greeting, Refusal, greeting_in
-from dynomite_mp.proto.dnode.questions import about_place, call_answered
+from dynomite_mp.protocol.dnode.introduction import NONCE_BYTES, PING, Claim, Greeting, Refusal, greeting_in
+from dynomite_mp.protocol.dnode.questions import about_place, call_answered
 from dynomite_mp.workers.links import dialling
 from dynomite_mp.workers.links.distance import DISTANCE
 from dynomite_mp.workers.links.peer_cipher import NodeKey
@@ -96,7 +96,7 @@ class PeerLink:
         self.conn: PeerOutConn | None = None
         self.is_up = False
         self.is_ours = False
-        self.knows_places = False  # cluster.places
+        self.knows_places = False  # membership.places
         self.is_older = False  # at the last connection, the node supported neither transactions nor databases
         self.contradiction = ""
         self.times_up = 0

@@ -2,9 +2,9 @@
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from dynomite_mp.proto.buffer cimport Buf
-from dynomite_mp.proto.dnode.header cimport DnodeScan
-from dynomite_mp.proto.frames cimport ReplyScan
+from dynomite_mp.protocol.buffer cimport Buf
+from dynomite_mp.protocol.dnode.header cimport DnodeScan
+from dynomite_mp.protocol.frames cimport ReplyScan
 from dynomite_mp.workers.links.request cimport Request, Slot, WriteId
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 

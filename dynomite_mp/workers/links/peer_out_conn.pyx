@@ -19,16 +19,16 @@ import logging
 
 from libc.stdint cimport uint64_t
 
-from dynomite_mp.proto.buffer cimport (
+from dynomite_mp.protocol.buffer cimport (
     buf_append, buf_consume, buf_free, buf_init, buf_len, buf_ptr, buf_shrink_idle, buf_tail,
 )
-from dynomite_mp.proto.dnode.header cimport (
+from dynomite_mp.protocol.dnode.header cimport (
     BATCH_ORIGIN, BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_REQ, DNODE_RES, DNODE_VERSION_C, DNODE_VERSION_NEWEST,
     DNODE_VERSION_OURS, EXTENSION_MOST, EXTENSION_RUN, EXTENSION_RUN_MOST,
     STEP_HAS_ORIGIN, Extension, decode_extension, dnode_payload_is_exact, dnode_scan_reset, encode_dnode, next_dnode,
     put_batch_length, put_origin, put_step,
 )
-from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
+from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
 from dynomite_mp.workers.links.conn cimport KEEP_BYTES
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport SLOT_HANDSHAKE, SLOT_PROBE, SLOT_REQUEST, Request, Slot, slots_len

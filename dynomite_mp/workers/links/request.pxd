@@ -2,7 +2,7 @@
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.cluster.replicas.quorum cimport ReplySet
+from dynomite_mp.replication.quorum cimport ReplySet
 
 cdef enum RequestState:
     REQUEST_WAITING = 0             # no reply yet
@@ -28,7 +28,7 @@ cdef struct Request:              # three cache lines, ordered by when they are 
     uint16_t pending                # targets whose outcome is awaited
     uint16_t own_rack               # of a fan-out: this rack's number when it was sent
     uint8_t state
-    uint8_t mode                    # PLAN_* of cluster.route
+    uint8_t mode                    # PLAN_* of membership.route
     uint8_t group                   # protocol group of the client
     uint8_t is_write
     uint8_t is_owed                 # a write: replicas that miss it get a hint

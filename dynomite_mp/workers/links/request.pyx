@@ -17,7 +17,7 @@ from libc.string cimport memset
 from libc.stdint cimport uint64_t
 from posix.stdlib cimport posix_memalign
 
-from dynomite_mp.cluster.replicas.quorum cimport reply_set_free
+from dynomite_mp.replication.quorum cimport reply_set_free
 
 cdef extern from "<sys/mman.h>" nogil:
     int madvise(void* start, size_t size, int advice)

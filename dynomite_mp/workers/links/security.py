@@ -18,7 +18,7 @@ from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import ClientAuth, PeerTls
 from dynomite_mp.ipc.bulletin import CertificateRow
 from dynomite_mp.ipc.counters import SlabWriter
-from dynomite_mp.proto.dnode.introduction import Claim, ClusterIdentity, Refusal
+from dynomite_mp.protocol.dnode.introduction import Claim, ClusterIdentity, Refusal
 from dynomite_mp.workers.links import tls_failures
 from dynomite_mp.workers.links.tls_layer import TlsLayer
 

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import AsyncGenerator
 from typing import Any, Final
 
+from dynomite_mp.datastore.dialect import Dialect
+from dynomite_mp.datastore.question import DatastoreUnreachable
 from dynomite_mp.node.connections import Destination
-from dynomite_mp.store.dialect import Dialect
-from dynomite_mp.store.question import DatastoreUnreachable
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.links.security import SECURITY
 

@@ -26,7 +26,7 @@ from libc.stdint cimport uint64_t
 from libc.string cimport memcpy
 
 from dynomite_mp.ipc.counters cimport SlabWriter
-from dynomite_mp.proto.buffer cimport buf_clear, buf_consume, buf_len, buf_ptr, buf_reserve
+from dynomite_mp.protocol.buffer cimport buf_clear, buf_consume, buf_len, buf_ptr, buf_reserve
 from dynomite_mp.workers.links.conn cimport EPOLLIN, EPOLLOUT, Conn, socket_error
 from dynomite_mp.workers.links.request cimport (
     SLOT_HANDSHAKE, SLOT_JOINED, SLOT_REQUEST, Slot, request_fetch, slots_at, slots_free, slots_init, slots_len,

@@ -2,7 +2,7 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
-from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.protocol.buffer cimport Buf
 
 
 @cython.final

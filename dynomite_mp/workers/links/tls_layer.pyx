@@ -18,7 +18,7 @@ import ssl
 
 from cpython.bytearray cimport PyByteArray_AS_STRING
 
-from dynomite_mp.proto.buffer cimport Buf, buf_append, buf_free, buf_tail
+from dynomite_mp.protocol.buffer cimport Buf, buf_append, buf_free, buf_tail
 
 cdef enum:
     TLS_RECORD_BYTES = 16384

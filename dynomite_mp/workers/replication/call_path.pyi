@@ -1,7 +1,7 @@
 from collections.abc import Callable, Sequence
 
 from dynomite_mp.ipc.counters import SlabWriter
-from dynomite_mp.proto.dnode.frames import ExtensionFields
+from dynomite_mp.protocol.dnode.frames import ExtensionFields
 from dynomite_mp.workers.links.hooks import DataPath
 from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
 

@@ -15,8 +15,8 @@ from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.stdlib cimport free, malloc
 
 from dynomite_mp.ipc.counters cimport SlabWriter
-from dynomite_mp.proto.buffer cimport buf_len, buf_ptr
-from dynomite_mp.proto.dnode.header cimport (
+from dynomite_mp.protocol.buffer cimport buf_len, buf_ptr
+from dynomite_mp.protocol.dnode.header cimport (
     DNODE_DATA_MOST, DNODE_HEADER_MOST, DNODE_REQ, DNODE_REQ_FORWARD, DNODE_VERSION_OURS, EXTENSION_CATCHING_UP,
     EXTENSION_FORCE_READ, Extension, decode_extension,
 )
@@ -25,7 +25,7 @@ from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport Slot
 
-from dynomite_mp.proto.dnode.frames import unpack_extension
+from dynomite_mp.protocol.dnode.frames import unpack_extension
 
 cdef enum:
     SILENCE_NS = 2000000000         # dumping a huge value is slow

@@ -24,13 +24,13 @@ from typing import Any, Final
 
 import msgpack  # type: ignore[import-untyped]
 
-from dynomite_mp.cluster.places import Places
-from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.enums import DataStore
 from dynomite_mp.errors import DynomiteError, ProtocolError
 from dynomite_mp.ipc.counters import SlabWriter
-from dynomite_mp.proto.dnode import questions
-from dynomite_mp.proto.dnode.frames import ExtensionFields
+from dynomite_mp.membership.places import Places
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.protocol.dnode import questions
+from dynomite_mp.protocol.dnode.frames import ExtensionFields
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_link import PeerLink
 from dynomite_mp.workers.replication.call_path import CallPath
@@ -205,7 +205,8 @@ class PeerCalls:
             question = ["wait", value]
 
     async def _knows_places(self, address: str, timeout_ms: int, end_s: float, is_hasty: bool) -> bool:
-        """Wait for the call connection, then return whether the node understands the node names of cluster.places."""
+        """Wait for the call connection, then return whether the node understands the node names of
+        membership.places."""
         try:
             async with asyncio.timeout_at(end_s):
                 return (await self._link(address, CALLS, is_hasty)).knows_places

@@ -18,7 +18,7 @@ is replaced. In a rack with other tokens, the whole scan starts again. Keys may 
 existed throughout is left out.
 
 A database from 1 up is on one node of each rack, so only that node is asked. The same holds for a scan of the elements
-of one key, whose cursor is described in proto.redis.element_cursors.
+of one key, whose cursor is described in protocol.redis.element_cursors.
 
 Not here: commands that go to the owners of keys (workers.io.path).
 """
@@ -33,11 +33,11 @@ from functools import partial
 from operator import itemgetter
 from typing import Any, Final, NamedTuple, TypeVar
 
-from dynomite_mp.cluster.continuum import Continuum, continuum_of
-from dynomite_mp.cluster.topology import Node, Rack, Topology
+from dynomite_mp.datastore.dialect import reply_of
+from dynomite_mp.datastore.question import DatastoreUnreachable, ElementPage, Question, Refused, Requests, answer
 from dynomite_mp.errors import WIRE_ERRORS, DynomiteError
-from dynomite_mp.store.dialect import reply_of
-from dynomite_mp.store.question import DatastoreUnreachable, ElementPage, Question, Refused, Requests, answer
+from dynomite_mp.membership.continuum import Continuum, continuum_of
+from dynomite_mp.membership.topology import Node, Rack, Topology
 from dynomite_mp.workers.replication.calls import CallError, PeerCalls
 from dynomite_mp.workers.replication.store_client import StoreClient
 

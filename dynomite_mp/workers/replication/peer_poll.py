@@ -12,11 +12,11 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Final
 
-from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.enums import NodeState
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.ipc.bulletin import PeerRow
-from dynomite_mp.proto.dnode import questions
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.protocol.dnode import questions
 from dynomite_mp.workers.replication.calls import NEWS, CallError, CNodeError, PeerCalls
 
 ASKED_MOST: Final = 5  # nodes per second

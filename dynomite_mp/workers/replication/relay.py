@@ -1,4 +1,4 @@
-"""Delivers the broadcasts of an io worker (workers.io.broadcasts) to other io workers, and returns their answers.
+"""Delivers the broadcasts of an io worker (workers.io.peers.broadcasts) to other io workers, and returns their answers.
 
     io worker --PEER_CALL--> tell --+--NEWS--> the other io workers of this node --PEER_CALL--> heard
                                     +--DYNO HEAR--> one io worker of each other node, which tells the rest there
@@ -15,10 +15,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.cluster.places import place_of
-from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.errors import ProtocolError
-from dynomite_mp.proto.dnode import questions
+from dynomite_mp.membership.places import place_of
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.protocol.dnode import questions
 from dynomite_mp.workers.replication.calls import NEWS, CallError, PeerCalls
 
 log = logging.getLogger("dynomite_mp.replication")

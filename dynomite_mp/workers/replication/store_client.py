@@ -2,8 +2,8 @@
 
     count = await store.ask(store.dialect.count())
 
-A dialect (store.dialect) builds the requests; this module knows no commands. It sends them on an asyncio stream, and
-reconnects after a loss. Work that must be ordered with client writes goes through the io workers instead.
+A dialect (datastore.dialect) builds the requests; this module knows no commands. It sends them on an asyncio stream,
+and reconnects after a loss. Work that must be ordered with client writes goes through the io workers instead.
 
 Invariant: a lost connection fails the request that meets it. A caller that does not share its client, and stops at the
 first failure, has therefore talked to only one datastore process.
@@ -12,8 +12,8 @@ first failure, has therefore talked to only one datastore process.
 import asyncio
 from typing import Any, Final, TypeVar
 
-from dynomite_mp.store.dialect import Dialect
-from dynomite_mp.store.question import DatastoreUnreachable, Question, Requests, answer
+from dynomite_mp.datastore.dialect import Dialect
+from dynomite_mp.datastore.question import DatastoreUnreachable, Question, Requests, answer
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 

@@ -21,27 +21,28 @@ from typing import Any
 
 import msgpack  # type: ignore[import-untyped]
 
-from dynomite_mp.cluster.log.shards import shard_counts
-from dynomite_mp.cluster.replicas.hints import Bounds, DirtyReason
-from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.compat import stored_phase
+from dynomite_mp.compat.fanout.catch_up import CatchUp
+from dynomite_mp.compat.fanout.datacenters.mesh import WanMesh
+from dynomite_mp.compat.fanout.datacenters.path import WanPath
+from dynomite_mp.compat.fanout.hint_delivery import HintLanes
+from dynomite_mp.compat.fanout.hint_lane import now_ms
+from dynomite_mp.compat.fanout.hints import Bounds, DirtyReason
+from dynomite_mp.compat.fanout.incomplete_logs import COMPARE_VERB, LACKING_VERB, DirtyLanes
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc import messages
 from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.ring import SpscRing
 from dynomite_mp.ipc.wiring import Endpoint
-from dynomite_mp.workers import stored_phase
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.replication.log.shards import shard_counts
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, token_of
 from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, count_peer_change, lag_rows, peer_rows
 from dynomite_mp.workers.replication.calls import CallWays, PeerCalls
-from dynomite_mp.workers.replication.catch_up import CatchUp
 from dynomite_mp.workers.replication.cluster_scan import ClusterScan
-from dynomite_mp.workers.replication.datacenters.mesh import WanMesh
-from dynomite_mp.workers.replication.datacenters.path import WanPath
 from dynomite_mp.workers.replication.file_sync import FileSync, file_sync_of
-from dynomite_mp.workers.replication.hint_delivery import HintLanes
-from dynomite_mp.workers.replication.hint_lane import now_ms
 from dynomite_mp.workers.replication.peer_poll import PeerPoll
 from dynomite_mp.workers.replication.relay import Relay
 from dynomite_mp.workers.replication.repair.repairs import Repairs
@@ -105,7 +106,10 @@ class ReplicationWorker(Worker):
         self._reloads: dict[int, asyncio.Future[Sequence[bytes]]] = {}
         self._reload_ids = itertools.count(1)
         self._open_cluster_scan()
-        self.repairs = Repairs(context, self.calls, self.hints, self._copy, self._is_whole, self._lagging)
+        self.repairs = Repairs(context, self.calls, self._copy, self._is_whole, self._lagging)
+        self._dirty = DirtyLanes(self.hints, self.calls, self.repairs.rounds.compare)
+        self.repairs.rounds.lacking = self._dirty.lacking
+        self.calls.handlers.update({COMPARE_VERB: self.repairs.rounds.compare, LACKING_VERB: self._dirty.on_lacking})
         self._catch_up = CatchUp(context, self.calls, self.hints, self.repairs.repair_keys)
         self._is_catching_up = False
         self._answers: set[asyncio.Task[None]] = set()
@@ -187,6 +191,7 @@ class ReplicationWorker(Worker):
         self._mesh.close()
         self.hints.close()
         self.repairs.close()
+        self._dirty.close()
         self.calls.close()
         self._path.close_all()
         self._path.close_queues()
@@ -201,6 +206,7 @@ class ReplicationWorker(Worker):
         for name, value in self._path.figures().items():
             self.slab.set_gauge(name, value)
         self.repairs.tick()
+        self._dirty.tick()
         self._peer_poll.tick()
         links, hints, repairs = peer_rows(self._mesh.links), self.hints.rows(), self.repairs.rows()
         links += self._peer_poll.rows()
@@ -302,6 +308,7 @@ class ReplicationWorker(Worker):
         racks = topology.local_dc.racks
         self._replicas = [node.address for rack in racks for node in rack.nodes] if len(racks) > 1 else []
         self.repairs.swap(topology)
+        self._dirty.swap(topology)
         self._catch_up.swap(topology)
         if self._fans_out:
             self.hints.swap(topology)

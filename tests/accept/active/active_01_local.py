@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from dynomite_mp.proto.redis.commands import COMMANDS, command_of
+from dynomite_mp.protocol.redis.commands import COMMANDS, command_of
 from tests.kit.cluster import LEVELS, running_cluster, target
 from tests.kit.load.dual_run import RawDriver
 from tests.kit.load.memcache_client import Text

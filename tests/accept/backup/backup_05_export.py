@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
 from tests.accept.backup import data_sets
 from tests.kit import rdb_values as kit
 from tests.kit.cluster import running_cluster

@@ -11,8 +11,8 @@ from unittest import mock
 
 from dynomite_mp.backup.progress import now_ms, time_text
 from dynomite_mp.backup.rdb_file import is_reserved
-from dynomite_mp.store import managed
-from dynomite_mp.store.engines import ENGINES
+from dynomite_mp.datastore import managed
+from dynomite_mp.datastore.engines import ENGINES
 from tests.accept.backup import data_sets
 from tests.kit import rdb_values as kit
 from tests.kit import tls

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from dynomite_mp.client.hashing import murmur
-from dynomite_mp.cluster.token import hash_key
+from dynomite_mp.membership.token import hash_key
 from tests.kit.cluster import figures, running_cluster
 from tests.kit.one_node import Findings
 
@@ -23,7 +23,7 @@ USE = """
 import sys
 from dynomite_mp.client import DynoRedis
 client = DynoRedis(sys.argv[1])
-assert all(client.set(f"k{number}", number) for number in range(1000)) and "dynomite_mp.cluster" not in sys.modules
+assert all(client.set(f"k{number}", number) for number in range(1000)) and "dynomite_mp.membership" not in sys.modules
 """
 CALLS = (
     'get("k")', 'set("k", 1, ex=5)', 'mget(["a", "b"])', 'incr("k")', 'hgetall("k")', 'zrange("k", 0, 1)',

@@ -32,10 +32,10 @@ SETTLE_S = 30.0
 
 async def node(number: int, count: int) -> None:
     """Gossip until the parent closes standard input; events go to standard output as they happen."""
-    from dynomite_mp.cluster.gossip.own_record import Identity
-    from dynomite_mp.cluster.gossip.record import Profile
     from dynomite_mp.config.values import Address, Seed
     from dynomite_mp.enums import NodeState
+    from dynomite_mp.membership.gossip.own_record import Identity
+    from dynomite_mp.membership.gossip.record import Profile
     from dynomite_mp.workers.gossip.seed_sources import SimpleSource
     from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets
 

@@ -10,7 +10,7 @@ import re
 import tempfile
 from pathlib import Path
 
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
 from tests.kit.cluster import many, running_cluster
 from tests.kit.load.bare_store import BareStore, Child, find_store_binary, free_port, own_address, wait_for_ping
 from tests.kit.nodes import Resp, wait_for

@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.disk_store import chosen_engines, running_store
 from tests.kit.nodes import Resp

@@ -10,7 +10,7 @@ import shutil
 import time
 from collections.abc import Sequence
 
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
 from tests.kit.cluster import many, running_cluster
 from tests.kit.load.disk_store import Engines, chosen_engines
 from tests.kit.nodes import Node

@@ -23,8 +23,8 @@ from typing import Any
 
 import psutil
 
-from dynomite_mp.cluster.continuum import Continuum
-from dynomite_mp.cluster.token import hash_key
+from dynomite_mp.membership.continuum import Continuum
+from dynomite_mp.membership.token import hash_key
 from tests.kit.cluster import RESERVED, Cluster, is_normal, running_cluster
 from tests.kit.load.bare_store import BareStore, own_address
 from tests.kit.nodes import Node, Resp, wait_for

@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
 
-from dynomite_mp.cluster.log.ports import Limits
+from dynomite_mp.replication.log.ports import Limits
 from tests.kit.one_node import Findings
 from tests.sim.log.mutants import MUTANTS
 from tests.sim.log.runs import FAULTS, Plan, Run

@@ -20,7 +20,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
-from dynomite_mp.store.managed import bundled_binary
+from dynomite_mp.datastore.managed import bundled_binary
 from tests.kit.faults import FAULTS, PARTITIONS, running_stage
 from tests.kit.load.pair_load import Answers
 from tests.kit.load.write_pairs import Pair, all_pairs

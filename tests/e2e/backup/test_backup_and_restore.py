@@ -15,7 +15,7 @@ from dynomite_mp.backup.rdb_file import file_pieces, read_batches
 from dynomite_mp.backup.replica import Replica
 from dynomite_mp.backup.target import RedisTarget
 from dynomite_mp.cli.transfer_options import access_of
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
 from tests.kit import rdb_values as kit
 from tests.kit.cluster import rest, running_cluster
 from tests.kit.load.memcache_client import Text

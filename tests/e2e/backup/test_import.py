@@ -6,7 +6,7 @@ import pytest
 
 from dynomite_mp.backup.replay import Replay
 from dynomite_mp.backup.target import RedisTarget
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
 from tests.kit import rdb_values as kit
 from tests.kit.cluster import running_cluster
 from tests.kit.nodes import wait_for

@@ -9,10 +9,10 @@ from dynomite_mp.backup.connection import Connection
 from dynomite_mp.backup.rdb_file import RdbWriter, read_batches
 from dynomite_mp.backup.replica import Replica
 from dynomite_mp.config.values import Address
+from dynomite_mp.datastore import managed
 from dynomite_mp.node.connections import Destination
-from dynomite_mp.proto.redis.plain_values import plain_value
-from dynomite_mp.proto.redis.snapshot import RdbReader
-from dynomite_mp.store import managed
+from dynomite_mp.protocol.redis.plain_values import plain_value
+from dynomite_mp.protocol.redis.snapshot import RdbReader
 from tests.kit import rdb_values as kit
 
 SERVERS = kit.servers()

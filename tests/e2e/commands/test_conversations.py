@@ -9,7 +9,7 @@ from pathlib import Path
 import hiredis
 import pytest
 
-from dynomite_mp.proto.redis.framer import ReplyFramer
+from dynomite_mp.protocol.redis.framer import ReplyFramer
 from tests.kit.cluster import running_cluster
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import Resp, wait_for

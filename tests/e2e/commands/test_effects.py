@@ -9,12 +9,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynomite_mp.proto.redis import effects
-from dynomite_mp.proto.redis.commands import COMMANDS, CONFLICTS
-from dynomite_mp.proto.redis.expiry import absolute
-from dynomite_mp.proto.redis.framer import ReplyFramer, frame_requests
-from dynomite_mp.proto.redis.request_writer import request_of
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
+from dynomite_mp.protocol.redis import effects
+from dynomite_mp.protocol.redis.commands import COMMANDS, CONFLICTS
+from dynomite_mp.protocol.redis.expiry import absolute
+from dynomite_mp.protocol.redis.framer import ReplyFramer, frame_requests
+from dynomite_mp.protocol.redis.request_writer import request_of
 from tests.kit.cluster import contents, same_value
 from tests.kit.load.bare_store import BareStore, find_store_binary
 from tests.kit.load.write_pairs import served_writes

@@ -7,7 +7,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
 from tests.kit.cluster import many, running_cluster
 from tests.kit.load.bare_store import BareStore, find_store_binary
 from tests.kit.nodes import Resp, wait_for

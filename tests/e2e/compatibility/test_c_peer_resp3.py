@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from dynomite_mp.cluster.token import hash_key
-from dynomite_mp.proto.dnode.frames import DnodeFramer, encode_frame
-from dynomite_mp.proto.dnode.header import DNODE_REQ, DNODE_RES
-from dynomite_mp.proto.redis.framer import frame_requests
+from dynomite_mp.membership.token import hash_key
+from dynomite_mp.protocol.dnode.frames import DnodeFramer, encode_frame
+from dynomite_mp.protocol.dnode.header import DNODE_REQ, DNODE_RES
+from dynomite_mp.protocol.redis.framer import frame_requests
 from tests.kit.cluster import figures
 from tests.kit.nodes import PEER_PORT, AddressBlock, Node, Nodes, wait_for
 

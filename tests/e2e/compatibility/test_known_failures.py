@@ -21,8 +21,8 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from dynomite_mp.proto.dnode.frames import DnodeFramer, encode_frame
-from dynomite_mp.proto.dnode.header import DNODE_REQ
+from dynomite_mp.protocol.dnode.frames import DnodeFramer, encode_frame
+from dynomite_mp.protocol.dnode.header import DNODE_REQ
 from tests.kit.admin_port import get
 from tests.kit.cluster import Cluster
 from tests.kit.freezing import freeze

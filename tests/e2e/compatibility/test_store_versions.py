@@ -7,15 +7,15 @@ from pathlib import Path
 import hiredis
 import pytest
 
-from dynomite_mp.proto.redis.plain_values import fitted, plain_value
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.store import managed
-from dynomite_mp.store.redis import CHUNK, Redis
+from dynomite_mp.datastore import managed
+from dynomite_mp.datastore.redis.dialect import CHUNK, Redis
+from dynomite_mp.protocol.redis.plain_values import fitted, plain_value
+from dynomite_mp.protocol.redis.requests import request
 from tests.kit.cluster import Cluster, running_cluster
 from tests.kit.load.bare_store import BareStore, find_store_binary
 from tests.kit.nodes import Node, Resp, wait_for
 from tests.kit.replica_values import whole
-from tests.unit.store.redis_link import Link
+from tests.unit.datastore.redis_link import Link
 
 VALUES = (
     ("SET", "string", "hello"),

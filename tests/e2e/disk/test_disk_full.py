@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from dynomite_mp.store.engines import ENGINES, DiskOptions
+from dynomite_mp.datastore.engines import ENGINES, DiskOptions
 from tests.kit.load.disk_store import DiskStore, lacks
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios import disk_full

@@ -7,9 +7,9 @@ import threading
 import pymysql
 import pytest
 
+from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk.engines import mysql
 from dynomite_mp.errors import StoreError
-from dynomite_mp.store.engines import DiskOptions
 from tests.kit.load.disk_store import DiskStore, MariaDB, lacks
 from tests.kit.nodes import CLIENT_PORT, AddressBlock, wait_for
 

@@ -11,7 +11,7 @@ import pytest
 
 from dynomite_mp.disk import journal
 from dynomite_mp.disk.string_commands import string_in
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.requests import request
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.disk_store import DiskStore

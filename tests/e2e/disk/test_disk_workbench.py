@@ -5,8 +5,8 @@ import random
 
 import pytest
 
-from dynomite_mp.proto.redis.snapshot import crc64
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
+from dynomite_mp.protocol.redis.snapshot import crc64
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.disk_store import DiskStore

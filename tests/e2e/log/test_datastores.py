@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
 from tests.e2e.log.stage import PATIENT, fault, is_error, leader_first, log_stage, stored, total, wait_role
 from tests.kit.cluster import contents, figures, is_normal, many
 from tests.kit.load.bare_store import BareStore, find_store_binary

@@ -1,4 +1,5 @@
-"""The replication log while nodes stop, hang or are partitioned. tests/unit/cluster/log has more, in virtual time."""
+"""The replication log while nodes stop, hang or are partitioned. tests/unit/replication/log has more, in virtual
+time."""
 
 import shutil
 import time

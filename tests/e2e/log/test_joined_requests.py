@@ -4,14 +4,14 @@ import contextlib
 
 import pytest
 
-from dynomite_mp.proto.log.datastore import StoreOptions
-from dynomite_mp.proto.log.entries import unpack
-from dynomite_mp.proto.redis import transactions
-from dynomite_mp.proto.redis.databases import addressed, named
-from dynomite_mp.proto.redis.framer import replies_from
-from dynomite_mp.proto.redis.log.store import RedisStore
-from dynomite_mp.proto.redis.log.writes import RedisCommands
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.datastore.interface import StoreOptions
+from dynomite_mp.datastore.redis.store import RedisStore
+from dynomite_mp.datastore.redis.writes import RedisCommands
+from dynomite_mp.protocol.log.entries import unpack
+from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.databases import addressed, named
+from dynomite_mp.protocol.redis.framer import replies_from
+from dynomite_mp.protocol.redis.requests import request
 from tests.e2e.log.stage import PATIENT, log_stage
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore

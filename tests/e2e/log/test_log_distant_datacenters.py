@@ -1,6 +1,6 @@
 """Clients in two distant datacenters that use the same keys, where Redis' own behaviour or the connections matter.
 
-tests/unit/cluster/log/test_log_active_active.py has the cases that the simulator can show.
+tests/unit/replication/log/test_log_active_active.py has the cases that the simulator can show.
 """
 
 import contextlib

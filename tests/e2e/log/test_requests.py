@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dynomite_mp.proto.log.entries import RESERVED
+from dynomite_mp.protocol.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, is_error, leader_first, log_stage, stored, total
 from tests.kit.cluster import LEVELS, many, rest, running_cluster
 from tests.kit.load.bare_store import BareStore

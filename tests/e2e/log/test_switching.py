@@ -9,15 +9,15 @@ from pathlib import Path
 import hiredis
 import pytest
 
-from dynomite_mp.proto.dnode.frames import DnodeFramer, ExtensionFields, encode_frame, pack_extension
-from dynomite_mp.proto.dnode.header import (
+from dynomite_mp.protocol.dnode.frames import DnodeFramer, ExtensionFields, encode_frame, pack_extension
+from dynomite_mp.protocol.dnode.header import (
     DNODE_REQ,
     EXTENSION_LEAD,
     EXTENSION_ORIGIN,
     EXTENSION_RESENT,
     EXTENSION_STAMP,
 )
-from dynomite_mp.proto.log.entries import RESERVED
+from dynomite_mp.protocol.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, is_error, stored, wait_role
 from tests.kit.cluster import Cluster, is_normal, many
 from tests.kit.nodes import PEER_PORT, seed_line, wait_for

@@ -6,11 +6,11 @@ import time
 
 import pytest
 
-from dynomite_mp.proto.log.datastore import DatastoreTrouble, InterruptedRecord, StoreOptions
-from dynomite_mp.proto.log.entries import Entry
-from dynomite_mp.proto.memcache.client_text import requests_in
-from dynomite_mp.proto.memcache.log.store import MemcacheStore
-from dynomite_mp.proto.memcache.log.writes import MemcacheCommands
+from dynomite_mp.datastore.interface import DatastoreTrouble, InterruptedRecord, StoreOptions
+from dynomite_mp.datastore.memcached.store import MemcacheStore
+from dynomite_mp.datastore.memcached.writes import MemcacheCommands
+from dynomite_mp.protocol.log.entries import Entry
+from dynomite_mp.protocol.memcache.client_text import requests_in
 from tests.kit.load.memcache_client import BareMemcached
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")

@@ -6,8 +6,8 @@ import signal
 import psutil
 import pytest
 
+from dynomite_mp.datastore import managed
 from dynomite_mp.enums import ExitCode
-from dynomite_mp.store import managed
 from tests.kit.nodes import MINIMAL_NODE, Node, Nodes, wait_for
 
 

@@ -14,7 +14,7 @@ from typing import Any
 import hiredis
 import pytest
 
-from dynomite_mp.cluster.token import hash_key
+from dynomite_mp.membership.token import hash_key
 from tests.e2e.operations.test_admin import ask, metrics
 from tests.kit.freezing import freeze
 from tests.kit.nodes import STATS_PORT, AddressBlock, Node, Nodes, Resp, wait_for

@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from dynomite_mp.proto.redis.categories import categories
-from dynomite_mp.store import managed
+from dynomite_mp.datastore import managed
+from dynomite_mp.protocol.redis.categories import categories
 from tests.kit.cluster import Cluster, many
 from tests.kit.nodes import Nodes, Resp, wait_for
 

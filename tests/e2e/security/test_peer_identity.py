@@ -5,9 +5,9 @@ import ssl
 
 import pytest
 
-from dynomite_mp.proto.dnode.frames import encode_frame
-from dynomite_mp.proto.dnode.header import DNODE_ENCRYPTED, DNODE_REQ
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.dnode.frames import encode_frame
+from dynomite_mp.protocol.dnode.header import DNODE_ENCRYPTED, DNODE_REQ
+from dynomite_mp.protocol.redis.requests import request
 from tests.kit.certificates import PEER_NAME, Authority
 from tests.kit.cluster import Cluster, figures
 from tests.kit.nodes import PEER_PORT, Resp, wait_for

@@ -18,8 +18,8 @@ import yaml
 
 from dynomite_mp.client import DynoMemcache, DynoRedis
 from dynomite_mp.client import asyncio as for_asyncio
-from dynomite_mp.cluster.gossip.seeds import SeedError
 from dynomite_mp.config.credentials import TlsFiles
+from dynomite_mp.membership.gossip.seeds import SeedError
 from dynomite_mp.workers.gossip.seed_sources import FloridaSource
 from tests.kit.certificates import Authority
 from tests.kit.cluster import Cluster, figures, many

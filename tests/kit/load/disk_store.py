@@ -19,8 +19,8 @@ from functools import cache
 from pathlib import Path
 from typing import Self
 
-from dynomite_mp.store import managed
-from dynomite_mp.store.engines import ENGINES, DiskOptions
+from dynomite_mp.datastore import managed
+from dynomite_mp.datastore.engines import ENGINES, DiskOptions
 from tests.kit.load.bare_store import Child
 from tests.kit.nodes import REPO, Node, Resp, wait_for
 

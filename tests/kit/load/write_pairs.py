@@ -19,7 +19,7 @@ from dataclasses import dataclass
 
 import hiredis
 
-from dynomite_mp.proto.redis.commands import COMMANDS
+from dynomite_mp.protocol.redis.commands import COMMANDS
 from tests.kit.load.command_mix import FAR_FUTURE_S, TOKEN
 from tests.kit.load.write_rows import ALSO, ROWS, SCRIPT
 

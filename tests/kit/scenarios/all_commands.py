@@ -6,9 +6,9 @@ import contextlib
 import random
 from collections.abc import Iterator
 
-from dynomite_mp.proto.redis.commands import COMMANDS, command_of
-from dynomite_mp.proto.redis.replies import error_line
-from dynomite_mp.proto.redis.script_notes import name_of
+from dynomite_mp.protocol.redis.commands import COMMANDS, command_of
+from dynomite_mp.protocol.redis.replies import error_line
+from dynomite_mp.protocol.redis.script_notes import name_of
 from tests.kit.cluster import Cluster, targets
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.command_mix import CommandMix, Step

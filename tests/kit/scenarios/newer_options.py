@@ -9,7 +9,7 @@ import itertools
 
 import hiredis
 
-from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME
+from dynomite_mp.protocol.redis.commands import COMMAND_BY_NAME
 from tests.kit.nodes import Resp, wait_for
 from tests.kit.replica_values import compared, named, whole
 

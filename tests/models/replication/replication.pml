@@ -1,4 +1,4 @@
-/* Elections, fencing and merging of one shard, as in dynomite_mp/cluster/log. README.md explains what is left out.
+/* Elections, fencing and merging of one shard, as in dynomite_mp/replication/log. README.md explains what is left out.
  *
  * The bounds and the rules of scenarios.py are variables in upper case, which __main__.py declares in parameters.pml.
  * Each step of a replica is one d_step, and any step that is possible may come next. So the model has no timers, and

@@ -7,7 +7,7 @@ without any repair. Counters must have every acknowledged increment once, and a 
 from collections import Counter
 from dataclasses import dataclass, field
 
-from dynomite_mp.cluster.log.ports import Limits
+from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Outcome
 
 from .runs import FAULTS, SETTLE_S, described, partition, send, started

@@ -9,9 +9,9 @@ from collections import defaultdict
 from collections.abc import Mapping
 from random import Random
 
-from dynomite_mp.proto.redis.expiry import absolute
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.transaction_commands import words_in
+from dynomite_mp.protocol.redis.expiry import absolute
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 from tests.kit.operations import Error, Transaction
 from tests.models import merge_model
 from tests.sim.log.store_commands import Stream

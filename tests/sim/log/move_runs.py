@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass, field
 
-from dynomite_mp.cluster.moves import planner
-from dynomite_mp.cluster.moves.ports import Stored
-from dynomite_mp.cluster.moves.ranges import without
+from dynomite_mp.replication.moves import planner
+from dynomite_mp.replication.moves.ports import Stored
+from dynomite_mp.replication.moves.ranges import without
 from tests.kit import history
 from tests.kit.operations import Conditions, Error, Period
 from tests.kit.workloads import Workloads

@@ -3,17 +3,17 @@
 import itertools
 from dataclasses import replace
 
-from dynomite_mp.cluster.log.node import LogNode
-from dynomite_mp.cluster.log.shards import Shard, ShardMap
-from dynomite_mp.cluster.moves import planner
-from dynomite_mp.cluster.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.cluster.moves.mover import Mover
-from dynomite_mp.cluster.moves.ports import MapStore, Stored
-from dynomite_mp.cluster.topology import Node, Topology
-from dynomite_mp.proto.log.datastore import Exchange, StoreOptions
-from dynomite_mp.proto.log.entries import RESERVED
-from dynomite_mp.proto.redis.log.store import RedisStore
-from dynomite_mp.proto.redis.replies import error_line
+from dynomite_mp.datastore.interface import Exchange, StoreOptions
+from dynomite_mp.datastore.redis.store import RedisStore
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.redis.replies import error_line
+from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.log.shards import Shard, ShardMap
+from dynomite_mp.replication.moves import planner
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
+from dynomite_mp.replication.moves.mover import Mover
+from dynomite_mp.replication.moves.ports import MapStore, Stored
 
 from . import runs
 from .store import Connection

@@ -2,10 +2,10 @@
 
 from unittest import mock
 
-from dynomite_mp.cluster.log.local_copy import LocalCopy
-from dynomite_mp.cluster.log.peers import Peers
-from dynomite_mp.cluster.log.replica import Replica
-from dynomite_mp.proto.log.messages import Ack, Append, Contents
+from dynomite_mp.protocol.log.messages import Ack, Append, Contents
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.peers import Peers
+from dynomite_mp.replication.log.replica import Replica
 
 
 def without_fencing():

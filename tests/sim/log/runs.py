@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 
 import hiredis
 
-from dynomite_mp.cluster.log.ports import Limits
-from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
-from dynomite_mp.proto.redis import transactions
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
+from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.links.peer_link import BACKOFF_MAX_MS
 from tests.kit import history, redis_model
 from tests.kit.operations import Conditions, Error, Operation, Outcome, Period, Transaction, key_of, outcome_of

@@ -9,7 +9,7 @@ import zlib
 import hiredis
 import msgpack
 
-from dynomite_mp.proto.redis import script_notes
+from dynomite_mp.protocol.redis import script_notes
 from tests.kit.operations import RELEASE
 from tests.sim.log.store_commands import OK, Keys, Unsupported, array, bulk, number
 

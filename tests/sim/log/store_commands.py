@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from dynomite_mp.proto.redis.script_notes import noting
+from dynomite_mp.protocol.redis.script_notes import noting
 
 Words = Sequence[bytes]
 Value = Any

@@ -12,17 +12,17 @@ from collections import Counter, deque
 from dataclasses import dataclass, replace
 from random import Random
 
-from dynomite_mp.cluster.log.node import LogNode
-from dynomite_mp.cluster.log.ports import Limits
-from dynomite_mp.cluster.log.shards import ShardMap, datacenter_of, member_of, shards_of
-from dynomite_mp.cluster.token import hash_key, tagged
-from dynomite_mp.cluster.topology import Node, Topology
-from dynomite_mp.proto.log.datastore import StoreOptions
-from dynomite_mp.proto.log.entries import RESERVED
-from dynomite_mp.proto.log.messages import AT_ANY
-from dynomite_mp.proto.redis.log.store import RedisStore
-from dynomite_mp.proto.redis.log.writes import RedisCommands
-from dynomite_mp.proto.redis.transactions import words_of
+from dynomite_mp.datastore.interface import StoreOptions
+from dynomite_mp.datastore.redis.store import RedisStore
+from dynomite_mp.datastore.redis.writes import RedisCommands
+from dynomite_mp.membership.token import hash_key, tagged
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.log.messages import AT_ANY
+from dynomite_mp.protocol.redis.transactions import words_of
+from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.shards import ShardMap, datacenter_of, member_of, shards_of
 
 from .store import Connection, Store
 

@@ -14,7 +14,7 @@ from dynomite_mp.backup.manifest import FORMAT, BackupFile, Manifest, write_mani
 from dynomite_mp.backup.progress import Progress, now_ms
 from dynomite_mp.backup.rdb_file import RdbWriter, compressed, header_of, packed_string, sealed
 from dynomite_mp.errors import BackupError
-from dynomite_mp.proto.redis.snapshot import RdbEntry
+from dynomite_mp.protocol.redis.snapshot import RdbEntry
 from tests.kit.transfers import s3_variables
 
 FILE = "0-0123abcd.rdb.gz"

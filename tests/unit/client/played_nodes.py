@@ -8,7 +8,7 @@ import threading
 
 import hiredis
 
-from dynomite_mp.proto.redis.replies import Status, encode_reply
+from dynomite_mp.protocol.redis.replies import Status, encode_reply
 from tests.models.token_model import murmur
 
 OK = Status("OK")

@@ -204,4 +204,4 @@ def test_it_loads_nothing_of_a_node_and_its_own_package_has_the_rest():
     assert not loaded & {"uvloop", "posix_ipc", "msgpack", "yaml", "pymemcache", "aiomcache", "dynomite_mp.workers"}
     listed = tomllib.loads((ROOT / "packaging" / "client" / "pyproject.toml").read_text())["tool"]["setuptools"]
     own = {name for name in loaded if name.startswith("dynomite_mp.") and not name.startswith("dynomite_mp.client")}
-    assert own - {"dynomite_mp.proto.redis"} == {name.removesuffix(".__init__") for name in listed["py-modules"]}
+    assert own - {"dynomite_mp.protocol.redis"} == {name.removesuffix(".__init__") for name in listed["py-modules"]}

@@ -6,10 +6,10 @@ import pytest
 
 from dynomite_mp.client import DynoUnsupportedError, hashing
 from dynomite_mp.client.shapes import shape_of
-from dynomite_mp.cluster.token import hash_key
-from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.membership.token import hash_key
+from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.requests import request
 from tests.models.token_model import murmur, of_database
 
 

@@ -7,9 +7,9 @@ import threading
 
 import pytest
 
+from dynomite_mp.datastore.engines import ENGINES, DiskOptions
 from dynomite_mp.disk.engines.batches import BYTES_ENOUGH, ROWS_MOST, batches
 from dynomite_mp.errors import StoreError
-from dynomite_mp.store.engines import ENGINES, DiskOptions
 from tests.kit.load.disk_store import MariaDB, lacks
 
 

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from dynomite_mp.cluster.gossip.snapshot import OURS, C, NodeRow, encode_snapshot
-from dynomite_mp.cluster.topology import Topology
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.reading import Config, build
 from dynomite_mp.config.values import read_seed
 from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.bulletin import Bulletin, PeerRow
+from dynomite_mp.membership.gossip.snapshot import OURS, C, NodeRow, encode_snapshot
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics.describe import ClusterDocument
 from dynomite_mp.metrics.node import identity_of
 

@@ -8,16 +8,16 @@ from typing import Any
 import pytest
 
 from dynomite_mp.cli.health import health_text
-from dynomite_mp.cluster.log.shards import shards_of
-from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.datastore.inspection import Usage
 from dynomite_mp.ipc.bulletin import CertificateRow, LagRow, ReplicaRow
+from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.metrics.documents import restored
 from dynomite_mp.metrics.findings import findings_of, verdict_of
 from dynomite_mp.metrics.overview import health_document, hotspots_document
 from dynomite_mp.metrics.report import BigKey, KeyLists, NodeReport, ProcessHealth, Unreached
 from dynomite_mp.metrics.samples import HotKey
 from dynomite_mp.metrics.survey import Response, Survey
-from dynomite_mp.store.inspection import Usage
+from dynomite_mp.replication.log.shards import shards_of
 
 TOPOLOGY = Topology.build(Node("dc", name, name, 1, (0,), is_local=name == "a") for name in "abc")
 SHARD = shards_of(TOPOLOGY.local_dc)[0].name

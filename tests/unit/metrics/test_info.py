@@ -14,7 +14,7 @@ from dynomite_mp.metrics import command_kinds
 from dynomite_mp.metrics.info import RENAMED, InfoInput, info_document
 from dynomite_mp.metrics.node import identity_of, read_histograms, read_node
 from dynomite_mp.metrics.processes import ProcessTable, SystemMetrics
-from dynomite_mp.proto.redis.commands import COMMANDS
+from dynomite_mp.protocol.redis.commands import COMMANDS
 from tests.unit.workers.admin.admin_node import CONFIG, STARTED_AT_S, FakeNode, fake_node
 
 

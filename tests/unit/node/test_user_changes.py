@@ -8,7 +8,7 @@ from dynomite_mp.config.reading import build
 from dynomite_mp.node import users_in_force
 from dynomite_mp.node.user_changes import Changes
 from dynomite_mp.node.users_in_force import FILE_NAME, UsersInForce
-from dynomite_mp.proto.redis.acl import default_user
+from dynomite_mp.protocol.redis.acl import default_user
 
 ROOT = b"user root on nopass ~* +@all"
 CHANGES = (

@@ -33,7 +33,7 @@ def test_what_no_second_start_mends(more: dict[str, str], problem: type[Dynomite
 
 
 def test_no_datastore_on_this_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dynomite_mp.store.managed.bundled_binary", lambda: None)
+    monkeypatch.setattr("dynomite_mp.datastore.managed.bundled_binary", lambda: None)
     with pytest.raises(StoreError, match="no datastore server was found"):
         check(build({**NODE, "data_dir": str(tmp_path)}), {"PATH": str(tmp_path)})
 

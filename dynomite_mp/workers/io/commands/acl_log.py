@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import astuple, dataclass
 from typing import Final
 
-from dynomite_mp.proto.redis.replies import OK_LINE, Reply, encode_reply, error_line
-from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.protocol.redis.replies import OK_LINE, Reply, encode_reply, error_line
+from dynomite_mp.protocol.redis.requests import integer_of
 from dynomite_mp.workers.io.commands.context import CommandContext, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 

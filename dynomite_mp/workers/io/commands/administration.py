@@ -8,13 +8,13 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from dynomite_mp.proto.redis import transactions
-from dynomite_mp.proto.redis.databases import anchor, named
-from dynomite_mp.proto.redis.migration import as_copy, migration_of
-from dynomite_mp.proto.redis.replies import OK_LINE, error_line, is_error
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.store.dialect import DIALECTS
-from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.datastore.dialect import DIALECTS
+from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.databases import anchor, named
+from dynomite_mp.protocol.redis.migration import as_copy, migration_of
+from dynomite_mp.protocol.redis.replies import OK_LINE, error_line, is_error
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.key_events import KeyEvents, sets_flags

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.log import NOTICE
-from dynomite_mp.proto.redis.shown_words import redacted, shortened
+from dynomite_mp.protocol.redis.shown_words import redacted, shortened
 from dynomite_mp.workers.io.commands.context import CommandContext, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
 

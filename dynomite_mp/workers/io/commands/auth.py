@@ -16,10 +16,10 @@ from dynomite_mp.errors import ConfigError
 from dynomite_mp.node.user_changes import Changes
 from dynomite_mp.node.user_file import Users
 from dynomite_mp.node.users_in_force import UsersInForce
-from dynomite_mp.proto.redis.acl import DEFAULT, FOR_ALL, WORD, User
-from dynomite_mp.proto.redis.categories import categories
-from dynomite_mp.proto.redis.commands import Command, command_of
-from dynomite_mp.proto.redis.replies import (
+from dynomite_mp.protocol.redis.acl import DEFAULT, FOR_ALL, WORD, User
+from dynomite_mp.protocol.redis.categories import categories
+from dynomite_mp.protocol.redis.commands import Command, command_of
+from dynomite_mp.protocol.redis.replies import (
     OK_LINE,
     Error,
     Reply,
@@ -29,8 +29,8 @@ from dynomite_mp.proto.redis.replies import (
     is_error,
     text_of,
 )
-from dynomite_mp.proto.redis.requests import integer_of
-from dynomite_mp.proto.redis.shown_words import SECRET_SETTINGS
+from dynomite_mp.protocol.redis.requests import integer_of
+from dynomite_mp.protocol.redis.shown_words import SECRET_SETTINGS
 from dynomite_mp.workers.io.commands.acl_log import AclLog
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.sessions import OK, Session, Sessions, help_of

@@ -23,14 +23,14 @@ from functools import partial
 from typing import Final
 
 from dynomite_mp.errors import Fate, ProtocolError
-from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.blocking import FORMS, NOTHING, OF_LOST_GROUP, Blocking, told_of_loss
-from dynomite_mp.proto.redis.commands import Command
-from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.group_claims import has_claim
-from dynomite_mp.proto.redis.refusals import fate
-from dynomite_mp.proto.redis.replies import elements_of, error_line, is_error, no_array, text_of
-from dynomite_mp.proto.redis.requests import integer_of, request
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis.blocking import FORMS, NOTHING, OF_LOST_GROUP, Blocking, told_of_loss
+from dynomite_mp.protocol.redis.commands import Command
+from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.group_claims import has_claim
+from dynomite_mp.protocol.redis.refusals import fate
+from dynomite_mp.protocol.redis.replies import elements_of, error_line, is_error, no_array, text_of
+from dynomite_mp.protocol.redis.requests import integer_of, request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.path.client_conn import ClientConn

@@ -11,8 +11,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from dynomite_mp.proto.redis.databases import anchor
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.databases import anchor
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.running_scripts import RunningScripts

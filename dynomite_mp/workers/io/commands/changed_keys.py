@@ -21,12 +21,12 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from dynomite_mp.cluster.places import place_of
-from dynomite_mp.proto.dnode.questions import OWN_DATACENTER, OWN_NODE
-from dynomite_mp.proto.redis.log.hidden import visible
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.store.dialect import DIALECTS
-from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.datastore.dialect import DIALECTS
+from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.datastore.redis.hidden import visible
+from dynomite_mp.membership.places import place_of
+from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER, OWN_NODE
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.links.store_stream import replies_to

@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from dynomite_mp.proto.redis import patterns
-from dynomite_mp.proto.redis.replies import encode_reply, pushed
+from dynomite_mp.protocol.redis import patterns
+from dynomite_mp.protocol.redis.replies import encode_reply, pushed
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
 

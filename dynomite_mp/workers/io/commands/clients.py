@@ -4,9 +4,9 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.replies import OK_LINE, Error, encode_reply, error_line, plain_text
-from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis.replies import OK_LINE, Error, encode_reply, error_line, plain_text
+from dynomite_mp.protocol.redis.requests import integer_of
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 

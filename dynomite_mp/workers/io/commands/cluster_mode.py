@@ -3,12 +3,12 @@
 from dataclasses import replace
 from typing import Final
 
-from dynomite_mp.cluster.slots import SLOTS, SlotMap
-from dynomite_mp.cluster.token import hash_key, tagged
-from dynomite_mp.proto.redis.commands import WITH_SLOTS
-from dynomite_mp.proto.redis.log.hidden import visible
-from dynomite_mp.proto.redis.replies import OK_LINE, elements_of, encode_reply, is_error, plain_text, text_of
-from dynomite_mp.proto.redis.requests import integer_of, request
+from dynomite_mp.datastore.redis.hidden import visible
+from dynomite_mp.membership.slots import SLOTS, SlotMap
+from dynomite_mp.membership.token import hash_key, tagged
+from dynomite_mp.protocol.redis.commands import WITH_SLOTS
+from dynomite_mp.protocol.redis.replies import OK_LINE, elements_of, encode_reply, is_error, plain_text, text_of
+from dynomite_mp.protocol.redis.requests import integer_of, request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 

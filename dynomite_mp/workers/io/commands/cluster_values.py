@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import ALL_NODES
+from dynomite_mp.protocol.dnode.questions import ALL_NODES
 from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.io.commands.sessions import Session
 

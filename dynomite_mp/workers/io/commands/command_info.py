@@ -7,8 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMANDS, Command
-from dynomite_mp.proto.redis.replies import NULLS, array_of, elements_of, encode_reply, is_error, text_of
+from dynomite_mp.protocol.redis.commands import COMMAND_BY_NAME, COMMANDS, Command
+from dynomite_mp.protocol.redis.replies import NULLS, array_of, elements_of, encode_reply, is_error, text_of
 from dynomite_mp.workers.io.commands.administration import PASSED_ON
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.newer_commands import NewerCommands

@@ -6,23 +6,23 @@ import math
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
-from dynomite_mp.cluster.continuum import continuum_of
-from dynomite_mp.cluster.log.shards import shard_counts
-from dynomite_mp.cluster.places import place_of
-from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import Consistency
-from dynomite_mp.proto.dnode.questions import ALL_NODES, ALL_NODES_LOCAL_ANSWERS, OWN_DATACENTER, OWN_NODE
-from dynomite_mp.proto.redis import transactions
-from dynomite_mp.proto.redis.commands import command_of
-from dynomite_mp.proto.redis.databases import anchor, named
-from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.replies import error_line
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.membership.continuum import continuum_of
+from dynomite_mp.membership.places import place_of
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.protocol.dnode.questions import ALL_NODES, ALL_NODES_LOCAL_ANSWERS, OWN_DATACENTER, OWN_NODE
+from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.commands import command_of
+from dynomite_mp.protocol.redis.databases import anchor, named
+from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.replies import error_line
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.replication.log.shards import shard_counts
 from dynomite_mp.workers.cluster_view import token_of
-from dynomite_mp.workers.io.broadcasts import Broadcasts
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.path.conversations import Conversations
+from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -199,7 +199,7 @@ class CommandContext:
 
     @property
     def marks_cursors(self) -> bool:
-        """Whether cursors of HSCAN, SSCAN and ZSCAN name their datastore (proto.redis.element_cursors)."""
+        """Whether cursors of HSCAN, SSCAN and ZSCAN name their datastore (protocol.redis.element_cursors)."""
         return not (self.is_alone or self.conversations.has_older_nodes)
 
     @staticmethod

@@ -11,13 +11,12 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from dynomite_mp.config.reading import Config
-from dynomite_mp.proto.command_lookup import row_fields
-from dynomite_mp.proto.redis.commands import COMMAND_BY_NAME, COMMAND_IDS, COMMANDS, Command
-from dynomite_mp.proto.redis.key_specs import Described
-from dynomite_mp.proto.redis.replies import error_line
-from dynomite_mp.proto.redis.transactions import aborted
+from dynomite_mp.protocol.command_lookup import row_fields
+from dynomite_mp.protocol.redis.commands import COMMAND_BY_NAME, COMMAND_IDS, COMMANDS, Command
+from dynomite_mp.protocol.redis.key_specs import Described
+from dynomite_mp.protocol.redis.replies import error_line
+from dynomite_mp.protocol.redis.transactions import aborted
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.io.broadcasts import Broadcasts
 from dynomite_mp.workers.io.commands import audit
 from dynomite_mp.workers.io.commands.administration import Administration
 from dynomite_mp.workers.io.commands.auth import Auth
@@ -46,6 +45,7 @@ from dynomite_mp.workers.io.commands.wait import Wait
 from dynomite_mp.workers.io.commands.watches import Watches
 from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 
 WRONG_ARITY: Final = b"-ERR wrong number of arguments for '%b' command\r\n"
 ALWAYS_ANSWERED: Final = frozenset({"client|reply", "reset"})

@@ -2,13 +2,13 @@
 
 The first page is an ordinary read, which completes the scan of a small key. The reply does not say which replica sent
 it, so a longer scan starts again in the replication process (cluster_scan). That process reads every page from
-one datastore and returns cursors that name it (proto.redis.element_cursors).
+one datastore and returns cursors that name it (protocol.redis.element_cursors).
 """
 
-from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.element_cursors import ELEMENT_SCANS, cursor_of, is_last_page, mark_of
-from dynomite_mp.proto.redis.replies import error_line, is_error
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.element_cursors import ELEMENT_SCANS, cursor_of, is_last_page, mark_of
+from dynomite_mp.protocol.redis.replies import error_line, is_error
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
 

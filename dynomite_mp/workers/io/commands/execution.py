@@ -15,15 +15,15 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from dynomite_mp.errors import Fate
-from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis import script_notes, script_rights, transactions
-from dynomite_mp.proto.redis.commands import COMMANDS
-from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.refusals import BECAUSE, QUOTED, fate
-from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.transaction_commands import note_write
-from dynomite_mp.proto.redis.transactions import Done
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis import script_notes, script_rights, transactions
+from dynomite_mp.protocol.redis.commands import COMMANDS
+from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.refusals import BECAUSE, QUOTED, fate
+from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import note_write
+from dynomite_mp.protocol.redis.transactions import Done
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.context import CommandContext

@@ -1,20 +1,20 @@
 """Function libraries. The local datastore executes a client's change, and all other datastores get the result.
 
 Libraries travel as source code, which datastores of any version can load (cluster_values). In a cluster, a function
-that writes runs as a script (proto.redis.function_scripts). The script is built from a listing of the local datastore's
-functions that is at most a second old.
+that writes runs as a script (protocol.redis.function_scripts). The script is built from a listing of the local
+datastore's functions that is at most a second old.
 """
 
 import asyncio
 import logging
 
 from dynomite_mp.errors import Fate
-from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.function_scripts import script_of
-from dynomite_mp.proto.redis.refusals import fate
-from dynomite_mp.proto.redis.replies import elements_of, is_error, text_of
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.script_notes import noting
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis.function_scripts import script_of
+from dynomite_mp.protocol.redis.refusals import fate
+from dynomite_mp.protocol.redis.replies import elements_of, is_error, text_of
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_notes import noting
 from dynomite_mp.workers.io.commands.cluster_values import ClusterValues
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session

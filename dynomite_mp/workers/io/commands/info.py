@@ -9,11 +9,11 @@ import re
 from collections.abc import Callable
 from typing import Final
 
+from dynomite_mp.datastore.redis.hidden import info_without_positions
 from dynomite_mp.enums import ClusterMode
-from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.log.hidden import info_without_positions
-from dynomite_mp.proto.redis.replies import elements_of, is_error, plain_text, text_of
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis.replies import elements_of, is_error, plain_text, text_of
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.sessions import Session
 

@@ -11,12 +11,12 @@ import logging
 import re
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import OWN_DATACENTER
-from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.replies import is_error
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.store.dialect import DIALECTS
-from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.datastore.dialect import DIALECTS
+from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
+from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.replies import is_error
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.channels import CHANNEL
 from dynomite_mp.workers.io.commands.cluster_values import ClusterValues

@@ -14,16 +14,16 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from dynomite_mp.datastore.redis.hidden import RANDOM_TRIES, without_positions
+from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.enums import Consistency
-from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.log.entries import RESERVED
-from dynomite_mp.proto.redis import transactions
-from dynomite_mp.proto.redis.databases import anchor
-from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.log.hidden import RANDOM_TRIES, without_positions
-from dynomite_mp.proto.redis.log.watches import FLUSH
-from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.databases import anchor
+from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 

@@ -17,22 +17,22 @@ from typing import Any, Final
 
 from dynomite_mp import __version__
 from dynomite_mp.config.reading import Config
+from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
+from dynomite_mp.datastore.memcached.writes import FLUSH
 from dynomite_mp.enums import Consistency
-from dynomite_mp.proto.dnode.questions import OWN_DATACENTER, OWN_NODE
-from dynomite_mp.proto.log.messages import AT_MAJORITY
-from dynomite_mp.proto.memcache.cas_ids import MARKS, CasIds
-from dynomite_mp.proto.memcache.log.transactions import ITEMS_PER_SHARD
-from dynomite_mp.proto.memcache.log.writes import FLUSH
-from dynomite_mp.proto.redis.replies import elements_of, error_line, is_error, text_of
-from dynomite_mp.proto.redis.requests import request
+from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER, OWN_NODE
+from dynomite_mp.protocol.log.messages import AT_MAJORITY
+from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
+from dynomite_mp.protocol.redis.replies import elements_of, error_line, is_error, text_of
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.io.broadcasts import Broadcasts
 from dynomite_mp.workers.io.commands import audit
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 from dynomite_mp.workers.io.commands.wait import Wait
 from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 
 OK, END = b"OK\r\n", b"END\r\n"
 KEYS_A_LINE: Final = 7  # of maximum length; a longer line may close the datastore's connection

@@ -12,14 +12,14 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.categories import categories
-from dynomite_mp.proto.redis.commands import Command
-from dynomite_mp.proto.redis.replies import OK_LINE
-from dynomite_mp.proto.redis.requests import integer_of, request
-from dynomite_mp.proto.redis.shown_words import redacted
-from dynomite_mp.store.dialect import DIALECTS
-from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.datastore.dialect import DIALECTS
+from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis.categories import categories
+from dynomite_mp.protocol.redis.commands import Command
+from dynomite_mp.protocol.redis.replies import OK_LINE
+from dynomite_mp.protocol.redis.requests import integer_of, request
+from dynomite_mp.protocol.redis.shown_words import redacted
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.scripts import Scripts

@@ -1,4 +1,4 @@
-"""Commands that the local datastore has but the command table does not (proto.redis.key_specs).
+"""Commands that the local datastore has but the command table does not (protocol.redis.key_specs).
 
 The datastore is asked for its commands when the first unknown one arrives. Each such command travels as a transaction
 to the leader of its keys. A write runs again at the other replicas. It may not be deterministic, so its keys are
@@ -9,11 +9,11 @@ import asyncio
 import math
 from typing import Final
 
-from dynomite_mp.proto.redis import transactions
-from dynomite_mp.proto.redis.key_specs import Described, described
-from dynomite_mp.proto.redis.replies import error_line, is_error
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.datastore.dialect import DIALECTS
+from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.key_specs import Described, described
+from dynomite_mp.protocol.redis.replies import error_line, is_error
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext, Instead, Verdict
 
 KNOWN_S: Final = 60.0  # a module may have been loaded by then

@@ -11,8 +11,8 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final
 
-from dynomite_mp.proto.redis.commands import Command
-from dynomite_mp.proto.redis.replies import encode_reply
+from dynomite_mp.protocol.redis.commands import Command
+from dynomite_mp.protocol.redis.replies import encode_reply
 
 KEPT_S: Final = 1.0
 KEPT_MOST: Final = 10_000

@@ -1,18 +1,18 @@
 """SCRIPT KILL, FUNCTION KILL and FUNCTION STATS.
 
-In a cluster, a function that writes runs as a script (proto.redis.function_scripts). Only the io worker that waits for
-its reply knows that it is a function.
+In a cluster, a function that writes runs as a script (protocol.redis.function_scripts). Only the io worker that waits
+for its reply knows that it is a function.
 
 Invariant: one of the two KILL commands stops whatever runs, even if scripts and functions are queued behind each other.
 """
 
 from typing import Final
 
-from dynomite_mp.proto.dnode.questions import OWN_DATACENTER, OWN_NODE
-from dynomite_mp.proto.redis.framer import frame_requests
-from dynomite_mp.proto.redis.replies import Reply, encode_reply
-from dynomite_mp.proto.redis.script_notes import as_called
-from dynomite_mp.proto.redis.transactions import words_of
+from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER, OWN_NODE
+from dynomite_mp.protocol.redis.framer import frame_requests
+from dynomite_mp.protocol.redis.replies import Reply, encode_reply
+from dynomite_mp.protocol.redis.script_notes import as_called
+from dynomite_mp.protocol.redis.transactions import words_of
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.sessions import Session

@@ -10,11 +10,11 @@ from collections import OrderedDict
 from typing import Final
 
 from dynomite_mp.enums import ClusterMode
-from dynomite_mp.proto.redis import script_rights, transactions
-from dynomite_mp.proto.redis.replies import elements_of, encode_reply, error_line, is_error
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.script_guard import flushing_by_key, guarded, may_flush, needs_guard
-from dynomite_mp.proto.redis.script_notes import name_of, says_no_writes
+from dynomite_mp.protocol.redis import script_rights, transactions
+from dynomite_mp.protocol.redis.replies import elements_of, encode_reply, error_line, is_error
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_guard import flushing_by_key, guarded, may_flush, needs_guard
+from dynomite_mp.protocol.redis.script_notes import name_of, says_no_writes
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.sessions import Session
@@ -72,7 +72,8 @@ class Scripts:
         return self._with_rights(session, self._guarded(words, database))
 
     def _guarded(self, words: list[bytes], database: int) -> list[bytes]:
-        """Add the guard (proto.redis.script_guard) to a script or function that needs it. Otherwise return `words`."""
+        """Add the guard (protocol.redis.script_guard) to a script or function that needs it. Otherwise return
+        `words`."""
         context, config = self._context, self._context.config
         # With slots, KEYS and SCAN are about one node outside scripts too, as in Redis Cluster.
         is_sharded = not (context.has_one_owner or config.cluster_mode is ClusterMode.SLOTS)

@@ -12,15 +12,15 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.cluster.slots import Member
 from dynomite_mp.enums import Consistency
 from dynomite_mp.errors import WIRE_ERRORS, ProtocolError
-from dynomite_mp.proto.redis import commands
-from dynomite_mp.proto.redis.acl import DEFAULT, User, default_user, guest_of
-from dynomite_mp.proto.redis.commands import Command
-from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.replies import Error, Reply, Status, encode_reply
-from dynomite_mp.proto.redis.tracking import Tracking
+from dynomite_mp.membership.slots import Member
+from dynomite_mp.protocol.redis import commands
+from dynomite_mp.protocol.redis.acl import DEFAULT, User, default_user, guest_of
+from dynomite_mp.protocol.redis.commands import Command
+from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply
+from dynomite_mp.protocol.redis.tracking import Tracking
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 
 OK: Final = Status("OK")

@@ -15,12 +15,12 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.commands import Command
-from dynomite_mp.proto.redis.replies import array_of, elements_of, encode_reply, is_error, text_of
-from dynomite_mp.proto.redis.requests import integer_of, request
-from dynomite_mp.proto.redis.shown_words import redacted, shortened
-from dynomite_mp.proto.redis.transactions import words_of
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis.commands import Command
+from dynomite_mp.protocol.redis.replies import array_of, elements_of, encode_reply, is_error, text_of
+from dynomite_mp.protocol.redis.requests import integer_of, request
+from dynomite_mp.protocol.redis.shown_words import redacted, shortened
+from dynomite_mp.protocol.redis.transactions import words_of
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.sessions import Session
 

@@ -12,13 +12,13 @@ from typing import Final
 
 from dynomite_mp.enums import Consistency
 from dynomite_mp.errors import ProtocolError
-from dynomite_mp.proto.dnode.questions import OWN_NODE
-from dynomite_mp.proto.redis.commands import Command
-from dynomite_mp.proto.redis.databases import named
-from dynomite_mp.proto.redis.key_specs import keys_in
-from dynomite_mp.proto.redis.replies import OK_LINE, elements_of, error_line, is_error, pushed, text_of
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.tracking import FOR_NEXT, Tracking, asked_for
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis.commands import Command
+from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.key_specs import keys_in
+from dynomite_mp.protocol.redis.replies import OK_LINE, elements_of, error_line, is_error, pushed, text_of
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.tracking import FOR_NEXT, Tracking, asked_for
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.changed_keys import ChangedKeys, Keys
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later

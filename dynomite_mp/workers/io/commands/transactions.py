@@ -1,4 +1,4 @@
-"""MULTI, EXEC and WATCH at the client's node. Commands are queued here and sent together (proto.redis.transactions).
+"""MULTI, EXEC and WATCH at the client's node. Commands are queued here and sent together (protocol.redis.transactions).
 
     queued commands --+--> datastore commands: one transaction per owner; a single owner unless splitting is allowed
                       +--> the others (PUBLISH, PING, CLIENT ..): executed here afterwards, in order
@@ -15,16 +15,16 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp import enums
-from dynomite_mp.proto.redis import expiry, transactions
-from dynomite_mp.proto.redis.commands import Command
-from dynomite_mp.proto.redis.databases import anchor, named
-from dynomite_mp.proto.redis.element_cursors import ELEMENT_SCANS, cursor_of, restarting
-from dynomite_mp.proto.redis.framer import frame_keys
-from dynomite_mp.proto.redis.key_specs import Described
-from dynomite_mp.proto.redis.refusals import distinct
-from dynomite_mp.proto.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.proto.redis.transaction_commands import packed
+from dynomite_mp.protocol.redis import expiry, transactions
+from dynomite_mp.protocol.redis.commands import Command
+from dynomite_mp.protocol.redis.databases import anchor, named
+from dynomite_mp.protocol.redis.element_cursors import ELEMENT_SCANS, cursor_of, restarting
+from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.key_specs import Described
+from dynomite_mp.protocol.redis.refusals import distinct
+from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import packed
 from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.scripts import Scripts
 from dynomite_mp.workers.io.commands.sessions import Queued, Session, Sessions

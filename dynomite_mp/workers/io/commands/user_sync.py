@@ -14,7 +14,7 @@ from dynomite_mp.errors import ConfigError
 from dynomite_mp.node import user_file
 from dynomite_mp.node.user_changes import Changes
 from dynomite_mp.node.users_in_force import UsersInForce
-from dynomite_mp.proto.dnode.questions import ALL_NODES, OWN_NODE
+from dynomite_mp.protocol.dnode.questions import ALL_NODES, OWN_NODE
 from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.io.commands.sessions import Session
 

@@ -14,10 +14,10 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Final
 
-from dynomite_mp.cluster.places import place_of
-from dynomite_mp.proto.dnode.questions import OWN_DATACENTER
-from dynomite_mp.proto.redis.replies import error_line
-from dynomite_mp.proto.redis.requests import integer_of
+from dynomite_mp.membership.places import place_of
+from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
+from dynomite_mp.protocol.redis.replies import error_line
+from dynomite_mp.protocol.redis.requests import integer_of
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
 from dynomite_mp.workers.io.commands.sessions import Session
 

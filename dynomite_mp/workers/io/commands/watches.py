@@ -15,9 +15,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.proto.redis.replies import error_line, is_error
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.datastore.dialect import DIALECTS
+from dynomite_mp.protocol.redis.replies import error_line, is_error
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.io.path.datastore_conn import DatastoreConn

@@ -2,7 +2,7 @@
 
     running                    the machine's boot id while the node runs; another one at the start means a power failure
     members                    the nodes of the datacenter, so that a restart under gossip does not shrink a majority
-    SHARD/ballot, SHARD/terms  see cluster.log.local_copy and entry_log
+    SHARD/ballot, SHARD/terms  see replication.log.local_copy and entry_log
     SHARD/spare                disk space for the entries of the transaction during which the disk fills up
     SHARD/entries-N, outbox-N  segments; N is the number of the first record
 
@@ -80,7 +80,7 @@ class SpareSpace:
 
 
 class SegmentFiles:
-    """See cluster.log.ports.Records. The newest segment may be empty; its name keeps the numbering."""
+    """See replication.log.ports.Records. The newest segment may be empty; its name keeps the numbering."""
 
     def __init__(self, directory: Path, name: str, *, verifies: bool = False, spare: SpareSpace | None = None) -> None:
         self._directory = directory
@@ -200,7 +200,7 @@ class SegmentFiles:
 
 
 class ShardFiles:
-    """See cluster.log.ports.Disk."""
+    """See replication.log.ports.Disk."""
 
     def __init__(self, directory: Path, *, has_crashed: bool = False) -> None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from dynomite_mp.store.dialect import Dialect
-from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.datastore.dialect import Dialect
+from dynomite_mp.datastore.question import DatastoreUnreachable
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 

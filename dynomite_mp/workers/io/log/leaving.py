@@ -11,9 +11,9 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
-from dynomite_mp.cluster.log.node import LogNode
-from dynomite_mp.store.log_stores import LOG_STORES
-from dynomite_mp.store.question import DatastoreUnreachable
+from dynomite_mp.datastore.log_stores import LOG_STORES
+from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.links.store_stream import replies_to
 

@@ -9,8 +9,8 @@ import logging
 from pathlib import Path
 from typing import Any, Final
 
-from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.errors import TopologyError
+from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.workers.io.log.files import ShardFiles
 
 log = logging.getLogger("dynomite_mp.io")

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from itertools import product
 from typing import Final
 
-from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.config.reading import Config
+from dynomite_mp.membership.topology import Topology
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, PeerOrders

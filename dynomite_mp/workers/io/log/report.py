@@ -3,10 +3,10 @@
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from dynomite_mp.cluster.log.leader import Leader
-from dynomite_mp.cluster.log.node import LogNode
 from dynomite_mp.ipc.bulletin import LagRow, ReplicaRow
-from dynomite_mp.proto.log.messages import Contents, Status
+from dynomite_mp.protocol.log.messages import Contents, Status
+from dynomite_mp.replication.log.leader import Leader
+from dynomite_mp.replication.log.node import LogNode
 
 WITHOUT_LOG: Final = "it is connected and sends no heartbeat; check that it has `replication: log` too"
 

@@ -13,19 +13,19 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from dynomite_mp.cluster.log.node import LogNode
-from dynomite_mp.cluster.log.ports import Limits
-from dynomite_mp.cluster.log.replica import Replica
-from dynomite_mp.cluster.log.shards import Shard, ShardMap, member_of, shards_of
-from dynomite_mp.cluster.token import KeysIn, hash_key, tagged
-from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.config.reading import Config
+from dynomite_mp.datastore.interface import Datastore, Exchange, StoreOptions
+from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.bulletin import ReplicaRow
-from dynomite_mp.proto.dnode.questions import log_request
-from dynomite_mp.proto.log.datastore import Datastore, Exchange, StoreOptions
-from dynomite_mp.proto.log.entries import RESERVED
-from dynomite_mp.store.log_stores import LOG_STORES
+from dynomite_mp.membership.token import KeysIn, hash_key, tagged
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.protocol.dnode.questions import log_request
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.replica import Replica
+from dynomite_mp.replication.log.shards import Shard, ShardMap, member_of, shards_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.conflicts import ConflictTally
 from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles, log_directory
@@ -324,7 +324,7 @@ class LogService:
         strangers = [member for member, seconds in self._silent.items() if seconds > STRANGER_S]
         return replica_rows(self.node, self._me, self._addresses, strangers)
 
-    # ---- cluster.log.ports.Host
+    # ---- replication.log.ports.Host
 
     def monotonic_us(self) -> int:
         return time.monotonic_ns() // 1000

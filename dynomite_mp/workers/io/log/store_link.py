@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from dynomite_mp.proto.log.datastore import Exchange
-from dynomite_mp.proto.memcache.log.keyspace import KeyPage
-from dynomite_mp.store.dialect import Dialect
+from dynomite_mp.datastore.dialect import Dialect
+from dynomite_mp.datastore.interface import Exchange
+from dynomite_mp.datastore.memcached.keyspace import KeyPage
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.log.key_listings import KeyListings
 from dynomite_mp.workers.io.path.log_path import ExchangeConn

@@ -9,12 +9,12 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from dynomite_mp.cluster.log.node import LogNode
-from dynomite_mp.cluster.log.shards import has_replicas
-from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.bulletin import Bulletin, HomeRow
 from dynomite_mp.ipc.proxies import ReplicationProxy
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.log.files import log_directory
@@ -58,7 +58,7 @@ class WorkerLog:
 
     @property
     def has_map(self) -> bool:
-        """With a map, a change deletes the logs that it replaces (cluster.moves.local_steps)."""
+        """With a map, a change deletes the logs that it replaces (replication.moves.local_steps)."""
         return self._views.stored.map is not None
 
     @property

@@ -5,8 +5,8 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple, TypeVar
 
-from dynomite_mp.proto.log.datastore import Datastore, DatastoreTrouble, Exchange, Job
-from dynomite_mp.store.log_stores import LOG_STORES
+from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Exchange, Job
+from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath

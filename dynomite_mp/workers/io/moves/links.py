@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.cluster.topology import Node
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import read_listen
 from dynomite_mp.enums import SecureServerOption
-from dynomite_mp.proto.dnode.questions import move_request
+from dynomite_mp.membership.topology import Node
+from dynomite_mp.protocol.dnode.questions import move_request
 from dynomite_mp.workers.io.log.remote_mesh import NO_PLACE
 from dynomite_mp.workers.io.path.request_path import RequestPath
-from dynomite_mp.workers.io.peer_mesh import StrangerLink
+from dynomite_mp.workers.io.peers.mesh import StrangerLink
 from dynomite_mp.workers.links.peer_cipher import node_key
 from dynomite_mp.workers.links.peer_link import PeerLink
 

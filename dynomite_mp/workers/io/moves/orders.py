@@ -1,6 +1,6 @@
 """The operator's orders about the topology: plan, apply, status and abort. They come from the admin process.
 
-    order --> Survey to every node --> Facts --> cluster.moves.review --> the Mover proposes the next map
+    order --> Survey to every node --> Facts --> replication.moves.review --> the Mover proposes the next map
 """
 
 import asyncio
@@ -8,14 +8,14 @@ import json
 from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Final
 
-from dynomite_mp.cluster.moves import review
-from dynomite_mp.cluster.moves.cluster_map import ClusterMap
-from dynomite_mp.cluster.moves.planner import ALL, Changes, selected
-from dynomite_mp.cluster.moves.status import status_of
-from dynomite_mp.cluster.topology import LARGEST_TOKEN
 from dynomite_mp.config.values import HASH_SPACES, TOKEN_SPACE, InvalidValue, read_peer_address
 from dynomite_mp.errors import TopologyError
-from dynomite_mp.proto.log.moves import Envelope, Facts, Survey
+from dynomite_mp.membership.topology import LARGEST_TOKEN
+from dynomite_mp.protocol.log.moves import Envelope, Facts, Survey
+from dynomite_mp.replication.moves import review
+from dynomite_mp.replication.moves.cluster_map import ClusterMap
+from dynomite_mp.replication.moves.planner import ALL, Changes, selected
+from dynomite_mp.replication.moves.status import status_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.moves.inspection import Contents, inspect
 from dynomite_mp.workers.io.moves.service import MoveService

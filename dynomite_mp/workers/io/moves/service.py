@@ -13,16 +13,16 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from dynomite_mp.cluster.log.node import LogNode
-from dynomite_mp.cluster.moves.cluster_map import MapNode
-from dynomite_mp.cluster.moves.mover import Mover
-from dynomite_mp.cluster.moves.ports import MapStore, Stored
-from dynomite_mp.cluster.moves.ranges import Ranges
-from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.config.values import DatastorePersistence
+from dynomite_mp.datastore.interface import Datastore, Exchange, StoreOptions
+from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.errors import WIRE_ERRORS
-from dynomite_mp.proto.log.datastore import Datastore, Exchange, StoreOptions
-from dynomite_mp.store.log_stores import LOG_STORES
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.moves.cluster_map import MapNode
+from dynomite_mp.replication.moves.mover import Mover
+from dynomite_mp.replication.moves.ports import MapStore, Stored
+from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import MAP_FILE, read_stored
 from dynomite_mp.workers.io.log.files import ShardFiles, log_directory
@@ -30,7 +30,7 @@ from dynomite_mp.workers.io.log.service import keys_in, limits_of
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.moves.links import MoveLinks
 from dynomite_mp.workers.io.path.request_path import RequestPath
-from dynomite_mp.workers.io.peer_mesh import PeerMesh
+from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.links.peer_link import PeerLink
 
 log = logging.getLogger("dynomite_mp.io")
@@ -146,7 +146,7 @@ class MoveService:
     def _write(self, stored: Stored) -> None:
         ShardFiles(self._context.data_dir).save(MAP_FILE, stored.encode(), sync=True)
 
-    # ---- cluster.moves.ports.MoveHost
+    # ---- replication.moves.ports.MoveHost
 
     @property
     def log(self) -> LogNode | None:

@@ -6,17 +6,17 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
-from dynomite_mp.cluster.moves.pinning import would_hide_keys
-from dynomite_mp.cluster.moves.status import alerts_of
-from dynomite_mp.cluster.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.config.values import SeedProvider
+from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
+from dynomite_mp.replication.moves.pinning import would_hide_keys
+from dynomite_mp.replication.moves.status import alerts_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.orders import Orders
 from dynomite_mp.workers.io.moves.service import NO_MEMBER, OPEN, MoveService
 from dynomite_mp.workers.io.path.request_path import RequestPath
-from dynomite_mp.workers.io.peer_mesh import PeerMesh
+from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.links.peer_link import PeerLink
 
 log = logging.getLogger("dynomite_mp.io")

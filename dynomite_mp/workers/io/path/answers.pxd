@@ -2,8 +2,8 @@
 cimport cython
 from libc.stdint cimport uint16_t, uint32_t
 
-from dynomite_mp.proto.buffer cimport Buf
-from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.protocol.buffer cimport Buf
+from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder
 from dynomite_mp.workers.links.conn cimport Conn

@@ -14,9 +14,9 @@ from libc.stdint cimport uint16_t, uint32_t
 from libc.stdlib cimport malloc
 from libc.string cimport memcpy
 
-from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport CLASS_NONE
-from dynomite_mp.proto.split_request cimport SplitRequest
+from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.protocol.command_lookup cimport CLASS_NONE
+from dynomite_mp.protocol.split_request cimport SplitRequest
 from dynomite_mp.workers.io.path.codes cimport E_DATASTORE_TIMEOUT, E_PEER_LOST, E_PEER_TIMEOUT, E_UNKNOWN
 from dynomite_mp.workers.io.path.samples cimport time_command
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink

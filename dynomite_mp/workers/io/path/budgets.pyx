@@ -5,7 +5,7 @@ The budget is checked several times a second. source_conn and fanout enforce the
 
 import logging
 
-from dynomite_mp.proto.buffer cimport buf_len
+from dynomite_mp.protocol.buffer cimport buf_len
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn

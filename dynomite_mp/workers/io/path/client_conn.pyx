@@ -10,8 +10,8 @@ error it first waits for the client to close, because a TCP reset could discard 
 import logging
 
 from dynomite_mp.ipc.clock cimport monotonic_ns
-from dynomite_mp.proto.buffer cimport buf_append, buf_clear, buf_consume, buf_free, buf_len, buf_ptr, buf_shrink_idle
-from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, SCAN_ARGS, request_scan_reset
+from dynomite_mp.protocol.buffer cimport buf_append, buf_clear, buf_consume, buf_free, buf_len, buf_ptr, buf_shrink_idle
+from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, SCAN_ARGS, request_scan_reset
 from dynomite_mp.workers.links.conn cimport EPOLLET, EPOLLIN, EPOLLRDHUP, KEEP_BYTES, REQUESTS_PER_TURN
 from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_AWAITED, DataPath
 from dynomite_mp.workers.links.request cimport Request, queue_len

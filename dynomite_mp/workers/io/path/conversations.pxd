@@ -3,10 +3,10 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
-from dynomite_mp.proto.buffer cimport Buf
-from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.frames cimport RequestScan
-from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.protocol.buffer cimport Buf
+from dynomite_mp.protocol.command_lookup cimport CommandRow
+from dynomite_mp.protocol.frames cimport RequestScan
+from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners

@@ -15,12 +15,12 @@ Invariants:
 
 from libc.stdint cimport uint32_t, uint64_t
 
-from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport (
+from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.protocol.command_lookup cimport (
     ACCESS_WRITE, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO, LOCAL_PING, LOCAL_RESET, ROUTING_ANSWERED, ROUTING_REFUSED,
     SESSION_DISPATCHER,
 )
-from dynomite_mp.proto.frames cimport FRAME_OK, request_scan_reset
+from dynomite_mp.protocol.frames cimport FRAME_OK, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
 from dynomite_mp.workers.io.path.placing cimport LEVEL_SHIFT
 from dynomite_mp.workers.io.path.samples cimport time_command

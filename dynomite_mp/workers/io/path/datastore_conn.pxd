@@ -2,7 +2,7 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
-from dynomite_mp.proto.frames cimport ReplyScan
+from dynomite_mp.protocol.frames cimport ReplyScan
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 

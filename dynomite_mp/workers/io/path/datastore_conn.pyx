@@ -19,8 +19,8 @@ import logging
 from libc.stdint cimport uint64_t
 from libc.string cimport memcpy
 
-from dynomite_mp.proto.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
-from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
+from dynomite_mp.protocol.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
+from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
 from dynomite_mp.workers.links.conn cimport KEEP_BYTES
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport (

@@ -2,8 +2,8 @@
 cimport cython
 from libc.stdint cimport uint16_t, uint64_t
 
-from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.protocol.command_lookup cimport CommandRow
+from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites
 from dynomite_mp.workers.io.path.outcomes cimport Outcomes

@@ -19,20 +19,20 @@ Invariants:
 from libc.stdint cimport SIZE_MAX, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.cluster.replicas.quorum cimport reply_set_new
-from dynomite_mp.cluster.route cimport (
+from dynomite_mp.replication.quorum cimport reply_set_new
+from dynomite_mp.membership.route cimport (
     NO_OWNER, PLAN_EACH_SAFE_QUORUM, PLAN_LOCAL, PLAN_ONE_READ, PLAN_ONE_WRITE, PLAN_TO_PRIMARY,
 )
 from dynomite_mp.ipc.message_codec cimport ACK_ALL_NODES, ACK_ANY, ACK_NONE, ACK_READ, ACK_WRITE
-from dynomite_mp.proto.buffer cimport buf_clear, buf_len, buf_ptr
-from dynomite_mp.proto.dnode.header cimport (
+from dynomite_mp.protocol.buffer cimport buf_clear, buf_len, buf_ptr
+from dynomite_mp.protocol.dnode.header cimport (
     DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_CATCHING_UP, EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_LEVEL_SHIFT,
     EXTENSION_MOST, EXTENSION_NOT_EXECUTED, Extension, encode_extension,
 )
-from dynomite_mp.proto.command_lookup cimport (
+from dynomite_mp.protocol.command_lookup cimport (
     ACCESS_WRITE, KEYS_NONE, ROUTING_ALL_NODES, ROUTING_LOCAL_NODE, ROUTING_RACK_OWNER, CommandRow,
 )
-from dynomite_mp.proto.verdicts cimport FATE_AWAY, FATE_LARGE, FATE_UNDONE
+from dynomite_mp.protocol.verdicts cimport FATE_AWAY, FATE_LARGE, FATE_UNDONE
 from dynomite_mp.workers.io.path.codes cimport (
     E_DATASTORE_DOWN, E_DATASTORE_TIMEOUT, E_NO_MEMORY, E_NO_OWNER, E_PEER_DOWN, E_PEER_LOST, E_PEER_TIMEOUT, E_STATE,
     E_TAKES_LESS, STATE_NORMAL, STATE_RESUMING, STATE_STANDBY, STATE_WRITES_ONLY,

@@ -2,9 +2,9 @@
 cimport cython
 from libc.stdint cimport uint32_t, uint64_t
 
-from dynomite_mp.cluster.log.gathering cimport Gathered, Gathering
-from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.frames cimport ReplyScan, RequestScan
+from dynomite_mp.replication.log.gathering cimport Gathered, Gathering
+from dynomite_mp.protocol.command_lookup cimport CommandRow
+from dynomite_mp.protocol.frames cimport ReplyScan, RequestScan
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.fanout cimport Fanout
 from dynomite_mp.workers.io.path.owners cimport Owners

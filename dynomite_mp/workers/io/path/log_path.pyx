@@ -14,13 +14,13 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp
 
-from dynomite_mp.cluster.log.gathering cimport Gathered, Gathering
-from dynomite_mp.cluster.route cimport LEVEL_ONE, PLAN_LOCAL, PLAN_ONE_READ
+from dynomite_mp.replication.log.gathering cimport Gathered, Gathering
+from dynomite_mp.membership.route cimport LEVEL_ONE, PLAN_LOCAL, PLAN_ONE_READ
 from dynomite_mp.ipc.counters cimport cell_index
-from dynomite_mp.proto.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
-from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, CONFLICT_OVERWRITE, CommandRow
-from dynomite_mp.proto.dnode.header cimport DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_MOST, EXTENSION_NOT_EXECUTED
-from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, RequestScan, reply_scan_reset
+from dynomite_mp.protocol.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
+from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, CONFLICT_OVERWRITE, CommandRow
+from dynomite_mp.protocol.dnode.header cimport DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_MOST, EXTENSION_NOT_EXECUTED
+from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, RequestScan, reply_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_STATE, E_TAKES_LESS
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.fanout cimport Fanout
@@ -34,7 +34,7 @@ from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport SLOT_PROBE, Request, Slot, queue_len, request_release
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
-from dynomite_mp.proto.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
+from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
 
 cdef enum:
     DIRECT_RACKS_MOST = 64
@@ -44,7 +44,7 @@ cdef enum:
 cdef int REMOTE_REQUESTS = cell_index("remote_peer_requests")
 cdef int REMOTE_REQUEST_BYTES = cell_index("remote_peer_request_bytes")
 
-# By the levels of cluster.route.
+# By the levels of membership.route.
 cdef tuple LOG_LEVELS = (AT_ANY, AT_MAJORITY, AT_MAJORITY, AT_EVERY_DATACENTER)
 
 

@@ -9,8 +9,8 @@ such a replica would stay behind for ever. So once it has nearly all hints, writ
 
 from libc.stdint cimport uint64_t
 
-from dynomite_mp.cluster.route cimport NO_OWNER
-from dynomite_mp.proto.command_lookup cimport command_row
+from dynomite_mp.membership.route cimport NO_OWNER
+from dynomite_mp.protocol.command_lookup cimport command_row
 from dynomite_mp.workers.io.path.codes cimport MS, RACKS_WATCHED
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.links.hooks cimport DataPath

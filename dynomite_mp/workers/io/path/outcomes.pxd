@@ -1,6 +1,6 @@
 # Declarations of outcomes.pyx: one outcome per rack, one answer per request.
 cimport cython
-from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.steps cimport Steps

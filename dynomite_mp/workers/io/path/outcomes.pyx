@@ -11,13 +11,13 @@ from libc.stdio cimport snprintf
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
 
-from dynomite_mp.cluster.replicas.quorum cimport (
+from dynomite_mp.replication.quorum cimport (
     QUORUM_DIFFER, QUORUM_FAILED, QUORUM_WAIT, ReplySet, reply_set_again, reply_set_answer, reply_set_bad,
     reply_set_differing, reply_set_good, reply_set_keep, reply_set_kept,
 )
-from dynomite_mp.cluster.route cimport PLAN_ONE_READ, PLAN_ONE_WRITE, PLAN_QUORUM, PLAN_TO_PRIMARY
-from dynomite_mp.proto.command_lookup cimport command_row
-from dynomite_mp.proto.verdicts cimport FATE_OPEN
+from dynomite_mp.membership.route cimport PLAN_ONE_READ, PLAN_ONE_WRITE, PLAN_QUORUM, PLAN_TO_PRIMARY
+from dynomite_mp.protocol.command_lookup cimport command_row
+from dynomite_mp.protocol.verdicts cimport FATE_OPEN
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NO_QUORUM, E_PEER_LOST, E_UNKNOWN
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners

@@ -2,7 +2,7 @@
 cimport cython
 from libc.stdint cimport uint32_t, uint64_t
 
-from dynomite_mp.cluster.route cimport RouteTable
+from dynomite_mp.membership.route cimport RouteTable
 from dynomite_mp.workers.io.path.replication_ring cimport RemoteLane
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.target_conn cimport TargetConn

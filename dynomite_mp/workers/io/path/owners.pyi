@@ -1,7 +1,7 @@
 from collections.abc import Iterable
 from typing import final
 
-from dynomite_mp.cluster.route import RouteTable
+from dynomite_mp.membership.route import RouteTable
 from dynomite_mp.workers.io.path.replication_ring import RemoteLane
 from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
 

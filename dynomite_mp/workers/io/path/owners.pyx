@@ -12,15 +12,15 @@ elsewhere.
 
 from libc.stdint cimport uint32_t
 
-from dynomite_mp.cluster.route cimport RouteTable
-from dynomite_mp.cluster.token cimport hash_tag_span, token_of
+from dynomite_mp.membership.route cimport RouteTable
+from dynomite_mp.membership.token cimport hash_tag_span, token_of
 from dynomite_mp.workers.io.path.codes cimport STATE_NORMAL
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.links.hooks cimport GROUPS
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
-from dynomite_mp.cluster.token import hash_kind
+from dynomite_mp.membership.token import hash_kind
 
 
 cdef class Owners:

@@ -2,8 +2,8 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
-from dynomite_mp.proto.dnode.header cimport DnodeScan, Extension
-from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.protocol.dnode.header cimport DnodeScan, Extension
+from dynomite_mp.protocol.frames cimport RequestScan
 from dynomite_mp.workers.links.request cimport Request
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 

@@ -18,14 +18,14 @@ import logging
 
 from libc.string cimport memcmp, memcpy
 
-from dynomite_mp.proto.buffer cimport buf_append, buf_consume, buf_len, buf_ptr, buf_shrink_idle
-from dynomite_mp.proto.dnode.header cimport (
+from dynomite_mp.protocol.buffer cimport buf_append, buf_consume, buf_len, buf_ptr, buf_shrink_idle
+from dynomite_mp.protocol.dnode.header cimport (
     BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_GOSSIP_SYN, DNODE_HEADER_MOST, DNODE_REQ, DNODE_REQ_FORWARD,
     DNODE_RES, DNODE_VERSION_BATCHES, DNODE_VERSION_C, DNODE_VERSION_NEWEST, DNODE_VERSION_OURS, EXTENSION_MOST,
     EXTENSION_ORIGIN, EXTENSION_RUN_MOST, EXTENSION_STAMP, Extension, decode_extension, dnode_payload_is_exact,
     dnode_scan_reset, encode_dnode, next_dnode, step_len, take_step,
 )
-from dynomite_mp.proto.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, request_scan_reset
+from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, request_scan_reset
 from dynomite_mp.workers.links.conn cimport EPOLLET, EPOLLIN, KEEP_BYTES, REQUESTS_PER_TURN, Conn
 from dynomite_mp.workers.links.hooks cimport GROUP_BASIC, GROUP_TYPED, HOLD, DataPath
 from dynomite_mp.workers.links.request cimport Request, request_new, request_release

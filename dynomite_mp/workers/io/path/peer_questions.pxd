@@ -2,8 +2,8 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
-from dynomite_mp.proto.frames cimport RequestScan
-from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.protocol.frames cimport RequestScan
+from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn

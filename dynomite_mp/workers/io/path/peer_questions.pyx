@@ -3,11 +3,11 @@
 - `DYNO CALL <question>` is for the replication process.
 - `DYNO HEAR <broadcast>` is for the io workers.
 - `DYNO MOVE <part> ..` is a frame about the cluster map, for the first io worker.
-- `DYNO MODE <status>` exchanges what two nodes do about replication (cluster.switch).
+- `DYNO MODE <status>` exchanges what two nodes do about replication (compat.switch).
 - `DYNO TELL behind` comes from an earlier release, which keeps hints for this node.
 
 The io worker passes a call to the replication process unchanged. The answer returns on the same connection, in request
-order. workers.replication.calls and workers.io.broadcasts interpret the payloads.
+order. workers.replication.calls and workers.io.peers.broadcasts interpret the payloads.
 
     io worker:  PeerInConn --DYNO CALL--> pass_on --PEER_CALL--> replication process
                            <-- deliver <-- answer <--PEER_ANSWER--+
@@ -19,8 +19,8 @@ Invariants:
 
 from libc.stdint cimport uint64_t
 
-from dynomite_mp.proto.buffer cimport buf_len, buf_ptr
-from dynomite_mp.proto.frames cimport RequestScan, arg_is
+from dynomite_mp.protocol.buffer cimport buf_len, buf_ptr
+from dynomite_mp.protocol.frames cimport RequestScan, arg_is
 from dynomite_mp.workers.io.path.codes cimport E_CALL_LOST, E_NO_MEMORY
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn

@@ -3,9 +3,9 @@ cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.frames cimport RequestScan
-from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.protocol.command_lookup cimport CommandRow
+from dynomite_mp.protocol.frames cimport RequestScan
+from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.owners cimport Owners
 
 

@@ -8,11 +8,11 @@ rack. This module neither sends nor splits requests.
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc
 
-from dynomite_mp.cluster.route cimport LEVEL_EACH_SAFE_QUORUM
-from dynomite_mp.proto.command_lookup cimport (
+from dynomite_mp.membership.route cimport LEVEL_EACH_SAFE_QUORUM
+from dynomite_mp.protocol.command_lookup cimport (
     ACCESS_WRITE, CONFLICT_LEAD, KEYS_NUMKEYS, KEYS_RANGE, SPLIT_NONE, SPLIT_PAIRS, CommandRow,
 )
-from dynomite_mp.proto.frames cimport KeyWalk, RequestScan, Span
+from dynomite_mp.protocol.frames cimport KeyWalk, RequestScan, Span
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_SEVERAL_NODES
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.links.hooks cimport DataPath

@@ -5,7 +5,7 @@
 
 A node of an earlier release looks for a leader instead. If no replica of the key runs that release, the primary is it.
 
-cluster.switch ranks the nodes, and the primary is the reachable replica with the highest rank. There is no election, so
+compat.switch ranks the nodes, and the primary is the reachable replica with the highest rank. There is no election, so
 each side of a partition has a primary of its own. A cluster with Netflix Dynomite nodes has none.
 
 Invariants:
@@ -16,14 +16,14 @@ Invariants:
 from libc.stdint cimport uint32_t
 from libc.string cimport memset
 
-from dynomite_mp.cluster.route cimport NO_OWNER, PLAN_AT_PRIMARY, PLAN_ONE_WRITE, PLAN_TO_PRIMARY
-from dynomite_mp.proto.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport ACCESS_WRITE, KEYS_NONE, CommandRow, command_row
-from dynomite_mp.proto.dnode.header cimport (
+from dynomite_mp.membership.route cimport NO_OWNER, PLAN_AT_PRIMARY, PLAN_ONE_WRITE, PLAN_TO_PRIMARY
+from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, KEYS_NONE, CommandRow, command_row
+from dynomite_mp.protocol.dnode.header cimport (
     DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_LEAD, EXTENSION_MOST, Extension, encode_extension,
 )
-from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, Span, request_scan_reset
-from dynomite_mp.proto.verdicts cimport EFFECT_NOTHING, EFFECT_WRITTEN
+from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan, Span, request_scan_reset
+from dynomite_mp.protocol.verdicts cimport EFFECT_NOTHING, EFFECT_WRITTEN
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.codes cimport STATE_NORMAL
 from dynomite_mp.workers.io.path.fanout cimport Fanout, detached

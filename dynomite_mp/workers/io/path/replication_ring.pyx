@@ -19,7 +19,7 @@ from dynomite_mp.ipc.message_codec cimport (
 )
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.ipc.ring cimport SpscRing
-from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.protocol.command_lookup cimport CommandRow
 from dynomite_mp.workers.io.path.codes cimport MS, POSITION_BITS
 from dynomite_mp.workers.links.request cimport (
     REQUEST_WAITING, Request, Slot, request_of, request_release, slots_at, slots_free, slots_init, slots_len,

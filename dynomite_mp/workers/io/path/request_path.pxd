@@ -1,10 +1,10 @@
 # Declarations of request_path.pyx: the orchestrator of an io worker.
 from libc.stdint cimport uint16_t, uint32_t, uint64_t
 
-from dynomite_mp.proto.buffer cimport Buf
-from dynomite_mp.proto.dnode.header cimport Extension
-from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.protocol.buffer cimport Buf
+from dynomite_mp.protocol.dnode.header cimport Extension
+from dynomite_mp.protocol.command_lookup cimport CommandRow
+from dynomite_mp.protocol.frames cimport RequestScan
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.answers cimport Answers

@@ -1,7 +1,7 @@
 from collections.abc import Callable, Iterable
 
-from dynomite_mp.cluster.route import RouteTable
 from dynomite_mp.ipc.counters import SlabWriter
+from dynomite_mp.membership.route import RouteTable
 from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.path.answers import Answers
 from dynomite_mp.workers.io.path.budgets import Budgets

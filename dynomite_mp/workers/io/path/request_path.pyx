@@ -43,18 +43,18 @@ from libc.string cimport memset
 
 from dynomite_mp.ipc.clock cimport unix_ns
 from dynomite_mp.ipc.counters cimport SlabWriter
-from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.dnode.header cimport (
+from dynomite_mp.protocol.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.protocol.dnode.header cimport (
     EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_LEAD, EXTENSION_LEVEL_MASK, EXTENSION_LEVEL_SHIFT,
     EXTENSION_STAMP, Extension,
 )
-from dynomite_mp.proto.command_lookup cimport (
+from dynomite_mp.protocol.command_lookup cimport (
     ACCESS_WRITE, CONFLICT_LEAD, EFFECT_EXPIRE_AT, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_PING, ROUTING_ANSWERED,
     ROUTING_REFUSED, CommandRow,
 )
-from dynomite_mp.proto.frames cimport FRAME_OK, RequestScan, arg_is, request_scan_reset
-from dynomite_mp.proto.split_request cimport SplitRequest
-from dynomite_mp.proto.verdicts cimport EXPIRY_ABSOLUTE
+from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan, arg_is, request_scan_reset
+from dynomite_mp.protocol.split_request cimport SplitRequest
+from dynomite_mp.protocol.verdicts cimport EXPIRY_ABSOLUTE
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NOT_LEAD, E_SEVERAL_NODES, E_STATE, MS
@@ -86,7 +86,7 @@ from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_BUDGET, REFUSED, TAKEN,
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport Request, Slot, queue_push, request_new, request_release, slots_len
 
-from dynomite_mp.cluster.token import hash_kind
+from dynomite_mp.membership.token import hash_kind
 
 
 log = logging.getLogger("dynomite_mp.io")

@@ -2,8 +2,8 @@
 from libc.stdint cimport uint16_t, uint64_t
 
 from dynomite_mp.ipc.counters cimport SlabWriter
-from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.protocol.command_lookup cimport CommandRow
+from dynomite_mp.protocol.frames cimport RequestScan
 from dynomite_mp.workers.links.hooks cimport DataPath
 
 

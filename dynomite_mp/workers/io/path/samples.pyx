@@ -11,8 +11,8 @@ from libc.string cimport memcpy
 
 from dynomite_mp.ipc.counters cimport BULLETIN_SIDE_WORDS, COMMAND_CELLS, SlabWriter, histogram_bucket
 from dynomite_mp.ipc.ring cimport shared_add_single_writer, shared_fence, shared_store_relaxed, shared_store_release
-from dynomite_mp.proto.command_lookup cimport KEYS_NONE, CommandRow
-from dynomite_mp.proto.frames cimport RequestScan, Span
+from dynomite_mp.protocol.command_lookup cimport KEYS_NONE, CommandRow
+from dynomite_mp.protocol.frames cimport RequestScan, Span
 from dynomite_mp.workers.links.hooks cimport DataPath
 
 from dynomite_mp.ipc import layout as slab_layout

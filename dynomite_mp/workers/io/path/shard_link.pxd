@@ -5,7 +5,7 @@ from libc.stdint cimport uint16_t, uint32_t, uint64_t
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.ipc.doorbell cimport Doorbell
 from dynomite_mp.ipc.ring cimport SpscRing
-from dynomite_mp.proto.buffer cimport Buf
+from dynomite_mp.protocol.buffer cimport Buf
 from dynomite_mp.workers.links.request cimport Request, SlotQueue
 
 cdef enum:

@@ -23,7 +23,7 @@ from dynomite_mp.ipc.message_codec cimport (
 )
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.ipc.ring cimport SPILL_BIT, SpscRing
-from dynomite_mp.proto.buffer cimport buf_append, buf_consume, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.protocol.buffer cimport buf_append, buf_consume, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.workers.io.path.codes cimport POSITION_BITS
 from dynomite_mp.workers.links.request cimport (
     Request, Slot, request_new, request_of, slots_at, slots_free, slots_init, slots_len, slots_push,

@@ -14,7 +14,7 @@ owners maps keys to shards, and shard_link handles the ring buffers.
 
 from libc.stdint cimport uint8_t, uint16_t
 
-from dynomite_mp.proto.command_lookup cimport ACCESS_READ, ACCESS_WRITE, CommandRow, command_row
+from dynomite_mp.protocol.command_lookup cimport ACCESS_READ, ACCESS_WRITE, CommandRow, command_row
 from dynomite_mp.workers.io.path.codes cimport E_SHARD_LOST, E_SHARD_TIMEOUT, E_SPILL_FAILED
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners

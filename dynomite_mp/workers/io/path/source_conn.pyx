@@ -16,8 +16,8 @@ from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
 
-from dynomite_mp.proto.buffer cimport buf_append, buf_len
-from dynomite_mp.proto.command_lookup cimport CONFLICT_LEAD
+from dynomite_mp.protocol.buffer cimport buf_append, buf_len
+from dynomite_mp.protocol.command_lookup cimport CONFLICT_LEAD
 from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport PAUSE_BUDGET
 from dynomite_mp.workers.links.request cimport (

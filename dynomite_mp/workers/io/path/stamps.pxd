@@ -2,8 +2,8 @@
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from dynomite_mp.cluster.replicas.clock cimport HybridClock
-from dynomite_mp.proto.dnode.header cimport EXTENSION_MOST, Extension
+from dynomite_mp.replication.clock cimport HybridClock
+from dynomite_mp.protocol.dnode.header cimport EXTENSION_MOST, Extension
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
@@ -14,7 +14,7 @@ cdef class Stamps:
     cdef DataPath path
     cdef Owners owners
     cdef HybridClock clock
-    cdef public object recent       # cluster.replicas.recent_writes.RecentWrites, during fan-out
+    cdef public object recent       # compat.fanout.recent_writes.RecentWrites, during fan-out
     cdef uint64_t node_id
     cdef uint32_t boot_id
     cdef uint64_t sequence

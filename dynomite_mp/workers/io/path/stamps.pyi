@@ -1,7 +1,7 @@
 from collections.abc import Callable
 from typing import final
 
-from dynomite_mp.cluster.replicas.recent_writes import RecentWrites
+from dynomite_mp.compat.fanout.recent_writes import RecentWrites
 
 @final
 class Stamps:

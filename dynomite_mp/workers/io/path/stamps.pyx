@@ -9,9 +9,9 @@ Invariants: two deliveries of one write have the same id; this node's clock is a
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.cluster.replicas.clock cimport HybridClock
+from dynomite_mp.replication.clock cimport HybridClock
 from dynomite_mp.ipc.clock cimport unix_ns
-from dynomite_mp.proto.dnode.header cimport (
+from dynomite_mp.protocol.dnode.header cimport (
     EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_RUN, EXTENSION_STAMP, Extension, encode_extension,
 )
 from dynomite_mp.workers.io.path.owners cimport Owners

@@ -1,8 +1,8 @@
 # Declarations of steps.pyx: how a part of the request path calls a later part.
 from libc.stdint cimport uint32_t
 
-from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.frames cimport RequestScan
+from dynomite_mp.protocol.command_lookup cimport CommandRow
+from dynomite_mp.protocol.frames cimport RequestScan
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.links.request cimport Request

@@ -7,7 +7,7 @@ part, such as sending a read to the next rack or a write to its key's primary. A
 `Steps`, and request_path implements the calls.
 """
 
-from dynomite_mp.proto.command_lookup cimport CommandRow
+from dynomite_mp.protocol.command_lookup cimport CommandRow
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.links.request cimport Request
 

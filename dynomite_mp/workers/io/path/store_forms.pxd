@@ -3,11 +3,11 @@
 cimport cython
 from libc.stdint cimport uint32_t
 
-from dynomite_mp.proto.buffer cimport Buf
-from dynomite_mp.proto.command_lookup cimport CommandRow
-from dynomite_mp.proto.frames cimport RequestScan
-from dynomite_mp.proto.key_names cimport may_name_database
-from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.protocol.buffer cimport Buf
+from dynomite_mp.protocol.command_lookup cimport CommandRow
+from dynomite_mp.protocol.frames cimport RequestScan
+from dynomite_mp.protocol.key_names cimport may_name_database
+from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.links.hooks cimport DataPath
@@ -39,7 +39,7 @@ cdef class StoreForms:
     cdef Buf select
     cdef Typed typed
     cdef object execution
-    cdef public object ids          # proto.memcache.cas_ids
+    cdef public object ids          # protocol.memcache.cas_ids
     cdef dict awaited               # keys whose next write a blocked client waits for
     cdef object done                # the result of the primary's current request, until its effect is taken
     cdef list written               # the written keys that travel with that effect

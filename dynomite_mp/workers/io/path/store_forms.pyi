@@ -1,6 +1,6 @@
 from typing import final
 
-from dynomite_mp.proto.memcache.cas_ids import CasIds
+from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.workers.io.commands.execution import Execution
 
 @final

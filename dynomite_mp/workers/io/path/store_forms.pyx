@@ -13,10 +13,10 @@ cimport cython
 from cpython.ref cimport Py_INCREF
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
-from dynomite_mp.cluster.route cimport PLAN_AT_PRIMARY
-from dynomite_mp.proto.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.proto.command_lookup cimport ROUTING_LOCAL_NODE, SPLIT_NONE
-from dynomite_mp.proto.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
+from dynomite_mp.membership.route cimport PLAN_AT_PRIMARY
+from dynomite_mp.protocol.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.protocol.command_lookup cimport ROUTING_LOCAL_NODE, SPLIT_NONE
+from dynomite_mp.protocol.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PART, SLOT_SELECT
 
 

@@ -1,8 +1,8 @@
 # Declarations of value_fit.pyx: adapts values from datastores of other versions.
 cimport cython
 
-from dynomite_mp.proto.buffer cimport Buf
-from dynomite_mp.proto.protocol cimport Protocol
+from dynomite_mp.protocol.buffer cimport Buf
+from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.links.hooks cimport DataPath
 
 

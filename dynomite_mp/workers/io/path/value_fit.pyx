@@ -5,12 +5,12 @@
 The key that was refused is repaired, as after any refusal. This module also detects a value that is too large for the
 datastore. Sending it would close the connection, and fail the requests of other clients on it.
 
-proto.protocol knows the formats of values.
+protocol.protocol knows the formats of values.
 """
 
 from libc.stdint cimport SIZE_MAX
 
-from dynomite_mp.proto.buffer cimport buf_free, buf_init, buf_len, buf_ptr
+from dynomite_mp.protocol.buffer cimport buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.workers.links.hooks cimport DataPath
 
 

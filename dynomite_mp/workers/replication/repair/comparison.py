@@ -16,8 +16,8 @@ import contextlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from dynomite_mp.cluster.replicas.comparison import LEAVES, Descent, HashTree, KeyState, differing_keys
 from dynomite_mp.errors import DynomiteError
+from dynomite_mp.replication.repair.comparison import LEAVES, Descent, HashTree, KeyState, differing_keys
 from dynomite_mp.workers.replication.calls import UnknownVerbError
 from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, KeyRepair, Peer, Repair, parts
 from dynomite_mp.workers.replication.repair.key_trees import PAGE_ROWS, KeyTrees

@@ -19,8 +19,8 @@ from typing import Any, Final, Protocol
 
 import msgpack  # type: ignore[import-untyped]
 
-from dynomite_mp.cluster.replicas.comparison import EVICTED_MS, KeyState, TokenRanges, are_equal, judge
 from dynomite_mp.errors import DynomiteError
+from dynomite_mp.replication.repair.comparison import EVICTED_MS, KeyState, TokenRanges, are_equal, judge
 from dynomite_mp.workers.replication.calls import CNodeError, UnknownVerbError
 from dynomite_mp.workers.replication.repair.key_trees import BEING_FILLED, KeyTrees
 

@@ -18,8 +18,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from dynomite_mp.cluster.replicas.comparison import EVICTED_MS, HashTree, KeyState, TokenRanges, leaf_of
 from dynomite_mp.errors import StoreError
+from dynomite_mp.replication.repair.comparison import EVICTED_MS, HashTree, KeyState, TokenRanges, leaf_of
 from dynomite_mp.workers.replication.store_client import StoreClient
 
 BATCH: Final = 200

@@ -3,14 +3,12 @@
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Final
 
-from dynomite_mp.cluster.token import hash_key, tagged
-from dynomite_mp.cluster.topology import Topology
 from dynomite_mp.ipc.bulletin import RepairRow
+from dynomite_mp.membership.token import hash_key, tagged
+from dynomite_mp.membership.topology import Topology
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.replication.calls import PeerCalls
-from dynomite_mp.workers.replication.hint_delivery import HintLanes
 from dynomite_mp.workers.replication.repair.comparison import SETTLE_S
-from dynomite_mp.workers.replication.repair.incomplete_logs import COMPARE_VERB, LACKING_VERB, DirtyLanes
 from dynomite_mp.workers.replication.repair.key_repair import OWN, KeyRepair
 from dynomite_mp.workers.replication.repair.key_trees import KeyTrees
 from dynomite_mp.workers.replication.repair.rounds import RepairRounds, RepairSettings, replicas
@@ -35,7 +33,6 @@ class Repairs:
         self,
         context: WorkerContext,
         calls: PeerCalls,
-        hints: HintLanes,
         copy: Copy,
         is_whole: Callable[[bytes], bool],
         lagging: Callable[[], Collection[str]],
@@ -49,10 +46,6 @@ class Repairs:
         calls.handlers.update(self._trees.verbs())
         settings = RepairSettings(config.anti_entropy_interval_ms, config.repair_rate)
         self.rounds = RepairRounds(settings, context.port.slab, self._trees, calls, self._token_of, self._repair)
-        self.dirty = DirtyLanes(hints, calls, self.rounds.compare)
-        self.rounds.lacking = self.dirty.lacking
-        calls.handlers[COMPARE_VERB] = self.rounds.compare
-        calls.handlers[LACKING_VERB] = self.dirty.on_lacking
         calls.handlers[COPY_VERB] = self._on_copy
 
     def _token_of(self, key: bytes) -> int:
@@ -91,18 +84,15 @@ class Repairs:
     def swap(self, topology: Topology) -> None:
         self._topology = topology
         self.rounds.swap(topology)
-        self.dirty.swap(topology)
 
     def take_order(self, key: str, value: str) -> None:
         self.rounds.take_order(key, value)
 
     def tick(self) -> None:
         self.rounds.tick()
-        self.dirty.tick()
 
     def rows(self) -> tuple[RepairRow, ...]:
         return self.rounds.rows()
 
     def close(self) -> None:
         self.rounds.close()
-        self.dirty.close()

@@ -17,12 +17,12 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from dynomite_mp.cluster.continuum import continuum_of
-from dynomite_mp.cluster.replicas.comparison import TokenRanges
-from dynomite_mp.cluster.topology import Node, Rack, Topology
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.ipc.bulletin import RepairRow
 from dynomite_mp.ipc.counters import SlabWriter
+from dynomite_mp.membership.continuum import continuum_of
+from dynomite_mp.membership.topology import Node, Rack, Topology
+from dynomite_mp.replication.repair.comparison import TokenRanges
 from dynomite_mp.workers.replication.repair.comparison import Comparison
 from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, Peer, Repair
 from dynomite_mp.workers.replication.repair.key_trees import KeyTrees

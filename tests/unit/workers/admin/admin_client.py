@@ -10,8 +10,8 @@ from pathlib import Path
 
 import uvloop
 
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.enums import NodeState, Role
+from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.workers.admin import http_server as admin_http
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.proto.redis.acl import User, default_user
+from dynomite_mp.protocol.redis.acl import User, default_user
 from dynomite_mp.workers.admin import http_server as admin_http
 from dynomite_mp.workers.admin.routes import ROUTES
 from tests.unit.workers.admin.admin_client import Admin, healthy_admin, one, one_turn, parse, run

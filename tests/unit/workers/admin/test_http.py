@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.config.values import read_seed
 from dynomite_mp.enums import Consistency, ProcessState, Role
 from dynomite_mp.ipc.bulletin import Bulletin, RepairRow, encode
+from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.workers.admin.routes import ROUTES, CommandRefused, describe
 from tests.unit.workers.admin.admin_client import Admin, healthy_admin, one
 from tests.unit.workers.admin.admin_node import CONFIG

@@ -11,11 +11,11 @@ import msgpack
 import pytest
 import uvloop
 
-from dynomite_mp.cluster.view import configured_topology
 from dynomite_mp.config.reading import Address, Seed
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc.proxies import Proxies, dispatch
 from dynomite_mp.ipc.wiring import Endpoint
+from dynomite_mp.membership.view import configured_topology
 from dynomite_mp.workers.admin.routes import CommandRefused
 from dynomite_mp.workers.admin.worker import AdminWorker, SupervisorLink
 from dynomite_mp.workers.base import Worker, WorkerContext

@@ -6,8 +6,8 @@ import struct
 
 import pytest
 
-from dynomite_mp.cluster.gossip import seeds_dns
-from dynomite_mp.cluster.gossip.seeds import SeedError, SeedList, parse_seeds
+from dynomite_mp.membership.gossip import seeds_dns
+from dynomite_mp.membership.gossip.seeds import SeedError, SeedList, parse_seeds
 from dynomite_mp.workers.gossip import seed_sources
 from dynomite_mp.workers.gossip.seed_sources import (
     DnsSource,

@@ -7,15 +7,15 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 
-from dynomite_mp.cluster.gossip.failure import Timings
-from dynomite_mp.cluster.gossip.own_record import Identity
-from dynomite_mp.cluster.gossip.post import Event, Happened
-from dynomite_mp.cluster.gossip.record import Liveness, Profile
-from dynomite_mp.cluster.gossip.seeds import SeedError, SeedList
-from dynomite_mp.cluster.gossip.snapshot import decode_snapshot
 from dynomite_mp.config.values import Address, Seed
 from dynomite_mp.enums import NodeState
 from dynomite_mp.errors import DynomiteError
+from dynomite_mp.membership.gossip.failure import Timings
+from dynomite_mp.membership.gossip.own_record import Identity
+from dynomite_mp.membership.gossip.post import Event, Happened
+from dynomite_mp.membership.gossip.record import Liveness, Profile
+from dynomite_mp.membership.gossip.seeds import SeedError, SeedList
+from dynomite_mp.membership.gossip.snapshot import decode_snapshot
 from dynomite_mp.workers.gossip import sockets as gossip_sockets
 from dynomite_mp.workers.gossip.seed_sources import SimpleSource
 from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets, advertised, bind, text_frame

@@ -19,20 +19,20 @@ from typing import Any, Self
 
 import hiredis
 
-from dynomite_mp.cluster.route import RouteTable
-from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.config import defaults
 from dynomite_mp.config.reading import Address
+from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.enums import Consistency, DataStore, Role
 from dynomite_mp.ipc.segment import Fabric
 from dynomite_mp.ipc.wiring import expand
-from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.membership.route import RouteTable
+from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.io.broadcasts import Broadcasts
 from dynomite_mp.workers.io.commands.dispatcher import Dispatcher
 from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.datastore_link import DatastoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 from dynomite_mp.workers.links.conn import Listener
 
 REDIS = DIALECTS[DataStore.REDIS]

@@ -6,14 +6,14 @@ from typing import NamedTuple
 
 import hiredis
 
-from dynomite_mp.proto.dnode.frames import (
+from dynomite_mp.protocol.dnode.frames import (
     DnodeFrame,
     ExtensionFields,
     encode_frame,
     pack_extension,
     unpack_extension,
 )
-from dynomite_mp.proto.dnode.header import (
+from dynomite_mp.protocol.dnode.header import (
     DNODE_BATCH,
     DNODE_REQ,
     DNODE_VERSION_BATCHES,

@@ -16,16 +16,16 @@ from typing import Any
 
 import hiredis
 
-from dynomite_mp.cluster.replicas.recent_writes import RecentWrites
-from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.compat.fanout.recent_writes import RecentWrites
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc import messages
 from dynomite_mp.ipc.proxies import Proxies
 from dynomite_mp.ipc.wiring import Endpoint
-from dynomite_mp.proto.dnode.frames import DnodeFrame, DnodeFramer, encode_frame
-from dynomite_mp.proto.dnode.header import DNODE_REQ, DNODE_RES, DNODE_VERSION_OURS
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.protocol.dnode.frames import DnodeFrame, DnodeFramer, encode_frame
+from dynomite_mp.protocol.dnode.header import DNODE_REQ, DNODE_RES, DNODE_VERSION_OURS
 from dynomite_mp.workers.io.path.replication_ring import RemoteLane
-from dynomite_mp.workers.io.peer_mesh import PeerMesh
+from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.links.peer_link import PeerLink
 from tests.unit.workers.io.io_stage import Stage
 

@@ -5,8 +5,8 @@ from typing import Any
 
 import hiredis
 
-from dynomite_mp.proto.dnode.frames import DnodeFrame, ExtensionFields, pack_extension
-from dynomite_mp.proto.dnode.header import EXTENSION_ORIGIN, EXTENSION_STAMP
+from dynomite_mp.protocol.dnode.frames import DnodeFrame, ExtensionFields, pack_extension
+from dynomite_mp.protocol.dnode.header import EXTENSION_ORIGIN, EXTENSION_STAMP
 from tests.unit.workers.io.replica_stage import ReplicaStage
 
 OVERWRITE, COMMUTE, ORDERED, WHOLE = 1, 2, 3, 5

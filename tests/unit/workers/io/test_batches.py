@@ -11,8 +11,8 @@ import hiredis
 import pytest
 import pytest_asyncio
 
-from dynomite_mp.proto.dnode.frames import DnodeFrame, ExtensionFields, pack_extension, unpack_extension
-from dynomite_mp.proto.dnode.header import (
+from dynomite_mp.protocol.dnode.frames import DnodeFrame, ExtensionFields, pack_extension, unpack_extension
+from dynomite_mp.protocol.dnode.header import (
     DNODE_BATCH,
     DNODE_VERSION_BATCHES,
     DNODE_VERSION_C,

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynomite_mp.proto.redis.commands import command_of
-from dynomite_mp.proto.redis.key_specs import keys_in
+from dynomite_mp.protocol.redis.commands import command_of
+from dynomite_mp.protocol.redis.key_specs import keys_in
 from dynomite_mp.workers.io.commands import changed_keys, own_writes
 
 NIL = b"$-1\r\n"

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import hiredis
 
-from dynomite_mp.proto.dnode.frames import encode_frame
-from dynomite_mp.proto.dnode.header import DNODE_REQ
+from dynomite_mp.protocol.dnode.frames import encode_frame
+from dynomite_mp.protocol.dnode.header import DNODE_REQ
 from tests.unit.workers.io.replica_stage import ReplicaStage
 
 INCREMENTS = 2000  # more than is read in one turn

@@ -8,7 +8,7 @@ import hiredis
 import pytest
 import pytest_asyncio
 
-from dynomite_mp.proto.dnode.frames import DnodeFrame
+from dynomite_mp.protocol.dnode.frames import DnodeFrame
 from dynomite_mp.workers.io.path.missed_writes import HINT_MISSED, HINT_UNKNOWN
 from tests.unit.workers.io.io_stage import Client
 from tests.unit.workers.io.replica_stage import PlayedPeer, ReplicaStage, words

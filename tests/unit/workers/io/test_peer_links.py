@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.cluster.topology import Node
+from dynomite_mp.membership.topology import Node
 from dynomite_mp.workers.links import dialling
 from dynomite_mp.workers.links.peer_link import PeerLink
 from tests.unit.workers.io.io_stage import Stage

@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from dynomite_mp.cluster.topology import Node
 from dynomite_mp.ipc.bulletin import LagRow, PeerRow
+from dynomite_mp.membership.topology import Node
 from dynomite_mp.workers.links.peer_link import PeerOrders, lag_rows, peer_rows
 
 A, B, V6 = "10.0.0.1:8101", "10.0.0.2:8101", "[::2]:8101"

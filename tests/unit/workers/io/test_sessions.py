@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.cluster.view import ClusterView
 from dynomite_mp.enums import Consistency, NodeState, Role
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.ipc.bulletin import Bulletin, PeerRow, encode
+from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.topology_answer import TopologyAnswer
 from tests.unit.metrics.test_describe import PUBLISHED

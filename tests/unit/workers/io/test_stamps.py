@@ -8,8 +8,8 @@ from typing import Any
 import hiredis
 import pytest_asyncio
 
-from dynomite_mp.proto.dnode.frames import DnodeFrame, ExtensionFields, pack_extension, unpack_extension
-from dynomite_mp.proto.dnode.header import (
+from dynomite_mp.protocol.dnode.frames import DnodeFrame, ExtensionFields, pack_extension, unpack_extension
+from dynomite_mp.protocol.dnode.header import (
     DNODE_REQ_FORWARD,
     DNODE_VERSION_C,
     EXTENSION_NOT_EXECUTED,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from dynomite_mp.cluster.topology import Topology
+from dynomite_mp.membership.topology import Topology
 from tests.unit.workers.io.replica_stage import ReplicaStage, words
 
 

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from dynomite_mp.cluster.replicas.comparison import ABSENT, KeyState
-from dynomite_mp.cluster.token import hash_key
-from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.enums import DataStore
 from dynomite_mp.errors import DynomiteError
-from dynomite_mp.store.dialect import DIALECTS
+from dynomite_mp.membership.token import hash_key
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.replication.repair.comparison import ABSENT, KeyState
 from dynomite_mp.workers.replication.repair import comparison as subject
 from dynomite_mp.workers.replication.repair.comparison import Comparison
 from dynomite_mp.workers.replication.repair.key_repair import OWN, Found

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.cluster.replicas.comparison import EVICTED_MS, KeyState, TokenRanges
-from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.compat.fanout.incomplete_logs import who_lacks
 from dynomite_mp.config.reading import Address
 from dynomite_mp.errors import StoreError
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.replication.repair.comparison import EVICTED_MS, KeyState, TokenRanges
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.replication.repair.incomplete_logs import who_lacks
 from dynomite_mp.workers.replication.repair.key_repair import OWN
 from dynomite_mp.workers.replication.repair.key_trees import KeyTrees
 from dynomite_mp.workers.replication.store_client import StoreClient

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.workers.replication import _joined as hint_log
-from dynomite_mp.workers.replication.datacenters.queue import WanQueue
-from dynomite_mp.workers.replication.hint_log import HintLog
+from dynomite_mp.compat.fanout import _joined as hint_log
+from dynomite_mp.compat.fanout.datacenters.queue import WanQueue
+from dynomite_mp.compat.fanout.hint_log import HintLog
 from tests.unit.workers.replication.test_write_log import FullDisk
 
 

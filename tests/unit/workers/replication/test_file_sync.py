@@ -3,8 +3,8 @@
 import os
 from pathlib import Path
 
+from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.enums import DataStore
-from dynomite_mp.store.dialect import DIALECTS
 from dynomite_mp.workers.replication import file_sync
 from dynomite_mp.workers.replication.file_sync import FileSync
 

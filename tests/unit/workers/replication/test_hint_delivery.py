@@ -7,16 +7,16 @@ from typing import Any, cast
 
 import pytest
 
-from dynomite_mp.cluster.replicas.hints import Bounds, DirtyReason
+from dynomite_mp.compat.fanout import hint_lane
+from dynomite_mp.compat.fanout.hint_delivery import HintLanes
+from dynomite_mp.compat.fanout.hint_lane import HintLane, now_ms
+from dynomite_mp.compat.fanout.hints import Bounds, DirtyReason
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.ipc import messages
-from dynomite_mp.proto.dnode.frames import ExtensionFields, unpack_extension
-from dynomite_mp.proto.dnode.header import EXTENSION_NOT_EXECUTED, EXTENSION_RESENT
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.workers.replication import hint_lane
+from dynomite_mp.protocol.dnode.frames import ExtensionFields, unpack_extension
+from dynomite_mp.protocol.dnode.header import EXTENSION_NOT_EXECUTED, EXTENSION_RESENT
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.replication.calls import CallError, CNodeError, PeerCalls
-from dynomite_mp.workers.replication.hint_delivery import HintLanes
-from dynomite_mp.workers.replication.hint_lane import HintLane, now_ms
 
 NODE = "127.0.0.2:8101"
 OVERWRITE, COMMUTE = 1, 2

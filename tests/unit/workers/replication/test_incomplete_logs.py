@@ -4,8 +4,8 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
-from dynomite_mp.cluster.topology import Node, Topology
-from dynomite_mp.workers.replication.repair.incomplete_logs import DirtyLanes, who_compares
+from dynomite_mp.compat.fanout.incomplete_logs import DirtyLanes, who_compares
+from dynomite_mp.membership.topology import Node, Topology
 
 LOST = "127.0.0.2:8101"
 

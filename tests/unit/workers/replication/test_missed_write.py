@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynomite_mp.compat.fanout.missed_write import MissedWrite
 from dynomite_mp.ipc import messages
-from dynomite_mp.proto.redis.requests import request
-from dynomite_mp.workers.replication.missed_write import MissedWrite
+from dynomite_mp.protocol.redis.requests import request
 
 OVERWRITE, COMMUTE = 1, 2
 MISSED, REFUSED = 0, 2

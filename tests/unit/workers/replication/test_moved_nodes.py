@@ -7,10 +7,10 @@ from typing import Any, cast
 
 import pytest
 
-from dynomite_mp.cluster.replicas.hints import Bounds, DirtyReason
-from dynomite_mp.cluster.topology import Node, Topology
+from dynomite_mp.compat.fanout.hint_delivery import HintLanes
+from dynomite_mp.compat.fanout.hints import Bounds, DirtyReason
+from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.workers.replication.calls import CallError, PeerCalls
-from dynomite_mp.workers.replication.hint_delivery import HintLanes
 
 Steps = Callable[[HintLanes], None]
 

@@ -9,9 +9,9 @@ import hiredis
 import pytest
 
 from dynomite_mp.config.reading import Address
+from dynomite_mp.datastore.dialect import DIALECTS
+from dynomite_mp.datastore.question import DatastoreUnreachable
 from dynomite_mp.enums import DataStore
-from dynomite_mp.store.dialect import DIALECTS
-from dynomite_mp.store.question import DatastoreUnreachable
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.replication.store_client import StoreClient
 

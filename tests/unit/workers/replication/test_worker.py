@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from dynomite_mp.cluster.replicas.comparison import LEAVES
 from dynomite_mp.config.reading import Address
 from dynomite_mp.enums import DataStore, Role
+from dynomite_mp.replication.repair.comparison import LEAVES
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
 from dynomite_mp.workers.replication.worker import ReplicationWorker
 from tests.kit.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
-from tests.unit.store.redis_link import Link
+from tests.unit.datastore.redis_link import Link
 from tests.unit.workers.admin.admin_node import CONFIG, FakeNode, fake_node
 
 

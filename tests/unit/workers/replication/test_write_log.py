@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.cluster.replicas.hints import DirtyReason
-from dynomite_mp.workers.replication import _joined as hint_log
-from dynomite_mp.workers.replication.hint_log import RECORD_HEAD_BYTES, SEGMENT_HEAD_BYTES, HintLog
+from dynomite_mp.compat.fanout import _joined as hint_log
+from dynomite_mp.compat.fanout.hint_log import RECORD_HEAD_BYTES, SEGMENT_HEAD_BYTES, HintLog
+from dynomite_mp.compat.fanout.hints import DirtyReason
 
 ROOM = 1 << 30
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynomite_mp.cluster.topology import Node, Topology
 from dynomite_mp.errors import DynomiteError
+from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.workers.io.log.members import NAME, remember, with_remembered
 
 LOCAL = Node("dc1", "r1", "one", 8101, (0,), is_local=True)

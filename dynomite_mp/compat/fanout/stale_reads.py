@@ -1,0 +1,156 @@
+"""Keeps reads away from this node's datastore under fan-out, while it may be missing writes.
+
+    a start, a new datastore connection, a hint ... --> declines reads, unless no other replica answers
+    the replication process finds nothing missing, and all reloads have come --> serves reads again
+
+An earlier release sends hints and new writes at the same time, so they arrive out of order. Each key that gets a hint
+from such a node is therefore reloaded: its leader sends the whole value, in order with later writes.
+"""
+
+import asyncio
+import itertools
+import logging
+import math
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.compat.fanout.recent_writes import RecentWrites
+from dynomite_mp.ipc.proxies import ReplicationProxy
+from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
+
+log = logging.getLogger("dynomite_mp.io")
+
+POLL_S: Final = 0.05
+ANSWER_S: Final = 5.0
+ASK_AGAIN_S: Final = 2.0
+RELOADS_MOST: Final = 1000  # in flight
+FETCH_S: Final = 5.0
+
+
+class CatchUp:
+    def __init__(
+        self,
+        path: RequestPath,
+        context: WorkerContext,
+        broadcasts: Broadcasts,
+        replication: ReplicationProxy,
+        on_change: Callable[[], None],
+    ) -> None:
+        self._on_change = on_change
+        self._path, self._context, self._broadcasts = path, context, broadcasts
+        self._loop = asyncio.get_running_loop()
+        self._task: asyncio.Task[None] | None = None
+        self._checks = 0
+        self._wanted: dict[bytes, None] = {}  # keys to reload
+        self._asked: dict[bytes, float] = {}  # when each was asked for
+        self._came_s = 0.0
+        self.earlier: set[bytes] = set()
+        """The addresses of this datacenter's nodes that run an earlier release."""
+        self.is_complete = False
+        self.since_ms = time.time_ns() // 1_000_000
+        path.missed.on_behind = replication.lane_watch
+        path.questions.on_behind = self.doubt
+
+    def begin(self, peers: Iterable[str]) -> None:
+        """Fan-out begins. Hints from an earlier run may be waiting, for this node and for these peers."""
+        self._path.stamps.recent = RecentWrites(self._on_doubt, self._on_value)
+        for address in peers:
+            self._path.missed.watch(address.encode())
+        self.doubt()
+
+    def end(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+        self._task = self._path.stamps.recent = None
+        self._path.owners.is_catching_up = False
+        self._path.missed.forget()
+
+    def doubt(self) -> None:
+        """Decline reads until a check has found nothing missing."""
+        if self._path.stamps.recent is not None:
+            self._set_complete(False)
+            self.check()
+
+    def check(self) -> None:
+        """Find out whether writes are missing."""
+        self._checks += 1
+        if self._task is None and self._path.stamps.recent is not None:
+            self._task = self._loop.create_task(self._run())
+
+    async def ask_replication(self, *question: Any) -> Any:
+        """Call this node's replication process. Return None if it does not answer."""
+        answer: asyncio.Future[bytes] = self._loop.create_future()
+        self._broadcasts.call(question, ANSWER_S, lambda packed: None if answer.done() else answer.set_result(packed))
+        packed = await answer
+        return msgpack.unpackb(packed) if packed else None
+
+    async def fetch(self, keys: Sequence[bytes]) -> list[bytes]:
+        """Reload keys from the leaders of an earlier release. Return the keys that have not come."""
+        if not self.earlier:
+            return list(keys)
+        self._wanted.update(dict.fromkeys(keys))
+        self._came_s = self._loop.time()
+        self.check()
+        while any(key in self._wanted for key in keys) and self._loop.time() < self._came_s + FETCH_S:
+            await asyncio.sleep(POLL_S)
+        return [key for key in keys if key in self._wanted or not self.earlier]
+
+    async def _run(self) -> None:
+        self._came_s = self._loop.time()
+        while True:
+            checks = self._checks
+            self._reload()
+            recent = self._path.stamps.recent
+            assert recent is not None
+            needs_repair, recent.has_unknown_outcome = recent.has_unknown_outcome, False
+            answer = await self.ask_replication("is_missing_writes", needs_repair)
+            recent.has_unknown_outcome |= needs_repair and answer is None
+            is_missing = answer is not False
+            if not (is_missing or self._wanted) and checks == self._checks:
+                break
+            if is_missing:
+                self._set_complete(False)
+            await asyncio.sleep(POLL_S)
+        self._task = None
+        self._set_complete(True)
+
+    def _set_complete(self, is_complete: bool) -> None:
+        if is_complete != self.is_complete:
+            self.is_complete, self.since_ms = is_complete, time.time_ns() // 1_000_000
+            log.info("this node %s", "has caught up" if is_complete else "may be missing writes, and catches up")
+            self._on_change()
+        self._path.owners.is_catching_up = not is_complete
+        self._context.port.slab.set_gauge("catching_up", not is_complete)
+
+    def _on_doubt(self, keys: Sequence[bytes], is_hint: bool) -> None:
+        if self.earlier:
+            self._wanted.update(dict.fromkeys(keys))
+            for key in keys:
+                self._asked.pop(key, None)  # a value that is on its way may be older than this write
+        if is_hint and self.is_complete:
+            self.doubt()
+        elif self.earlier:
+            self.check()
+
+    def _on_value(self, keys: Sequence[bytes]) -> None:
+        for key in keys:
+            if self._asked.pop(key, None) is not None:
+                del self._wanted[key]
+                self._came_s = self._loop.time()
+
+    def _reload(self) -> None:
+        now_s = self._loop.time()
+        if self._wanted and now_s > self._came_s + self._context.config.catch_up_max_ms / 1000:
+            log.error("%d keys cannot be reloaded, and may differ; run `dynomite-mp repair`", len(self._wanted))
+            self._wanted, self._asked = {}, {}
+        for key in list(itertools.islice(self._wanted, RELOADS_MOST)):
+            if now_s < self._asked.get(key, -math.inf) + ASK_AGAIN_S:
+                continue
+            self._asked[key] = now_s
+            if not self._path.primary.ask_for_value(key, self.earlier):
+                del self._wanted[key], self._asked[key]

@@ -1,0 +1,219 @@
+"""What the replication log asks of a datastore, in no store's words.
+
+Each replica has one connection to its datastore, with one exchange in flight at a time. A Job is a generator that
+yields exchanges and is sent their replies, so neither the log nor a store's module touches a socket.
+"""
+
+from collections.abc import Callable, Collection, Generator, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from dynomite_mp.errors import StoreError
+from dynomite_mp.protocol.log.entries import Entry, Write
+
+T = TypeVar("T")
+
+
+class Exchange(NamedTuple):
+    payload: bytes
+    replies: int
+
+
+Job = Generator[Exchange, list[bytes], T]
+
+
+class StoreOptions(NamedTuple):
+    databases: int = 16
+    keeps_strays: bool = False
+    """Scripts may write keys of other shards."""
+    user: str | None = None
+    password: str | None = None
+    secret: bytes = b""
+    """The password of the temporary user that runs a script with its client's rights."""
+    is_only_shard: bool = False
+    """The datastore holds no other shard, so it can be flushed as a whole."""
+
+
+class InterruptedRecord(bytes):
+    """A record whose writes may have been executed only in part, by a datastore without transactions."""
+
+
+class DatastoreTrouble(StoreError):
+    """The datastore refuses the log's writes, or the stored position is not what this replica wrote last."""
+
+
+@dataclass(slots=True)
+class Work:
+    """One request in the leader's next transaction."""
+
+    is_write: bool
+    keys: Sequence[bytes]
+    """The keys that it names."""
+    plan: Any
+    size_bytes: int
+    protocol: int = 0
+    """The version in which its client wants the reply; 0: any."""
+    is_overwrite: bool = False
+    overwritten: Sequence[bytes] = ()
+    """Of several commands that are not all overwrites: the keys of those that are."""
+    has_other_keys: bool = False
+    """It may write keys that it does not name."""
+    watched: Collection[bytes] = ()
+    """It depends on whether earlier work has written these keys."""
+    reply: bytes = b""
+    writes: Sequence[Write] = ()
+    strays: Sequence[bytes] = ()
+    """Keys of other shards that it has written."""
+    messages: Sequence[Sequence[bytes]] = ()
+    """Commands that publish, to be carried out when the reply is given."""
+    failed: Sequence[bytes] = ()
+    """Of merged writes: the keys of those that the datastore has refused."""
+
+
+@dataclass(slots=True)
+class Executed:
+    """The fields of an Entry that describe a transaction's keys."""
+
+    keys: dict[bytes, None] = field(default_factory=dict)
+    present: dict[bytes, int] = field(default_factory=dict)
+    absent: list[bytes] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class Applied:
+    """Keys that a follower could not bring up to date, each with the sequence number of the entry at fault."""
+
+    dirty: dict[bytes, int] = field(default_factory=dict)
+    partial: list[bytes] = field(default_factory=list)
+    """Those of them that were missing, and now hold only the later writes."""
+    refusal: str = ""
+
+
+class Executor(Protocol):
+    """Runs requests for one leader. What it remembers, such as watched keys, ends with that leader's term."""
+
+    def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work: ...
+
+    def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
+        """Reads or writes that Commands.joins has accepted. Its reply is the packed list of theirs."""
+
+    def prepare_writes(self, writes: Sequence[Write]) -> Work:
+        """Work that was acknowledged elsewhere, so it is executed even if the datastore is full."""
+
+    def run(self, works: Sequence[Work], record: bytes | None, clock_ms: Callable[[], int]) -> Job[Executed]:
+        """Executes them and stores the record, as one transaction, and fills in their results."""
+
+    def forget_old(self, now_ms: int) -> None: ...
+
+
+class Conflicts(Protocol):
+    """What happened to one key on the leader's side while the other side wrote it too."""
+
+    def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
+        """Takes the key's next write in the leader's log. `is_merged`: it came from the other side."""
+
+    def outdate(self, timestamp: int, write: Write) -> None:
+        """Takes a write that the other side has seen, and forgets the concurrent writes that it has replaced."""
+
+    def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
+        """The writes that merge one of the other side, where the key had `deadline`. None: no rule applies.
+
+        With the timestamp 0, the write is repeated on top of a whole value that lacks it."""
+
+    def label(self, write: Write) -> str:
+        """Concurrent writes with the same label are merged to the same value in any order. Empty: with no other."""
+
+    def kind(self, write: Write) -> str:
+        """The name under which its conflicts are counted, such as its data type."""
+
+    def is_removal(self, write: Write) -> bool:
+        """Whether it deletes its key."""
+
+    def merge_value(self, timestamp: int) -> bool:
+        """Whether the other side's whole value wins; the timestamp is that of its last write."""
+
+
+class Datastore(Protocol):
+    """One replica's connection. Every job may raise DatastoreTrouble."""
+
+    @property
+    def evicts(self) -> bool: ...
+    @property
+    def is_full(self) -> bool: ...
+
+    def open(self) -> Job[bytes | None]:
+        """The stored record. The next write fences off every earlier connection of this replica."""
+
+    def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
+        """Stores the record and deletes those keys, as one transaction."""
+
+    def check(self) -> Job[None]:
+        """Verifies that the record is still there."""
+
+    def touch(self, keys: Iterable[bytes]) -> Job[None]:
+        """Marks keys as recently used."""
+
+    def pause(self) -> Job[None]:
+        """Lets the event loop run, so that a long job does not delay heartbeats."""
+
+    def apply(
+        self, entries: Sequence[Entry], dirty: Collection[bytes], record: bytes, is_partial: bool
+    ) -> Job[Applied]:
+        """Applies entries and stores the record, as one transaction. Writes of dirty keys are left out.
+
+        `is_partial`: a full sync is under way, so any key may be missing.
+        """
+
+    def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
+        """About `count` keys of this shard, from cursor 0 until the cursor is 0 again."""
+
+    def values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        """Writes after which another datastore holds exactly what this one holds for these keys."""
+
+    def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        """The same for a page of a move or a full sync, in the cheapest form. They are only applied, never merged."""
+
+    def if_absent(self, writes: Sequence[Write]) -> list[Write]:
+        """The same values, as writes that leave existing keys alone."""
+
+    def by_key(self, write: Write) -> list[Write]:
+        """One write for each key that it writes, because the merge rules take one key at a time. If the command
+        cannot be divided, such as RENAME or SUNIONSTORE, each is a RELOAD."""
+
+    def executor(self) -> Executor: ...
+    def conflicts(self) -> Conflicts: ...
+
+
+class Commands(Protocol):
+    """What a coordinator needs to know of the protocol of its clients."""
+
+    @property
+    def ok(self) -> bytes: ...
+    def error(self, name: str) -> bytes: ...
+
+    def forget(self, shards: Sequence[str]) -> bytes:
+        """A request that deletes the stored positions of these shards."""
+
+    def keys_of(self, command: bytes) -> Sequence[bytes]: ...
+
+    def split_key(self, name: bytes) -> tuple[int, bytes]:
+        """The database, and the key in it."""
+
+    def writes_stream(self, command: bytes) -> bool: ...
+
+    def joins(self, command: bytes) -> bool:
+        """Whether it may travel in one request with its neighbours, which costs much less than one each."""
+
+    def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
+        """The writes of an overwrite whose reply is OK whatever the datastore holds; None for any other command."""
+
+    def answer(self, command: bytes, write: Write, protocol: int, now_ms: int) -> bytes | None:
+        """The reply to a read, if that write alone decides it."""
+
+
+def owned_writes(datastore: Datastore, write: Write, owns: Callable[[bytes], bool]) -> list[Write]:
+    """The part of a write that is for a shard with other token ranges than its own."""
+    keys = write[2]
+    if all(map(owns, keys)):
+        return [write]
+    return [part for part in datastore.by_key(write) if owns(part[2][0])] if len(keys) > 1 else []

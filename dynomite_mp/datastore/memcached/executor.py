@@ -1,0 +1,213 @@
+"""A leader's transaction with memcached: the requests of many clients, and what each of them has written.
+
+Followers get whole items (see writes). If a request does not contain the resulting item, as with incr and append, the
+leader reads the item right behind it in the same pipeline. Only the log writes the shard's keys, so nothing comes
+between the two.
+
+If a write finds no item, followers delete theirs. Otherwise a follower would keep serving a value that the leader has
+evicted and that the client has since tried to change.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from dynomite_mp.datastore.interface import Executed, Job, Work
+from dynomite_mp.datastore.memcached.keyspace import Keyspace
+from dynomite_mp.datastore.memcached.transactions import Transactions
+from dynomite_mp.datastore.memcached.writes import FLUSH, HIT, OVERWRITES, Words, deletion, flags_in, keys_in
+from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.memcache.binary import FLUSH_OFF
+from dynomite_mp.protocol.memcache.cas_ids import CasIds
+from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
+from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_probe
+from dynomite_mp.protocol.memcache.forms import absolute_request, text_of
+from dynomite_mp.protocol.memcache.items import peek
+from dynomite_mp.protocol.redis.replies import error_line
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+WRITES: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "write") - {b"mc:gets"}
+PROBED: Final = frozenset(row.name.encode() for row in COMMANDS if row.replicate == "effect:keys")
+INCREMENTS: Final = frozenset({b"mc:incr", b"mc:decr", b"mc:ma"})
+NEED_ITEM: Final = INCREMENTS | {b"mc:touch"}
+HAVE_IDS: Final = frozenset(name.encode() for name in WITH_IDS)
+MISSES: Final = (b"NOT_FOUND", b"NF", b"EN")
+NOT_STORED: Final = (b"NOT_STORED", b"NS")
+OK: Final = b"OK\r\n"
+
+
+@dataclass(slots=True)
+class Step:
+    """One command. The plan of a Work is a list of these."""
+
+    command: bytes
+    words: Words
+    kind: int | None = None
+    """The kind of its write, if that was decided by a coordinator or a merge."""
+
+
+class MemcacheExecutor:
+    """See datastore.interface.Executor."""
+
+    def __init__(self, transactions: Transactions, keyspace: Keyspace, ids: CasIds) -> None:
+        self._transactions = transactions
+        self._keyspace = keyspace
+        self._ids = ids
+
+    def forget_old(self, now_ms: int) -> None:
+        """Do nothing, because this executor keeps no state between transactions."""
+
+    def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work:
+        if command == FLUSH and not self._keyspace.is_flush_allowed:
+            return Work(False, (), [], len(command), reply=FLUSH_OFF + b"\r\n")
+        if command == FLUSH:
+            return Work(True, (), None, len(command), has_other_keys=True)
+        command = absolute_request(command, now_ms)
+        words = words_in(command)
+        keys, name = keys_in(words), words[0]
+        if RESERVED in command and any(key.startswith(RESERVED) for key in keys):
+            return Work(False, (), [], len(command), reply=error_line("reserved_key"))
+        if name not in WRITES or (name == b"mc:mg.led" and not any(flag[0] in b"TNR" for flag in flags_in(words))):
+            return Work(False, (), [Step(command, words)], len(command))
+        return Work(True, keys, [Step(command, words)], len(command), is_overwrite=name in OVERWRITES)
+
+    def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
+        raise AssertionError("MemcacheCommands.joins accepts no command")
+
+    def prepare_writes(self, writes: Sequence[Write]) -> Work:
+        writes = [write for write in writes if write[3]]
+        steps = [Step(write[3], words_in(write[3]), write[0]) for write in writes]
+        is_overwrite = all(write[0] == OVERWRITE for write in writes)
+        size_bytes = sum(len(write[3]) for write in writes)
+        return Work(True, [write[2][0] for write in writes], steps, size_bytes, is_overwrite=is_overwrite)
+
+    def run(self, works: Sequence[Work], record: bytes | None, clock_ms: Callable[[], int]) -> Job[Executed]:
+        executed, first = Executed(), 0
+        for at in [at for at, work in enumerate(works) if work.plan is None]:
+            yield from self._run_part(works[first:at], record, executed, clock_ms, is_last=False)
+            yield from self._keyspace.flush()
+            works[at].reply, works[at].writes = OK, [(OVERWRITE, 0, (), FLUSH, b"", 0)]
+            record, first = None, at + 1
+        yield from self._run_part(works[first:], record, executed, clock_ms, is_last=True)
+        return executed
+
+    def _run_part(
+        self,
+        works: Sequence[Work],
+        record: bytes | None,
+        executed: Executed,
+        clock_ms: Callable[[], int],
+        *,
+        is_last: bool,
+    ) -> Job[None]:
+        """Run works among which there is no flush."""
+        commands = []
+        for step in (step for work in works for step in work.plan):
+            text = text_of(step.command)
+            commands.append(self._ids.asked(text) if step.words[0] in HAVE_IDS else text)
+            if step.words[0] in PROBED:
+                commands.append(text_of(peek(step.words[1])))
+        replies = iter((yield from self._transactions.write(commands, record, is_last=is_last)))
+        now_ms = clock_ms()
+        for work in works:
+            writes: list[Write] = []
+            for step in work.plan:
+                reply = next(replies)
+                probed = next(replies) if step.words[0] in PROBED else b""
+                work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
+                if not work.is_write:
+                    continue
+                if reply.startswith(FAILED):
+                    made = yield from self._after_failure(step, now_ms)
+                    missing: Sequence[bytes] = ()
+                else:
+                    made, missing = _writes_of(step, reply, probed, now_ms)
+                if missing:
+                    _note_missing(work, step, missing, executed)
+                for write in made:
+                    executed.keys[write[2][0]] = None
+                writes += made
+            work.writes = writes
+
+    def _after_failure(self, step: Step, now_ms: int) -> Job[list[Write]]:
+        """Read what is left of the items, because memcached deletes some that it fails to replace."""
+        keys = keys_in(step.words)
+        replies = yield from self._transactions.read([text_of(peek(key)) for key in keys])
+        kind = OVERWRITE if step.words[0] in OVERWRITES else MODIFY
+        return [
+            (kind, 0, (key,), effect_of_probe([b"", key], b"", reply, now_ms) or deletion(key), b"", 0)
+            for key, reply in zip(keys, replies, strict=True)
+        ]
+
+
+def _note_missing(work: Work, step: Step, missing: Sequence[bytes], executed: Executed) -> None:
+    for key in missing:
+        if key not in executed.keys:  # followers delete absent keys before all writes of the entry
+            executed.keys[key] = None
+            executed.absent.append(key)
+    if step.kind == MODIFY and step.words[0] in NEED_ITEM:  # the other side is asked for its whole item
+        work.failed = [*work.failed, *missing]
+
+
+def _writes_of(step: Step, reply: bytes, probed: bytes, now_ms: int) -> tuple[list[Write], Sequence[bytes]]:
+    """Return the writes of an executed command, and the keys for which it found no item."""
+    words = step.words
+    name, key = words[:2]
+    if name in OVERWRITES:
+        if reply.startswith((b"CLIENT_ERROR", b"ERROR")):
+            return [], ()
+        command = deletion(key) if name == b"mc:md" else step.command
+        return [(OVERWRITE if step.kind is None else step.kind, 0, (key,), command, b"", 0)], ()
+    if name in (b"mc:gat", b"mc:gats", b"mc:touch"):
+        return _touches(words, reply)
+    flags = flags_in(words)
+    is_add = name == b"mc:add" or (name == b"mc:ms.led" and b"ME" in flags)
+    kind = step.kind if step.kind is not None else CREATE if is_add else MODIFY
+    if name in PROBED:
+        if reply.startswith(UNCHANGED):
+            return [], (key,) if probed.startswith(b"EN") else ()
+        effect = effect_of_probe(words, reply, probed, now_ms) or deletion(key)
+        if name not in INCREMENTS:
+            return [(kind, 0, (key,), effect, b"", 0)], ()
+        return [_increment(step, kind, effect)], ()
+    is_missing = reply.startswith(MISSES) or (reply.startswith(NOT_STORED) and not is_add)
+    effect = effect_of(words, reply)
+    if not effect or name != b"mc:mg.led":
+        return [(kind, 0, (key,), effect, b"", 0)] if effect else [], (key,) if is_missing else ()
+    is_created = any(flag.startswith(b"N") for flag in flags_in(words_in(effect)))
+    return [(kind, 0, (key,), effect, HIT, 0)], (key,) if is_created else ()
+
+
+def _increment(step: Step, kind: int, effect: bytes) -> Write:
+    """Return the write of incr, decr or ma. A merge repeats the increment, so that must never create an item."""
+    name, key, line = step.words
+    flags = {flag[:1]: flag[1:] for flag in flags_in(step.words)}
+    if b"N" in flags and words_in(effect)[-1].rstrip() == (flags.get(b"J", b"").lstrip(b"0") or b"0"):
+        return CREATE, 0, (key,), effect, b"", 0
+    if flags:
+        kept = [letter + value for letter, value in flags.items() if letter in b"DMTb"]
+        line = b" ".join((*line.split(b" ", 2)[:2], *kept)) + b"\r\n"
+    return kind, 0, (key,), effect, b"" if b"C" in flags else request(name, key, line), 0
+
+
+def _touches(words: Words, reply: bytes) -> tuple[list[Write], Sequence[bytes]]:
+    if reply.startswith((b"CLIENT_ERROR", b"ERROR")):
+        return [], ()
+    if words[0] == b"mc:touch":
+        found, expiry = words[1:2] if reply.startswith(b"TOUCHED") else [], words[2].rsplit(b" ", 1)[1][:-2]
+    else:
+        found, expiry = _keys_found(reply), words[-1]
+    writes: list[Write] = [
+        (MODIFY, 0, (key,), request(b"mc:touch", key, b"touch %b %b\r\n" % (key, expiry)), HIT, 0) for key in found
+    ]
+    return writes, [key for key in keys_in(words) if key not in found]
+
+
+def _keys_found(reply: bytes) -> list[bytes]:
+    keys, at = dict[bytes, None](), 0
+    while reply.startswith(b"VALUE ", at):
+        end = reply.index(b"\n", at) + 1
+        _, key, _, size, *_ = reply[at:end].split(b" ")
+        keys[key], at = None, end + int(size) + 2
+    return list(keys)

@@ -1,0 +1,80 @@
+"""The merge rules for memcached, between datacenters and after a partition. A write of the other side is merged so:
+
+    whole item, deletion   the latest wins; the leader's later increments and expiries are replayed on top of it
+    increment              all are added, unless the leader's side replaced the item later
+    add                    if both sides added the item, the leader's stays, so that the increments of both count
+    expiry, stale mark     applied, unless the leader's side replaced the item or changed its expiry later
+
+docs/memcached.md states the rules for users.
+"""
+
+from typing import Final
+
+from dynomite_mp.datastore.memcached.writes import MARKS, flags_in
+from dynomite_mp.protocol.log.entries import CREATE, MODIFY, REPLAY, RESTATE, Write
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+NEVER: Final = -1
+ORDERED_FLAGS: Final = (b"T", b"MD", b"M-")
+
+
+class ItemConflicts:
+    """See datastore.interface.Conflicts. The fields describe the writes of the leader's side."""
+
+    def __init__(self) -> None:
+        self._last = self._replaced = self._expiry_set = NEVER
+        self._is_added = self._is_deleted = False
+        self._changes: list[tuple[int, Write]] = []  # increments and expiries since the item was replaced
+
+    def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
+        kind, database, keys, command, increment, _ = write
+        if kind in (REPLAY, RESTATE):
+            return
+        name = words_in(command)[0]
+        if is_merged:
+            if name not in MARKS and not increment:
+                self._is_added, self._is_deleted = False, name == b"mc:delete"
+            return
+        self._last = max(self._last, timestamp)
+        if name in MARKS:
+            self._expiry_set = max(self._expiry_set, timestamp)
+            self._changes.append((timestamp, (REPLAY, database, keys, command, b"", 0)))
+        elif increment:
+            self._changes.append((timestamp, (REPLAY, database, keys, increment, b"", 0)))
+        else:
+            self._is_added, self._is_deleted, self._changes = kind == CREATE, name == b"mc:delete", []
+            self._replaced = self._replaced if self._is_added else max(self._replaced, timestamp)
+
+    def outdate(self, timestamp: int, write: Write) -> None:
+        """These rules repeat no write that is earlier than the one they merge, so there is nothing to forget."""
+
+    def kind(self, write: Write) -> str:
+        return "item"
+
+    def label(self, write: Write) -> str:
+        kind, _, _, command, increment, _ = write
+        if kind == CREATE or words_in(command)[0] in MARKS:
+            return ""
+        if not increment:
+            return "item"
+        words = words_in(increment)  # a decrement stops at zero, so its order matters
+        is_plain = words[0] != b"mc:decr" and not any(flag.startswith(ORDERED_FLAGS) for flag in flags_in(words))
+        return "increment" if is_plain else ""
+
+    def is_removal(self, write: Write) -> bool:
+        return words_in(write[3])[0] == b"mc:delete"
+
+    def merge_value(self, timestamp: int) -> bool:
+        return timestamp > self._last
+
+    def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
+        kind, database, keys, command, increment, _ = write
+        if kind in (REPLAY, RESTATE) or self._replaced > timestamp or (kind == CREATE and self._is_added):
+            return []
+        name = words_in(command)[0]
+        if name in MARKS:
+            is_outdated = self._expiry_set > timestamp and name != b"mc:md.led"
+            return [] if is_outdated or self._is_deleted else [write]
+        if increment:
+            return [] if self._is_deleted else [(MODIFY, database, keys, increment, b"", 0)]
+        return [write, *(change for when, change in self._changes if when > timestamp)]

@@ -1,0 +1,145 @@
+"""memcached as a replica's datastore: see datastore.interface.Datastore.
+
+Every memcached evicts, so a missing item is a miss and no fault. A follower therefore checks only two things:
+
+    memcached fails to store an item          the follower deletes the old item, so that it serves no outdated value
+    a new expiry finds no item                the key is dirty; the item may have expired before the entry arrived
+"""
+
+import re
+from collections.abc import Callable, Collection, Iterable, Sequence
+from hashlib import blake2b
+from typing import Final
+
+from dynomite_mp.datastore.interface import Applied, Exchange, Job, StoreOptions
+from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
+from dynomite_mp.datastore.memcached.keyspace import Keyspace
+from dynomite_mp.datastore.memcached.merge import ItemConflicts
+from dynomite_mp.datastore.memcached.transactions import NO_OP, Transactions
+from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, deletion
+from dynomite_mp.protocol.log.entries import CREATE, OVERWRITE, Entry, Write
+from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
+from dynomite_mp.protocol.memcache.effects import FAILED
+from dynomite_mp.protocol.memcache.forms import text_of
+from dynomite_mp.protocol.memcache.items import NOT_IN_A_LINE, item_in, line_of, peek, put
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+ITEM_OVERHEAD_BYTES: Final = 1024
+STATISTIC: Final = re.compile(rb"STAT (\S+) (\S+)")
+
+
+class MemcacheStore:
+    """`owns(key)` says whether a key is of this shard."""
+
+    def __init__(self, shard: str, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
+        self._transactions = Transactions(shard)
+        self._keyspace = Keyspace(self._transactions, owns, options.is_only_shard)
+        self._seed = options.secret
+        self._ids = CasIds(1)
+        self.evicts = True
+        """False while memcached is far from its memory limit, so that no reads are sampled."""
+        self.is_full = False
+        """memcached may refuse a set that a coordinator would acknowledge by itself."""
+
+    def executor(self) -> MemcacheExecutor:
+        return MemcacheExecutor(self._transactions, self._keyspace, self._ids)
+
+    def conflicts(self) -> ItemConflicts:
+        return ItemConflicts()
+
+    def by_key(self, write: Write) -> list[Write]:
+        return [write]
+
+    def pause(self) -> Job[None]:
+        yield Exchange(NO_OP, 1)
+
+    def touch(self, keys: Iterable[bytes]) -> Job[None]:
+        # mg would take the recache flag of a stale item, which a client is to get.
+        lines = [line_of(b"mg", key) if NOT_IN_A_LINE.search(key) else b"get %b\r\n" % key for key in keys]
+        yield from self._transactions.read(lines)
+
+    def open(self) -> Job[bytes | None]:
+        self._seed = blake2b(self._seed, digest_size=16).digest()
+        self._ids.mark = int.from_bytes(self._seed) % MARKS + 1  # memcached may have restarted and reuse its ids
+        settings = yield from _statistics(b"stats settings\r\n")
+        is_small = int(settings.get(b"item_size_max", 0)) < BLIND_BYTES_MOST + ITEM_OVERHEAD_BYTES
+        self.is_full = is_small or settings.get(b"evictions") == b"off"
+        self._keyspace.is_flush_allowed = settings.get(b"flush_enabled") != b"no"
+        self.evicts = True  # the position may be missing for that reason
+        return (yield from self._transactions.read_record())
+
+    def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
+        yield from self._transactions.write([text_of(deletion(key)) for key in remove], record)
+
+    def check(self) -> Job[None]:
+        yield from self._transactions.check()
+        told = yield from _statistics(b"stats\r\n")
+        evictions, used, limit = (int(told.get(name, 0)) for name in (b"evictions", b"bytes", b"limit_maxbytes"))
+        self.evicts = evictions > 0 or 2 * used >= limit
+
+    # ---- entries
+
+    def apply(
+        self,
+        entries: Sequence[Entry],
+        dirty: Collection[bytes],
+        record: bytes,
+        is_partial: bool,
+    ) -> Job[Applied]:
+        applied, unstored = Applied(), record
+        writes: list[tuple[int, Write]] = []
+        for entry in entries:
+            writes += [(entry.seq, (OVERWRITE, 0, (key,), deletion(key), b"", 0)) for key in entry.absent]
+            for write in (write for operation in entry.operations for write in operation[4]):
+                if not write[2]:
+                    yield from self._apply_part(writes, unstored, applied, is_last=False)
+                    yield from self._keyspace.flush()
+                    writes, unstored = [], b""
+                elif write[3] and write[2][0] not in dirty:
+                    writes.append((entry.seq, write))
+        yield from self._apply_part(writes, unstored, applied, is_last=True)
+        return applied
+
+    def _apply_part(
+        self, writes: Sequence[tuple[int, Write]], record: bytes, applied: Applied, *, is_last: bool
+    ) -> Job[None]:
+        """Apply writes, given with their sequence numbers, among which there is no flush."""
+        commands = [text_of(write[3]) for _, write in writes]
+        replies = yield from self._transactions.write(commands, record, is_last=is_last)
+        failed = []
+        for (seq, write), reply in zip(writes, replies, strict=True):
+            if reply.startswith(FAILED):
+                failed.append(text_of(deletion(write[2][0])))
+            elif write[4] == HIT and reply.startswith(MISSES):
+                applied.dirty.setdefault(write[2][0], seq)
+        if failed:
+            yield from self._transactions.write(failed, None, is_last=is_last)
+
+    # ---- whole items
+
+    def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
+        return self._keyspace.scan(cursor)
+
+    def values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        keys = list(keys)
+        replies = yield from self._transactions.read([text_of(peek(key)) for key in keys])
+        items = (item_in(reply, now_ms // 1000) for reply in replies)
+        return [(OVERWRITE, 0, (key,), put(key, item), b"", 0) for key, item in zip(keys, items, strict=True)]
+
+    def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        return self.values(keys, is_portable, now_ms)
+
+    def if_absent(self, writes: Sequence[Write]) -> list[Write]:
+        found: list[Write] = []
+        for write in writes:
+            name, key, *item = words_in(write[3])
+            if name == b"mc:put":
+                addition = request(b"mc:ms.led", key, item[0][:-2] + b" ME\r\n", item[1])
+                found.append((CREATE, 0, (key,), addition, b"", 0))
+        return found
+
+
+def _statistics(command: bytes) -> Job[dict[bytes, bytes]]:
+    (reply,) = yield Exchange(command, 1)
+    return dict(STATISTIC.findall(reply))

@@ -1,0 +1,109 @@
+"""A replica's pipelines to memcached, which stand in for the transactions that memcached lacks.
+
+    ma counter      odd: a transaction is under way
+    ms record       first, because it names the keys that the writes may leave different from the log
+    the writes
+    ma counter      even: the transaction is complete
+
+The counter is a sequence lock. It tells three things:
+
+- It is odd on a new connection: the last transaction was interrupted.
+- It differs from what this connection expects: memcached has executed a pipeline of an earlier connection late.
+  Nothing can stop such a pipeline, so the replica gives up its position and gets a full sync.
+- It is missing: memcached has evicted or flushed it. A restart ends every connection, so within one connection the
+  position still holds and is stored again. On a new connection it is unknown.
+
+Invariant: the counter is never stored beside an outdated record.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, InterruptedRecord, Job
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.memcache.items import item_in, line_of
+
+ITEMS_PER_SHARD: Final = 2
+NO_OP: Final = b"mn\r\n"
+RECORD_SIZES: Final = (1 << 10, 16 << 10, 256 << 10)
+"""memcached gives each size class that it meets a page of 1 MiB, so a record of any length would waste dozens."""
+FIRST_COUNT: Final = 10**15  # the counter keeps its length, so memcached never has to allocate for it
+
+
+def trouble(reply: bytes, hint: str = "see its log") -> DatastoreTrouble:
+    said = reply.partition(b"\r\n")[0].decode(errors="replace")
+    return DatastoreTrouble(f"memcached answers {said!r}", hint)
+
+
+def position_keys(shard: str) -> tuple[bytes, bytes]:
+    """Return the keys of a shard's counter and record. Each has a space, so that no text command can name it."""
+    return RESERVED + shard.encode() + b" counter", RESERVED + shard.encode() + b" record"
+
+
+class Transactions:
+    """The pipelines of one replica."""
+
+    def __init__(self, shard: str) -> None:
+        self._counter_key, self._record_key = position_keys(shard)
+        self._add = [line_of(b"ma", self._counter_key, b"v D%d" % step) for step in range(3)]
+        self._count = FIRST_COUNT
+        self._record: bytes | None = None
+
+    def read_record(self) -> Job[bytes | None]:
+        """Read the stored record on a new connection."""
+        counter, reply = yield Exchange(self._add[0] + line_of(b"mg", self._record_key, b"v f t"), 2)
+        if not (counter.startswith((b"VA ", b"NF")) and reply.startswith((b"VA ", b"EN"))):
+            raise trouble(reply if counter.startswith((b"VA ", b"NF")) else counter, "use memcached 1.6.10 or later")
+        count, item = _count_in(counter), item_in(reply, 0)
+        self._count = FIRST_COUNT if count is None else count
+        self._record = None if count is None or item is None else item.value[: item.flags]
+        return InterruptedRecord(self._record) if self._record and self._count % 2 else self._record
+
+    def read(self, commands: Sequence[bytes]) -> Job[list[bytes]]:
+        """Run commands that change no item."""
+        return (yield Exchange(b"".join(commands), len(commands))) if commands else []
+
+    def write(self, commands: Sequence[bytes], record: bytes | None, *, is_last: bool = True) -> Job[list[bytes]]:
+        """Store the record, if there is one, and then run the commands. Return one reply for each command.
+
+        Without `is_last`, the next call continues the same transaction.
+        """
+        self._record = record or self._record
+        begin = 1 + self._count % 2
+        head = [self._add[begin], self._put_record(record)] if record else [self._add[begin]]
+        replies = yield Exchange(b"".join((*head, *commands, self._add[is_last])), len(head) + len(commands) + 1)
+        first, last = _count_in(replies[0]), _count_in(replies[-1])
+        expected, self._count = self._count + begin, self._count + begin + is_last
+        if first not in (None, expected) or last not in (None, self._count):
+            yield Exchange(line_of(b"md", self._counter_key), 1)
+            raise DatastoreTrouble("another connection has changed the stored position, so this replica needs a sync")
+        if last is None or (record and not replies[1].startswith(b"HD")):
+            yield from self._store_position()
+        return replies[len(head) : -1]
+
+    def check(self) -> Job[None]:
+        """Verify the position, and mark its items as recently used."""
+        replies = yield from self.write([line_of(b"mg", key) for key in (self._record_key, self._counter_key)], None)
+        if replies[0].startswith(b"EN"):
+            yield from self._store_position()
+
+    def _put_record(self, record: bytes) -> bytes:
+        """Return the command that stores the padded record. The item's flags are the record's length."""
+        size_bytes = next((size for size in RECORD_SIZES if size >= len(record)), len(record))
+        return _put(self._record_key, record.ljust(size_bytes), len(record))
+
+    def _store_position(self) -> Job[None]:
+        """Store both items again. A record that memcached refuses costs only a full sync after the next restart."""
+        if self._record is None:
+            return
+        (reply,) = yield Exchange(self._put_record(self._record), 1)
+        removal = b"" if reply.startswith(b"HD") else line_of(b"md", self._record_key)
+        yield Exchange(removal + _put(self._counter_key, b"%d" % self._count), 2 if removal else 1)
+
+
+def _put(key: bytes, value: bytes, flags: int = 0) -> bytes:
+    return b"%b%b\r\n" % (line_of(b"ms", key, b"%d F%d" % (len(value), flags)), value)
+
+
+def _count_in(reply: bytes) -> int | None:
+    return int(reply.split(b"\r\n")[1]) if reply.startswith(b"VA ") else None

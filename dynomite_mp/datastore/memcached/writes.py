@@ -1,0 +1,111 @@
+"""memcached's commands as writes of the log, and what a coordinator needs to know of them.
+
+The command of a write is a request in the form that nodes use (protocol.memcache.commands). Applying it twice is
+harmless, and it never builds on the value that a follower has:
+
+    kind       client's command               command of the write           fifth field
+    OVERWRITE  set, delete; plain ms and md   the same, or a deletion
+    CREATE     add, also by ms or ma          the whole item
+    MODIFY     cas, replace, append, ..       the whole item, or a deletion
+    MODIFY     incr, decr, ma                 the whole item                 the increment, for a merge
+    MODIFY     touch, gat; mg with T, N or R  the same for one key           HIT: a follower reloads a missing item
+    MODIFY     md with I                      the same
+    OVERWRITE  flush_all                      FLUSH; the write has no key
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from dynomite_mp.datastore.memcached.transactions import position_keys
+from dynomite_mp.protocol.log.entries import OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.memcache.forms import absolute_request
+from dynomite_mp.protocol.memcache.items import Item, line_of, put
+from dynomite_mp.protocol.redis.replies import OK_LINE, error_line
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+Words = list[bytes]
+
+HIT: Final = b"HD"
+FLUSH: Final = request(b"mc:flush_all", b"0")
+BLIND_BYTES_MOST: Final = 256 << 10
+"""A leader whose memcached may refuse an item of this size reports itself as full, which stops blind writes."""
+OVERWRITES: Final = frozenset({b"mc:set", b"mc:ms", b"mc:put", b"mc:delete", b"mc:md"})
+MARKS: Final = frozenset({b"mc:touch", b"mc:mg.led", b"mc:md.led"})
+"""In a write, these change an item's expiry or its stale mark, and leave its value alone."""
+SET_LINE: Final = re.compile(rb"set +[^ ]+ +(\d+) +(\d+) +\d+ *\r\n")
+META_SET_LINE: Final = re.compile(rb"ms [^ ]+ \d+((?: F\d{1,9})?(?: T\d{1,10})?|(?: T\d{1,10} F\d{1,9}))(?: b)?\r\n")
+EXPIRY_MOST: Final = 2**31 - 1
+
+
+def keys_in(words: Words) -> Words:
+    if words[0] in (b"mc:get", b"mc:gets"):
+        return words[1:]
+    return words[1:-1] if words[0] in (b"mc:gat", b"mc:gats") else words[1:2]
+
+
+def flags_in(words: Words) -> Words:
+    """Return the flags of a meta command, and none for any other command."""
+    return words[2][:-2].split(b" ")[2:] if len(words) > 2 and words[2].startswith(b"m") else []
+
+
+def stored_item(words: Words) -> Item | None:
+    """Return the item of a set whose reply cannot be an error or carry flags, and None for any other request."""
+    if len(words) != 4 or not words[3].endswith(b"\r\n"):
+        return None
+    if found := SET_LINE.fullmatch(words[2]):
+        flags, expiry = int(found[1]), int(found[2])
+    elif found := META_SET_LINE.fullmatch(words[2]):
+        numbers = {flag[:1]: int(flag[1:]) for flag in found[1].split()}
+        flags, expiry = numbers.get(b"F", 0), numbers.get(b"T", 0)
+    else:
+        return None
+    return Item(words[3][:-2], flags, expiry) if expiry <= EXPIRY_MOST else None
+
+
+def deletion(key: bytes) -> bytes:
+    return put(key, None)
+
+
+class MemcacheCommands:
+    """See datastore.interface.Commands. The client's node turns `ok` and the errors into memcached's form."""
+
+    ok = OK_LINE
+
+    def error(self, name: str) -> bytes:
+        return error_line(name)
+
+    def forget(self, shards: Sequence[str]) -> bytes:
+        return b"".join(line_of(b"md", key) for shard in shards for key in position_keys(shard))
+
+    def keys_of(self, command: bytes) -> Sequence[bytes]:
+        return keys_in(words_in(command))
+
+    def split_key(self, name: bytes) -> tuple[int, bytes]:
+        return 0, name
+
+    def joins(self, command: bytes) -> bool:
+        return False
+
+    def writes_stream(self, command: bytes) -> bool:
+        return False
+
+    def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
+        if len(command) > BLIND_BYTES_MOST or not command.startswith((b"*4\r\n$6\r\nmc:set", b"*4\r\n$5\r\nmc:ms")):
+            return None
+        command = absolute_request(command, now_ms)
+        words = words_in(command)
+        item = stored_item(words)
+        if item is None or words[1].startswith(RESERVED):
+            return None
+        return [(OVERWRITE, 0, (words[1],), command, b"", item.expiry * 1000)]
+
+    def answer(self, command: bytes, write: Write, protocol: int, now_ms: int) -> bytes | None:
+        key = write[2][0]
+        item = stored_item(words_in(write[3])) if words_in(command) == [b"mc:get", key] else None
+        if item is None:
+            return None
+        if 0 < write[5] <= now_ms:
+            return b"END\r\n"
+        return b"VALUE %b %d %d\r\n%b\r\nEND\r\n" % (key, item.flags, len(item.value), item.value)

@@ -1,0 +1,88 @@
+"""Question: a datastore query as a generator that yields requests and interprets replies, independent of any I/O.
+
+    def count() -> Question[int]:                        a generator, defined by a dialect
+        (size,) = yield Requests((b"...",), 1)
+        return int(size)
+
+    await answer(count(), exchange)                      `exchange` sends to the local datastore, or to another node's
+
+The queries are in datastore.dialect, and the connections are in workers.replication.store_client.
+"""
+
+from collections.abc import Awaitable, Callable, Generator, Sequence
+from typing import Any, NamedTuple, TypeVar
+
+from dynomite_mp.errors import StoreError
+
+T = TypeVar("T")
+
+
+class Requests(NamedTuple):
+    """Requests that are sent together as one pipeline."""
+
+    payloads: Sequence[bytes]
+    replies: int
+    """The number of replies. It equals the number of payloads, unless a payload holds several commands."""
+    pause_s: float = 0.0
+    """The delay before the requests are sent to the local datastore."""
+    patience_s: float = 0.0
+    """Extra time that is allowed for the replies."""
+
+
+class ElementPage(NamedTuple):
+    """One page of a client's scan of a hash, set or sorted set."""
+
+    cursor: bytes
+    elements: list[bytes]
+    is_continued: bool
+    """False if the client's cursor came from another datastore, so that this page must be discarded."""
+
+
+class Held(NamedTuple):
+    """A compact summary of a key as clients see it: its digest and expiry."""
+
+    digest: int
+    """The value's digest, independent of its encoding. It is never 0."""
+    expires_ms: int
+    """Unix time; negative means never."""
+
+
+class Value(NamedTuple):
+    """A key's value and expiry, for copying to another datastore of the same kind."""
+
+    content: bytes | None
+    """None: there is no such key."""
+    expires_ms: int
+    """Unix time; negative means never."""
+    kind: bytes = b""
+    """The key's type, or the flags of a memcached item."""
+    elements: Sequence[bytes] = ()
+    """Replaces `content` for a datastore that does not accept the value in one piece."""
+
+
+Question = Generator[Requests, list[Any], T]
+"""The generator receives replies as the dialect's parser returns them. Errors are among them as values."""
+Exchange = Callable[[Requests], Awaitable[list[Any]]]
+
+
+class Refused(StoreError):
+    """The datastore refused a command with a client's arguments. The detail is the error for the client."""
+
+
+class DatastoreUnreachable(StoreError):
+    """The datastore does not answer now, or refuses to."""
+
+
+class DatastoreLoading(DatastoreUnreachable):
+    """The datastore is loading its data. It will answer afterwards, however long that takes."""
+
+
+async def answer(question: Question[T], exchange: Exchange) -> T:
+    """Run the question to completion through `exchange`, and return its result."""
+    try:
+        asked = next(question)
+        while True:
+            asked = question.send(await exchange(asked))
+    except StopIteration as end:
+        found: T = end.value
+        return found

@@ -1,0 +1,18 @@
+from collections.abc import Sequence
+from typing import Final, final
+
+from dynomite_mp.protocol.log.entries import Write
+
+PAUSE_EVERY: Final[int]
+
+@final
+class Calls:
+    """The replies, writes and messages of the commands of one transaction or script."""
+
+    database: int
+    @property
+    def now_ms(self) -> int: ...
+    @property
+    def writes(self) -> list[Write]: ...
+    @property
+    def messages(self) -> list[Sequence[bytes]]: ...

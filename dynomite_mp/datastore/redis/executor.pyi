@@ -1,0 +1,19 @@
+from collections.abc import Callable, Sequence
+from typing import final
+
+from dynomite_mp.datastore.interface import Executed, Job, Work
+from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.protocol.redis.script_rights import Rights
+
+@final
+class RedisExecutor:
+    """See datastore.interface.Executor."""
+
+    def __init__(
+        self, connection: object, owns: Callable[[bytes], bool], rights: Rights, watches: object, effects: object
+    ) -> None: ...
+    def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work: ...
+    def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work: ...
+    def prepare_writes(self, writes: Sequence[Write]) -> Work: ...
+    def run(self, works: Sequence[Work], record: bytes | None, clock_ms: Callable[[], int]) -> Job[Executed]: ...
+    def forget_old(self, now_ms: int) -> None: ...

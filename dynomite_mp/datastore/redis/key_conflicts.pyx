@@ -1,0 +1,369 @@
+"""Carries out the merge rules (merge.py) for one key."""
+
+cimport cython
+from libc.stdint cimport int64_t
+
+import re
+from bisect import bisect_right, insort
+from operator import itemgetter
+
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED, CREATE, EXPECT, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY, RESTATE, remembered, reminder_of,
+)
+from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
+from dynomite_mp.datastore.redis.per_write import split_name
+from dynomite_mp.datastore.redis.write_parser import Parsed, WriteParser
+from dynomite_mp.protocol.redis.replies import elements_of, text_of
+from dynomite_mp.protocol.redis.request_writer import request_of
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+cdef enum:
+    NEVER = -1
+    EXPIRY_MARGIN_MS = 1000
+
+cdef tuple UNASSIGNED = (NEVER, False)
+cdef frozenset REMOVALS = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
+cdef bytes PERSIST = b"*2\r\n$7\r\npersist\r\n"
+cdef object STREAM_ID = re.compile(rb"\d+(-\d+)?")
+cdef frozenset BOUNDS = frozenset({b"maxlen", b"minid", b"limit", b"~", b"="})      # of XADD; a number follows
+cdef object FIRST = itemgetter(0)
+cdef WriteParser PARSER = WriteParser(MEANINGS, OTHER, FLOAT_STEP_AT)
+
+
+cdef list removed_elements(tuple write, Parsed found):
+    """The elements that a pop or an LREM has removed."""
+    expected = write[4]
+    if found.name == b"lrem":
+        return found.groups[1] * int(expected[1:] or 1)
+    return [text_of(one) for one in (elements_of(expected) if expected.startswith(b"*") else [expected])]
+
+
+@cython.boundscheck(True)
+@cython.wraparound(True)
+cdef class KeyConflicts:
+    """See datastore.interface.Conflicts. The writes of the leader's side are called concurrent.
+
+    The result must not depend on the order of arrival. A string or a field has the value of its latest assignment. If
+    that is a deletion, the earliest later SET NX or HSETNX gives the value. All later increments are added to it.
+    """
+
+    cdef bint has_partial_ids       # XADD takes an id without its sequence number, as from Redis 7.0
+    cdef bint is_set                # the last overwrite has left a value
+    cdef int64_t last, overwritten, expiry_set
+    cdef object deadline            # of the last overwrite or change of the expiry, on any side
+    cdef int64_t deadline_set
+    cdef int64_t born               # the last write that found no key, on any side
+    cdef object stream_ms           # of the highest stream id
+    cdef list writes                # since the last overwrite, each behind its timestamp and in their order
+    cdef set families
+    cdef dict assigned              # field: when, and whether that has left a value
+    cdef dict added                 # field: its increments and HSETNX since then, like `writes`
+    cdef dict popped                # how often this side has popped each element from before the partition
+
+    def __init__(self, bint has_partial_ids=True):
+        self.has_partial_ids, self.deadline, self.stream_ms = has_partial_ids, 0, 0
+        self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = NEVER
+        self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
+
+    def note(self, int64_t timestamp, tuple write, bint is_merged):
+        if write[0] == CANCELLED:
+            write = remembered(write)
+        kind = write[0]
+        if kind == CANCELLED and is_merged:
+            self.popped[write[4]] = self.popped.get(write[4], 0) - 1
+        if kind in (EXPECT, REPLAY, CANCELLED, RESTATE):
+            return
+        if is_merged:
+            self.outdate(timestamp, write)
+            return
+        self.last = timestamp if timestamp > self.last else self.last
+        self.note_life(timestamp, write)
+        if kind == OVERWRITE:
+            self.overwritten = max(self.overwritten, timestamp)
+            self.forget_until(timestamp, write)
+            return
+        found = PARSER.parsed(write)
+        action = found.meaning.action
+        if timestamp >= self.overwritten or kind != CREATE:
+            self.keep(timestamp, write, found)
+        if action == "expire":
+            self.expiry_set = max(self.expiry_set, timestamp)
+        elif action == "pop":
+            for element in removed_elements(write, found):
+                self.popped[element] = self.popped.get(element, 0) + 1
+        elif action == "push":
+            for element in found.fields:
+                self.popped[element] = self.popped.get(element, 0) - 1
+        elif action == "append":
+            self.stream_ms = max(self.stream_ms, stream_id_of(write)[1])
+
+    cdef note_life(self, int64_t timestamp, tuple write):
+        """Follows when the key expires, and whether it was created again after that."""
+        if write[5] == NEW_KEY or write[0] == CREATE:
+            self.born = max(self.born, timestamp)
+        elif timestamp >= self.deadline_set and (write[0] == OVERWRITE or changes_expiry(write)):
+            self.deadline, self.deadline_set = write[5], timestamp
+
+    cdef keep(self, int64_t timestamp, tuple write, Parsed found):
+        insert_timed(self.writes, timestamp, write)
+        family, action, _, _ = found.meaning
+        if action != "expire" and (write[0] != CREATE or found.meaning is not OTHER):
+            self.families.add(family)
+        for field in found.fields if action in ("assign", "add") else ():
+            if timestamp < self.assigned.get(field, UNASSIGNED)[0]:
+                continue
+            if action == "add" or write[0] == CREATE:
+                insert_timed(self.added.setdefault(field, []), timestamp, write)
+            else:
+                self.assigned[field] = timestamp, found.name not in REMOVALS
+                self.added[field] = later_than(self.added.get(field, []), timestamp)
+
+    def outdate(self, int64_t timestamp, tuple write):
+        self.note_life(timestamp, write)
+        if write[0] == OVERWRITE and timestamp >= self.overwritten:
+            self.forget_until(timestamp, write)
+        elif write[0] == MODIFY and "hash" in self.families:
+            found = PARSER.parsed(write)
+            for field in found.fields if found.meaning in HASH_ASSIGNS else ():
+                self.outdate_field(field, timestamp, found)
+
+    cdef outdate_field(self, bytes field, int64_t timestamp, Parsed found):
+        assigned = self.assigned.get(field, UNASSIGNED)[0]
+        if timestamp >= assigned:
+            self.assigned[field] = assigned, found.name not in REMOVALS
+            self.added[field] = later_than(self.added.get(field, []), timestamp)
+
+    cdef forget_until(self, int64_t timestamp, tuple overwrite):
+        """An overwrite that arrived late has had the later writes replayed on top of it, so those still count."""
+        self.is_set = words_in(overwrite[3])[0].lower() not in REMOVALS
+        if self.writes and self.writes[0][0] <= timestamp:
+            later = later_than(self.writes, timestamp)
+            self.writes, self.families, self.assigned, self.added = [], set(), {}, {}
+            for when, write in later:
+                self.keep(when, write, PARSER.parsed(write))
+
+    @property
+    def kind(self):
+        return PARSER.kind
+
+    @property
+    def label(self):
+        return PARSER.label
+
+    def is_removal(self, tuple write):
+        return write[0] == OVERWRITE and PARSER.parsed(write).name in REMOVALS
+
+    def merge_value(self, int64_t timestamp):
+        return timestamp > self.last
+
+    def merge(self, int64_t timestamp, tuple write, deadline, int64_t now_ms):
+        kind = write[0]
+        if kind in (REPLAY, CANCELLED, RESTATE) or self.overwritten > timestamp:
+            return []
+        if kind == OVERWRITE:
+            return self.replaced(timestamp, write, now_ms)
+        is_dated = max(self.overwritten, self.expiry_set) != NEVER or (kind == MODIFY and 0 < write[5] <= now_ms)
+        if kind == RELOAD or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_dated):
+            return None  # the key may have expired here, so only its whole value can tell what is left of it
+        if kind == EXPECT:
+            return []
+        found = PARSER.parsed(write)
+        if kind == CREATE and found.meaning is OTHER:
+            return self.created(timestamp, write)
+        if found.meaning.action == "expire":
+            return self.expiry_changed(timestamp, write, deadline, now_ms)
+        expired_us = self.deadline * 1000 if self.deadline <= now_ms else 0
+        self.note_life(timestamp, write)
+        if expired_us and min(timestamp, self.born) < expired_us:
+            return [reminder_of(write, self.deadline)]  # it belongs to the value that has expired
+        return self.modified(timestamp, write, found)
+
+    cdef list modified(self, int64_t timestamp, tuple write, Parsed found):
+        kind, (family, action, _, _) = write[0], found.meaning
+        if self.families and (len(self.families) > (family in self.families) or action in ("other", "none")):
+            return None
+        if action == "append" and (self.families or not timestamp):
+            return [with_new_id(write, self.stream_ms if timestamp and self.has_partial_ids else None)]
+        if action == "pop":
+            return self.removed(write, found)
+        if kind == CREATE:
+            return self.field_created(timestamp, write, found)
+        if action in ("assign", "add"):
+            return self.fields_changed(timestamp, write, found)
+        return [write]
+
+    cdef list expiry_changed(self, int64_t timestamp, tuple write, deadline, int64_t now_ms):
+        if self.expiry_set > timestamp:
+            return []
+        is_concurrent = self.deadline_set in (self.overwritten, self.expiry_set)
+        is_gone = (is_concurrent and 0 < self.deadline <= now_ms) or 0 < deadline <= now_ms
+        self.note_life(timestamp, write)
+        if 0 < write[5] <= now_ms:
+            again = replayed(survivors_of(self.writes, write[5]))
+            return None if again is None else [write, *again]
+        return None if is_gone else [write]  # a renewal brings the key back
+
+    cdef list replaced(self, int64_t timestamp, tuple write, int64_t now_ms):
+        """An overwrite, and on top of it the concurrent writes that are later."""
+        later = later_than(self.writes, timestamp)
+        changes = [one for one in later if changes_expiry(one[1])]
+        deadline = changes[-1][1][5] if changes else write[5]
+        first = [write]
+        if 0 < deadline <= now_ms:
+            first, later = [write, *(replayed(changes[-1:]) or ())], survivors_of(later, deadline)
+        elif changes:  # no earlier deadline may delete the key on the way
+            first = [without_deadline(write)]
+            later = [one for one in later if not changes_expiry(one[1])] + changes[-1:]
+        again = replayed(later)
+        if again is None:
+            return None
+        self.note_life(timestamp, write)
+        self.forget_until(timestamp, write)
+        return [*first, *again]
+
+    cdef list created(self, int64_t timestamp, tuple write):
+        """Of a SET NX. Its sender had no value, so every write that the key holds here is a concurrent one."""
+        kept = [reminder_of(write), as_conditional(write)] if self.last != NEVER else [as_conditional(write)]
+        earlier = (one for when, one in self.writes if when <= timestamp and not 0 < one[5] * 1000 <= timestamp)
+        if self.is_set or not self.writes or any(one[0] == CREATE or self.families - {"counter"} for one in earlier):
+            return kept
+        again = replayed(self.writes)
+        _, database, keys, _, _, _ = write
+        removal = REPLAY, database, keys, request(b"UNLINK", split_name(keys[0])[1]), b"", 0
+        return None if again is None else [removal, *kept, *again]
+
+    cdef list field_created(self, int64_t timestamp, tuple write, Parsed found):
+        """Of an HSETNX, by the same rule."""
+        (field,) = found.fields
+        (assigned, is_set), added = self.assigned.get(field, UNASSIGNED), self.added.get(field, [])
+        if assigned > timestamp:
+            return []
+        kept = [reminder_of(write), as_conditional(write)] if self.last != NEVER else [as_conditional(write)]
+        if is_set or not added or any(one[0] == CREATE and when <= timestamp for when, one in added):
+            return kept
+        removal = REPLAY, write[1], write[2], request(b"HDEL", found.head[1], field), b"", 0
+        return [removal, *kept, *(replayed(added) or ())]
+
+    cdef list removed(self, tuple write, Parsed found):
+        _, database, keys, _, _, _ = write
+        name = found.name
+        count = -1 if name == b"rpop" or (name == b"lrem" and found.groups[0][0].startswith(b"-")) else 1
+        writes = []
+        for element in removed_elements(write, found):
+            if self.popped.get(element, 0) > 0:
+                self.popped[element] -= 1
+                writes.append((CANCELLED, database, keys, b"", element, 0))
+            else:
+                writes.append((MODIFY, database, keys, request(b"LREM", found.head[1], count, element), b"", 0))
+        return writes
+
+    cdef list fields_changed(self, int64_t timestamp, tuple write, Parsed found):
+        cdef list kept = [], again = []
+        for at, field in enumerate(found.fields):
+            if self.assigned.get(field, UNASSIGNED)[0] > timestamp:
+                continue
+            kept += found.groups[at]
+            if found.meaning.action == "assign" and field in self.added:
+                self.outdate_field(field, timestamp, found)
+                again += (self.added[field] and replayed(self.added[field])) or ()
+        if not kept:
+            return []
+        merged = MODIFY, write[1], write[2], request_of(found.head + kept), b"", write[5]
+        may_find_nothing = self.last != NEVER and found.name in (b"hdel", b"zrem")
+        return [reminder_of(merged), merged, *again] if may_find_nothing else [merged, *again]
+
+
+def by_key(tuple write):
+    """See datastore.interface.Datastore.by_key."""
+    kind, database, keys, command, _, _ = write
+    if len(keys) < 2:
+        return [write]
+    words = words_in(command) if command else [b""]
+    name = words[0].lower()
+    if name == b"mset":     # of a key that is named twice, the last value counts
+        commands = {key: request(b"SET", *words[2 * at + 1:2 * at + 3]) for at, key in enumerate(keys)}
+    elif name in (b"del", b"unlink"):
+        commands = {key: request(b"UNLINK", split_name(key)[1]) for key in keys}
+    else:
+        kind = RELOAD if command else kind
+        commands = dict.fromkeys(keys[WRITTEN_KEYS[name]] if name in WRITTEN_KEYS else keys, b"")
+    return [(kind, database, (key,), one, b"", 0) for key, one in commands.items()]
+
+
+cdef tuple stream_id_of(tuple write):
+    """The place of the id among the words of an XADD, and its milliseconds."""
+    words = words_in(write[3])
+    ids = (at for at in range(2, len(words)) if STREAM_ID.fullmatch(words[at]))
+    at = next(at for at in ids if at == 2 or words[at - 1].lower() not in BOUNDS)
+    return at, int(words[at].partition(b"-")[0])
+
+
+cdef tuple with_new_id(tuple write, highest_ms):
+    """XADD refuses an id that is not above the stream's last one. The new id is as low as possible, because with the
+    current time the sender's next entries would be refused too."""
+    words, (at, own_ms) = words_in(write[3]), stream_id_of(write)
+    new = b"*" if highest_ms is None else b"%d-*" % max(own_ms, highest_ms)
+    return MODIFY, write[1], write[2], request(*words[:at], new, *words[at + 1:]), b"", 0
+
+
+cdef bint changes_expiry(tuple write) except -1:
+    """Whether it changes only the deadline. This is asked of every write, so it parses none."""
+    cdef bytes command = write[3]
+    if write[0] != MODIFY:
+        return False
+    return write[5] > 0 or (command.startswith(b"*2\r\n$7") and command[:17].lower() == PERSIST)
+
+
+cdef list survivors_of(list writes, deadline):
+    """The writes from the first one that has created the key again after that deadline."""
+    late = later_than(writes, deadline * 1000 - 1)
+    births = (at for at, (_, write) in enumerate(late) if write[5] == NEW_KEY or write[0] == CREATE)
+    return [one for one in late[next(births, len(late)):] if not changes_expiry(one[1])]
+
+
+cdef tuple without_deadline(tuple overwrite):
+    """The same SET or RESTORE without its deadline."""
+    if not overwrite[5]:
+        return overwrite
+    name, key, *rest = words_in(overwrite[3])
+    command = request(name, key, rest[0]) if name.lower() == b"set" else request(name, key, 0, *rest[1:])
+    return OVERWRITE, overwrite[1], overwrite[2], command, b"", 0
+
+
+cdef tuple as_conditional(tuple write):
+    """The SET NX or HSETNX that a CREATE is the effect of."""
+    name, *arguments = words_in(write[3])
+    command = request(b"HSETNX", *arguments) if name.lower() == b"hset" else request(name, *arguments, b"NX")
+    return CREATE, write[1], write[2], command, b"", write[5]
+
+
+cdef insert_timed(list writes, int64_t timestamp, tuple write):
+    if writes and timestamp < writes[len(writes) - 1][0]:
+        insort(writes, (timestamp, write), key=FIRST)
+    else:
+        writes.append((timestamp, write))
+
+
+cdef list later_than(list writes, int64_t timestamp):
+    return writes[bisect_right(writes, timestamp, key=FIRST):] if writes else []
+
+
+cdef list replayed(list writes):
+    """Repeat the writes in their order, but each SET NX or HSETNX before the increments. None: one has no command."""
+    assigned = {}
+    placed = []
+    for at, (_, write) in enumerate(writes):
+        if not write[3]:
+            return None
+        found, place, commands = PARSER.parsed(write), at, [write[3]]
+        if write[0] == CREATE:
+            place, commands = assigned.get(found.fields[0], -1), [as_conditional(write)[3]]
+        elif found.meaning.action == "assign":
+            assigned |= dict.fromkeys(found.fields, at)
+        elif found.meaning.action == "append":
+            commands = [with_new_id(write, None)[3]]
+        elif found.meaning.action == "pop":
+            commands = [request(b"LREM", found.head[1], 1, element) for element in removed_elements(write, found)]
+        placed += [(place, (REPLAY, write[1], write[2], command, b"", max(write[5], 0))) for command in commands]
+    return [write for _, write in sorted(placed, key=FIRST)]

@@ -1,0 +1,264 @@
+"""Redis, Valkey and the disk store as a replica's datastore: see datastore.interface.Datastore.
+
+A follower is an ordinary Redis, which expires and evicts keys on its own. So it checks what an entry expects:
+
+    the key did not exist at the leader      UNLINK before the entry
+    it existed, and can expire or be evicted EXISTS before the entry; if it is missing, the key is dirty
+    a write has an expected reply            if the reply differs or is an error, the key is dirty
+"""
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Final
+
+from dynomite_mp.datastore.interface import Applied, DatastoreTrouble, Exchange, Job, StoreOptions
+from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
+from dynomite_mp.datastore.redis.executor import RedisExecutor
+from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
+from dynomite_mp.datastore.redis.per_write import about_each, are_expected, split_name, steps_of, to_apply
+from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
+from dynomite_mp.datastore.redis.watches import Watches
+from dynomite_mp.datastore.redis.writes import Effects
+from dynomite_mp.protocol.log.entries import EXPECT, MODIFY, OVERWRITE, RELOAD, RESERVED, Entry, Write
+from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.plain_values import plain_value
+from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+CURSOR_BITS: Final = 4  # the database
+ELEMENTS_AT_ONCE: Final = 1000
+PERSISTENT: Final = b":-1\r\n"
+SET: Final = b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n%b"  # takes the value as a bulk string
+ELEMENTS: Final = {
+    b"+string\r\n": (b"SET", b"GET", ()),
+    b"+list\r\n": (b"RPUSH", b"LRANGE", (0, -1)),
+    b"+set\r\n": (b"SADD", b"SMEMBERS", ()),
+    b"+hash\r\n": (b"HSET", b"HGETALL", ()),
+    b"+zset\r\n": (b"ZADD", b"ZRANGE", (0, -1, b"WITHSCORES")),
+}
+"""By type: the command that writes a value element by element, and the one that reads it."""
+
+
+class RedisStore:
+    """`owns(key)` says whether a key is of this shard."""
+
+    def __init__(self, shard: str, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
+        self._transactions = Transactions(shard)
+        self._owns = owns
+        self._options = options
+        self._rights = Rights(options.secret, options.user, options.password)
+        self._has_expiretime = True
+
+    @property
+    def evicts(self) -> bool:
+        return self._transactions.evicts
+
+    @property
+    def is_full(self) -> bool:
+        return self._transactions.is_full
+
+    def executor(self) -> RedisExecutor:
+        owns = (lambda _: True) if self._options.keeps_strays else self._owns
+        return RedisExecutor(self._transactions, owns, self._rights, Watches(), Effects())
+
+    def conflicts(self) -> KeyConflicts:
+        return KeyConflicts(self._has_expiretime)  # both came with Redis 7.0
+
+    def by_key(self, write: Write) -> list[Write]:
+        return by_key(write)
+
+    def pause(self) -> Job[None]:
+        return self._transactions.pause()
+
+    def touch(self, keys: Iterable[bytes]) -> Job[None]:
+        yield from self._transactions.one_by_one(about_each(b"TOUCH", list(keys)))
+
+    def open(self) -> Job[bytes | None]:
+        self._transactions.reset()
+        (expiretime,) = yield Exchange(request(b"PEXPIRETIME", RESERVED), 1)
+        self._has_expiretime = not is_error(expiretime)
+        yield from self._read_policy()
+        return (yield from self._transactions.read_record())
+
+    def _read_policy(self) -> Job[None]:
+        (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
+        is_bounded = b"\nmaxmemory:" in memory and b"\nmaxmemory:0\r" not in memory
+        self._transactions.evicts = is_bounded and b"maxmemory_policy:noeviction" not in memory
+
+    def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
+        steps = about_each(b"UNLINK", remove)
+        try:
+            replies = yield from self._write(steps, record)
+        except Rejected as rejection:
+            replies = list(rejection.replies.values())
+        if failure := next(filter(is_error, replies), None):
+            raise trouble(failure)
+
+    def check(self) -> Job[None]:
+        yield from self._read_policy()
+        if not self.evicts:
+            yield from self._transactions.together((), None)
+
+    def _write(self, steps: Sequence[Step], record: bytes) -> Job[list[bytes]]:
+        try:
+            return (yield from self._transactions.together(steps, record, 2))
+        except Full:
+            return (yield from self._transactions.forced(steps, record))
+
+    # ---- entries
+
+    def apply(
+        self, entries: Sequence[Entry], dirty: Collection[bytes], record: bytes, is_partial: bool
+    ) -> Job[Applied]:
+        applied = Applied()
+        while True:
+            writes, seqs = self._writes_of(entries, dirty, applied.dirty, is_partial or self.evicts)
+            if len(writes) > PAUSE_EVERY:
+                yield from self.pause()
+            try:
+                replies = yield from self._write(steps_of(writes), record)
+                break
+            except Rejected as rejection:
+                for at, reply in rejection.replies.items():
+                    applied.refusal = trouble(reply).detail
+                    if not writes[at][2]:
+                        raise trouble(reply) from None
+                    for key in writes[at][2]:
+                        applied.dirty.setdefault(key, seqs[at])
+        if applied.dirty or not are_expected(writes, replies):
+            for write, seq, reply in zip(writes, seqs, replies, strict=True):
+                _note_reply(applied, write, seq, reply)
+        return applied
+
+    def _writes_of(
+        self, entries: Sequence[Entry], dirty: Collection[bytes], found: dict[bytes, int], checks_all: bool
+    ) -> tuple[list[Write], list[int]]:
+        """What the datastore is sent, and the sequence number of each. Keys that cannot be applied go to `found`."""
+        writes: list[Write] = []
+        seqs: list[int] = []
+        for entry in entries:
+            own, are_commands = to_apply(entry, checks_all)
+            if are_commands and not (dirty or found):
+                writes += own
+                own = []
+            for write in own:
+                keys = write[2]
+                if write[0] == RELOAD or ((dirty or found) and any(key in dirty or key in found for key in keys)):
+                    for key in keys:
+                        found.setdefault(key, entry.seq)
+                elif not keys and write[3].startswith(HEAD):  # a script that runs here too, with its user's rights
+                    rules, script = opened(write[3])
+                    writes += [(*write[:3], command, b"", 0) for command in self._rights.around([rules], [script])]
+                elif write[3]:
+                    writes.append(write)
+            seqs += [entry.seq] * (len(writes) - len(seqs))
+        return writes, seqs
+
+    # ---- whole values
+
+    def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
+        inner, database = divmod(cursor, 1 << CURSOR_BITS)
+        steps = [(database, request(b"SCAN", inner, b"COUNT", count)), (0, request(b"INFO", b"keyspace"))]
+        page, sizes = yield from self._transactions.one_by_one(steps, 2)
+        if is_error(page) or is_error(sizes):
+            raise trouble(page if is_error(page) else sizes)
+        after, found = elements_of(page)
+        names = (named(database, text_of(key)) for key in elements_of(found))
+        keys = [name for name in names if not name.startswith(RESERVED) and self._owns(name)]
+        if inner := int(text_of(after)):
+            return inner << CURSOR_BITS | database, keys
+        later = range(database + 1, self._options.databases)
+        return next((number for number in later if b"\ndb%d:" % number in sizes), 0), keys
+
+    def values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        names = [(name, *split_name(name)) for name in keys]
+        words = (b"PEXPIRETIME" if self._has_expiretime else b"PTTL", b"DUMP", *([b"TYPE"] if is_portable else ()))
+        steps = [(database, request(word, key)) for _, database, key in names for word in words]
+        replies = yield from self._transactions.one_by_one(steps, 2)
+        writes: list[Write] = []
+        for at, (name, database, key) in enumerate(names):
+            expiry, dump, *kind = replies[at * len(words) : (at + 1) * len(words)]
+            if is_error(dump) and not is_portable:  # the datastore's user may not DUMP
+                return (yield from self.values([one[0] for one in names], True, now_ms))
+            if is_error(expiry):
+                raise trouble(expiry)
+            end = int(expiry[1:])
+            deadline = 0 if end < 0 else end if self._has_expiretime else now_ms + end
+            if dump in NULLS:
+                commands = [request(b"UNLINK", key)]
+            elif is_portable:
+                commands = yield from self._portable(database, key, kind[0], dump, deadline)
+            else:
+                commands = [request(b"RESTORE", key, deadline, text_of(dump), b"REPLACE", b"ABSTTL")]
+            writes.append((OVERWRITE, database, (name,), commands[0], b"", deadline))
+            writes += [(MODIFY, database, (name,), command, b"", 0) for command in commands[1:]]
+        return writes
+
+    def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        """Reads the strings of database 0 with MGET, because DUMP would compress and checksum each of them."""
+        left = dict.fromkeys(keys)
+        names = [name for name in left if not split_name(name)[0]]
+        writes: list[Write] = []
+        if names and self._has_expiretime and not is_portable:
+            steps = [*about_each(b"PEXPIRETIME", names), (0, request(b"MGET", *names))]
+            *expiries, found = yield from self._transactions.one_by_one(steps, 2)
+            for name, expiry, value in () if is_error(found) else zip(names, expiries, elements_of(found), strict=True):
+                if value in NULLS or is_error(expiry):
+                    continue
+                del left[name]
+                if expiry == PERSISTENT:
+                    writes.append((OVERWRITE, 0, (name,), SET % (len(name), name, value), b"", 0))
+                else:
+                    deadline = int(expiry[1:])
+                    command = request(b"SET", name, text_of(value), b"PXAT", deadline)
+                    writes.append((OVERWRITE, 0, (name,), command, b"", deadline))
+        return writes + (yield from self.values(left, is_portable, now_ms))
+
+    def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
+        """A value as ordinary commands. What those cannot express is restored from the oldest form that it has."""
+        plain = None if is_error(dump) else plain_value(text_of(dump))
+        if kind not in ELEMENTS or not (plain or is_error(dump)):
+            if is_error(dump):
+                return [_unreadable(dump)]
+            return [request(b"RESTORE", key, deadline, plain or text_of(dump), b"REPLACE", b"ABSTTL")]
+        write, read, options = ELEMENTS[kind]
+        (reply,) = yield from self._transactions.one_by_one([(database, request(read, key, *options))], 2)
+        if is_error(reply):
+            return [_unreadable(reply)]
+        found = [] if reply in NULLS else [reply] if write == b"SET" else elements_of(reply)
+        elements = [text_of(one) for one in found]
+        if write == b"ZADD":
+            elements[::2], elements[1::2] = elements[1::2], elements[::2]
+        parts = (elements[at : at + ELEMENTS_AT_ONCE] for at in range(0, len(elements), ELEMENTS_AT_ONCE))
+        expiry = [request(b"PEXPIREAT", key, deadline)] if deadline else []
+        return [request(b"UNLINK", key), *(request(write, key, *part) for part in parts), *expiry]
+
+    def if_absent(self, writes: Sequence[Write]) -> list[Write]:
+        found: list[Write] = []
+        for _, database, keys, command, _, deadline in writes:
+            words = words_in(command)
+            if words[0] == b"RESTORE":
+                found.append((OVERWRITE, database, keys, request(*words[:4], b"ABSTTL"), b"", deadline))
+            elif words[0] != b"UNLINK":  # the caller is about to delete these keys
+                raise DatastoreTrouble("its keys cannot be merged without DUMP", "allow DUMP for the datastore's user")
+        return found
+
+
+def _unreadable(error: bytes) -> bytes:
+    """Return a command that fails, in place of a value that cannot be read. The replica that gets it reports the key
+    and asks again later, and the leader goes on serving."""
+    return request(b"EVAL", b"return redis.error_reply(ARGV[1])", 0, b"ERR the leader cannot read it: " + error[1:-2])
+
+
+def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
+    """A write that failed makes its keys dirty, and so does one that has read a dirty key."""
+    kind, _, keys, _, expected, _ = write
+    if is_error(reply):
+        applied.refusal = trouble(reply).detail
+    elif not (expected and reply != expected) and not any(key in applied.dirty for key in keys):
+        return
+    elif kind == EXPECT and reply != expected:
+        applied.partial += keys
+    for key in keys:
+        applied.dirty.setdefault(key, seq)

@@ -1,0 +1,173 @@
+"""A replica's transactions with Redis: its writes and its record together, or neither.
+
+    WATCH record                                     fences off an earlier connection, and notices a flush
+    MULTI, commands .., SET record, EXEC, WATCH record
+
+A full Redis (maxmemory, noeviction) refuses every command inside MULTI, even DEL. A replica must go on nevertheless: a
+follower has to apply what the leader accepted, and a leader has to let clients free memory. `force` runs commands in a
+script that has written before, which Redis lets finish whatever it allocates.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Job
+from dynomite_mp.datastore.redis.per_write import in_turn
+from dynomite_mp.errors import Fate
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.redis.framer import frame_requests
+from dynomite_mp.protocol.redis.refusals import fate
+from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
+from dynomite_mp.protocol.redis.requests import request
+
+Step = tuple[int, bytes]
+"""A database, and a command for it."""
+
+MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
+FORCE: Final = b"""
+redis.call('DEL', KEYS[1])
+local at, replies = 1, {}
+while at <= #ARGV do
+  local count = tonumber(ARGV[at])
+  local done, reply = pcall(function() return redis.pcall(unpack(ARGV, at + 1, at + count)) end)
+  replies[#replies + 1] = done and reply or (not done and {err = 'ERR too many arguments'})
+  at = at + count + 1
+end
+return replies"""
+UNUSED_KEY: Final = RESERVED + b"unused"
+
+
+class Full(Exception):
+    """The datastore is out of memory, and has executed nothing."""
+
+
+class Rejected(Exception):
+    """The datastore does not take these steps, by their index, and has executed nothing."""
+
+    def __init__(self, replies: dict[int, bytes]) -> None:
+        self.replies = replies
+
+
+def trouble(reply: bytes) -> DatastoreTrouble:
+    said = reply[1:].partition(b"\r\n")[0].decode(errors="replace")
+    return DatastoreTrouble(f"the datastore answers {said!r}", "see its log")
+
+
+class Transactions:
+    """Of one connection, which has database 0 selected between two exchanges."""
+
+    def __init__(self, shard: str) -> None:
+        self._key = RESERVED + shard.encode()
+        self._watch = request(b"WATCH", self._key)
+        self._end = EXEC + self._watch
+        self._protocol = 2
+        self.evicts = False
+        self.is_full = False
+
+    def reset(self) -> None:
+        """Takes note of a new connection."""
+        self._protocol = 2
+
+    def read_record(self) -> Job[bytes | None]:
+        get = request(b"UNWATCH") + self._watch + request(b"GET", self._key)
+        _, watched, record = yield Exchange(get, 3)
+        if is_error(watched) or is_error(record):
+            raise trouble(watched if is_error(watched) else record)
+        return None if record in NULLS else text_of(record)
+
+    def pause(self) -> Job[None]:
+        yield Exchange(PING, 1)
+
+    def together(self, steps: Sequence[Step], record: bytes | None, protocol: int = 0) -> Job[list[bytes]]:
+        """One reply for each step. Raises Full or Rejected."""
+        payload, count, selects = in_turn(steps, MULTI, self._storing(record) + self._end)
+        while True:
+            if protocol and protocol != self._protocol:
+                yield from self._speak(protocol)
+            replies = yield Exchange(payload, count + (4 if record else 3))
+            if replies[-2] not in NULLS:
+                break
+            if not self.evicts or (yield from self.read_record()) is not None or record is None:
+                raise DatastoreTrouble("another client has changed or deleted the stored position")
+        if is_error(replies[-2]):
+            raise _why_not(_without(replies[1:-2], selects), replies[-2], len(steps))
+        results = elements_of(replies[-2])
+        for at in (*selects, -1) if record else selects:
+            if is_error(results[at]):
+                raise trouble(results[at])
+        self.is_full = self.is_full and not record
+        if record:
+            results.pop()
+        return _without(results, selects) if selects else results
+
+    def attempt(
+        self, steps: Sequence[Step], record: bytes | None, protocol: int
+    ) -> Job[tuple[list[bytes] | None, dict[int, bytes]]]:
+        """The same for the executor. Returns the replies, or None and the refusals; without any, it is full."""
+        try:
+            return (yield from self.together(steps, record, protocol)), {}
+        except Rejected as rejection:
+            return None, rejection.replies
+        except Full:
+            return None, {}
+
+    def one_by_one(self, steps: Sequence[Step], protocol: int = 0) -> Job[list[bytes]]:
+        """The same without a transaction and without a record."""
+        payload, count, selects = in_turn(steps, b"", b"")
+        yield from self._speak(protocol)
+        return _without((yield Exchange(payload, count)), selects) if count else []
+
+    def forced(self, steps: Sequence[Step], record: bytes | None) -> Job[list[bytes]]:
+        """The same as one script, which also runs when the datastore is full."""
+        self.is_full = True
+        commands, _, selects = in_turn(steps, b"", self._storing(record))
+        yield from self._speak(2)
+        _, reply, _ = yield Exchange(request(b"UNWATCH") + force(commands) + self._watch, 3)
+        if is_error(reply):
+            raise trouble(reply)
+        results = elements_of(reply)
+        if record and is_error(results[-1]):
+            raise trouble(results[-1])
+        return _without(results, selects)[: len(steps)]
+
+    def _speak(self, protocol: int) -> Job[None]:
+        if protocol and protocol != self._protocol:
+            (reply,) = yield Exchange(request(b"HELLO", protocol), 1)
+            if is_error(reply):
+                raise trouble(reply)
+            self._protocol = protocol
+
+    def force(self, command: bytes) -> bytes:
+        return force(command)
+
+    def trouble(self, reply: bytes) -> DatastoreTrouble:
+        return trouble(reply)
+
+    def _storing(self, record: bytes | None) -> bytes:
+        return request(b"SET", self._key, record) if record else b""
+
+
+def force(commands: bytes) -> bytes:
+    """One command that runs these although the datastore is full. Its reply is the array of theirs."""
+    frames, _, error = frame_requests(commands)
+    if error:
+        raise ValueError(f"a command of a transaction cannot be parsed: {error}")
+    arguments = [word for frame in frames for word in (b"%d" % len(frame.args), *frame.args)]
+    return request(b"EVAL", FORCE, 1, UNUSED_KEY, *arguments)
+
+
+def _without(replies: list[bytes], places: list[int]) -> list[bytes]:
+    if not places:
+        return replies
+    left_out = set(places)
+    return [reply for at, reply in enumerate(replies) if at not in left_out]
+
+
+def _why_not(queued: list[bytes], reply: bytes, steps: int) -> Exception:
+    refusals = {at: said for at, said in enumerate(queued) if is_error(said)}
+    if b"OOM" in reply or any(said.startswith(b"-OOM") for said in refusals.values()):
+        return Full()
+    for at, said in refusals.items():
+        if at >= steps or fate(said) & Fate.UNDONE:
+            return trouble(said)
+    return Rejected(refusals) if refusals else trouble(reply)

@@ -1,0 +1,231 @@
+"""From a command and its reply at the leader to the writes that followers apply.
+
+    LPOP jobs 2           *2 a b    MODIFY     LPOP jobs 2     followers must get a and b too
+    SET lock me NX PX 9   +OK       CREATE     SET lock me PXAT <deadline>
+    RPOPLPUSH a b         $1 x      MODIFY     LPUSH b x; RPOP a
+    SORT a BY w* STORE b  :3        RELOAD     b
+
+The rules are those of protocol.redis.effects. This module adds what the log needs to check and to merge a write.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from dynomite_mp.datastore.redis.calls import Calls
+from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
+from dynomite_mp.datastore.redis.per_write import joins, plain_set, simple_writes, split_name
+from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
+from dynomite_mp.protocol.redis import blocking, group_claims, script_rights
+from dynomite_mp.protocol.redis.commands import COMMANDS, Command, command_of
+from dynomite_mp.protocol.redis.databases import named, unaddressed
+from dynomite_mp.protocol.redis.effects import effect
+from dynomite_mp.protocol.redis.expiry import absolute
+from dynomite_mp.protocol.redis.framer import frame_keys, frame_requests
+from dynomite_mp.protocol.redis.moves import moved
+from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line, is_error
+from dynomite_mp.protocol.redis.request_writer import request_of
+from dynomite_mp.protocol.redis.requests import integer_of, request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+from dynomite_mp.protocol.redis.transactions import MESSAGES
+
+Words = list[bytes]
+
+ONE_KEY: Final = "1:1:1"
+BLIND_BYTES_MOST: Final = 1 << 20
+KEY_BYTES_MOST: Final = 65536
+DEADLINE_MOST: Final = 1 << 62
+OVERWRITES: Final = frozenset({b"set", b"mset", b"del", b"unlink", b"restore"})
+CREATES: Final = frozenset({"setnx", "msetnx", "hsetnx"})
+AS_THEY_ARE: Final = frozenset({"setex", "psetex", "mset", "pfadd", "flushdb", "flushall", "swapdb", "move"})
+"""protocol.redis.effects has no rule for these, and they give the same result at an equal datastore."""
+COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
+"""Equal datastores may reply differently to these, or the difference does not matter."""
+WHOLE_SUM: Final = re.compile(rb"[\n,]-?\d{1,15}\r\n")
+ROWS: Final = {spelling: row for row in COMMANDS for spelling in (row.name.encode(), row.name.upper().encode())}
+STREAM_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n[xX]")
+
+
+def row_of(words: Words) -> Command | None:
+    row = ROWS.get(words[0])
+    return row if row is not None and row.key_spec != "none" else command_of(words)
+
+
+def keys_of(row: Command, words: Words, command: bytes, database: int) -> tuple[bytes, ...]:
+    """The keys of a command, as nodes name them."""
+    if row.key_spec == ONE_KEY and len(words) > 1:
+        return (named(database, words[1]),) if database else (words[1],)
+    keys = frame_keys(command).keys
+    return tuple([named(database, key) for key in keys] if database else keys)
+
+
+def deadline_in(words: Words) -> int:
+    """The deadline that a command with an absolute expiry gives its key, in ms; 0: none."""
+    name = words[0].lower()
+    if name == b"set":
+        options = [word.lower() for word in words[3:-1]]
+        for unit, factor in ((b"pxat", 1), (b"exat", 1000)):
+            if unit in options:
+                return int(words[4 + options.index(unit)]) * factor
+    elif name in (b"pexpireat", b"expireat"):
+        return max(1, int(words[2]) * (1 if name == b"pexpireat" else 1000))
+    elif name == b"restore":
+        return int(words[2])
+    return 0
+
+
+def writes_of(database: int, row: Command, words: Words, command: bytes, reply: bytes) -> list[Write]:
+    """Of a write that has succeeded; its expiry is absolute."""
+    if (simple := simple_writes(database, command, reply, 0)) is not None:
+        return simple
+    name = row.name
+    if name in FLOAT_STEP_AT and not WHOLE_SUM.search(reply):
+        command = _as_fraction(words, FLOAT_STEP_AT[name])
+    if name in blocking.POPS:
+        if reply in blocking.NOTHING:
+            return []
+        attempt, reply = blocking.POPS[name](words).as_attempt(reply)
+        words = list(attempt)
+        return writes_of(database, row_of(words) or row, words, request(*words), reply)
+    if name == "xreadgroup" and group_claims.has_claim(words):
+        steps = [(list(step), said) for step, said in group_claims.steps_of(words, reply)]
+        each = (writes_of(database, row_of(step) or row, step, request(*step), said) for step, said in steps)
+        return [one for writes in each for one in writes]
+    if row.replicate == "effect:keys" or name in AS_THEY_ARE:
+        is_void = name in ("copy", "renamenx") and reply == b":0\r\n"  # it must not win a conflict
+        return [] if is_void else _as_it_is(database, row, words, command)
+    if name in ("lmove", "rpoplpush", "smove") and (parts := moved(command, reply)) is not None:
+        return [_write(database, part.args, part.raw, row, reply) for part in frame_requests(parts)[0]]
+    made = effect(command, reply)
+    if made is command:
+        expected = reply if reply[0] == 58 and name not in COUNTS_DIFFER else b""
+        if row.name.startswith("h") and "expire" in name:  # one number for each field; -2: it has expired here
+            expected = reply
+        if name in ("del", "unlink"):
+            return [(OVERWRITE, database, keys_of(row, words, command, database), command, b"", 0)]
+        return [(MODIFY, database, keys_of(row, words, command, database), command, expected, deadline_in(words))]
+    writes = [_write(database, part.args, part.raw, row, reply) for part in frame_requests(made)[0]]
+    if writes and (name in CREATES or (name == "set" and b"nx" in map(bytes.lower, words[3:]))):
+        return [(CREATE, *write[1:]) for write in writes]
+    return writes
+
+
+def writes_of_command(database: int, command: bytes, reply: bytes) -> list[Write]:
+    """The same for a write of another replica."""
+    if (simple := simple_writes(database, command, reply, 0)) is not None:
+        return simple
+    row = row_of(words := words_in(command))
+    return writes_of(database, row, words, command, reply) if row else []
+
+
+def note_call(calls: Calls, words: Words, reply: bytes, declared: Sequence[bytes], rules: bytes) -> None:
+    """Takes a command of a transaction or script, unless it is one of those that simple_writes knows."""
+    row = row_of(words)
+    if row is None or (row.resp3_shape == "script" and row.access == "write"):
+        # Its effect is unknown: followers run it too, and then reload the keys that were declared.
+        if row is not None or not is_error(reply):
+            command = script_rights.closed(rules, request(*words)) if rules else request(*words)
+            calls.writes.append((MODIFY, calls.database, (), command, b"", 0))
+            calls.writes.append((RELOAD, calls.database, tuple(declared), b"", b"", 0))
+    elif is_error(reply):
+        return
+    elif row.name in MESSAGES:
+        calls.messages.append(words)
+    elif row.name == "select":
+        calls.database = int(words[1])
+    elif row.access == "write":
+        asked = request_of(words)
+        try:
+            command = absolute(asked, calls.now_ms)
+        except ValueError:  # a script has made a value that is larger than max_value_bytes
+            keys = keys_of(row, words, request(*(word[:KEY_BYTES_MOST] for word in words)), calls.database)
+            calls.writes.append((RELOAD, calls.database, keys, b"", b"", 0))
+            return
+        if command is not asked:
+            words = words_in(command)
+        calls.writes.extend(writes_of(calls.database, row_of(words) or row, words, command, reply))
+
+
+class Effects:
+    """This module for the compiled executor, which cannot import it without a cycle."""
+
+    writes_of = staticmethod(writes_of)
+    of_command = staticmethod(writes_of_command)
+    note_call = staticmethod(note_call)
+
+
+def _as_fraction(words: Words, at: int) -> bytes:
+    """Spell a whole step as a fraction. That tells the merge rules that the sum was rounded, so its order matters."""
+    step = words[at] + b".0" if words[at].lstrip(b"-").isdigit() else words[at]
+    return request(*words[:at], step, *words[at + 1 :])
+
+
+def _as_it_is(database: int, row: Command, words: Words, command: bytes) -> list[Write]:
+    keys = keys_of(row, words, command, database)
+    if row.name == "sort" and frame_keys(command).refusal:  # BY and GET read keys that it does not name
+        return [(RELOAD, database, keys[1:], b"", b"", 0)] if keys[1:] else []
+    if row.name in ("sort", "georadius", "georadiusbymember") and len(keys) < 2:  # without STORE
+        return []
+    kind = OVERWRITE if row.conflict == "overwrite" else MODIFY
+    return [(kind, database, keys, command, b"", 0)]
+
+
+def _write(database: int, words: Words, command: bytes, asked: Command, reply: bytes) -> Write:
+    """One part of an effect that is not the client's own command."""
+    row, name = row_of(words) or asked, words[0].lower()
+    is_overwrite = name in OVERWRITES and (name != b"set" or b"keepttl" not in map(bytes.lower, words[3:]))
+    expected = b""
+    if name in (b"lpop", b"rpop"):
+        popped = elements_of(reply)[1] if asked.name == "lmpop" else reply
+        elements = elements_of(popped) if popped.startswith(b"*") else [popped]
+        expected = elements[0] if len(words) == 2 else array_of(elements)
+    keys = keys_of(row, words, command, database)
+    return OVERWRITE if is_overwrite else MODIFY, database, keys, command, expected, deadline_in(words)
+
+
+class RedisCommands:
+    """See datastore.interface.Commands."""
+
+    ok = OK_LINE
+    joins = staticmethod(joins)
+
+    def error(self, name: str) -> bytes:
+        return error_line(name)
+
+    def forget(self, shards: Sequence[str]) -> bytes:
+        return request(b"UNLINK", *(RESERVED + shard.encode() for shard in shards))
+
+    def keys_of(self, command: bytes) -> Sequence[bytes]:
+        return frame_keys(command).keys
+
+    def split_key(self, name: bytes) -> tuple[int, bytes]:
+        return split_name(name)
+
+    def writes_stream(self, command: bytes) -> bool:
+        return STREAM_COMMAND.match(command) is not None
+
+    def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
+        return plain_set(command) or self._blind(command, now_ms)
+
+    def _blind(self, command: bytes, now_ms: int) -> list[Write] | None:
+        if len(command) > BLIND_BYTES_MOST or b"set" not in command[:20].lower() or RESERVED in command:
+            return None
+        database, bare = unaddressed(absolute(command, now_ms))
+        words = words_in(bare)
+        name, deadline = words[0].lower(), 0
+        if name == b"mset" and len(words) % 2:
+            pairs = zip(words[1::2], words[2::2], strict=True)
+            return [(OVERWRITE, database, (named(database, k),), request(b"SET", k, v), b"", 0) for k, v in pairs]
+        if name != b"set" or len(words) not in (3, 5):
+            return None
+        if len(words) == 5:
+            deadline = (integer_of(words[4]) or 0) if words[3].lower() == b"pxat" else 0
+            if not 0 < deadline < DEADLINE_MOST:
+                return None
+        return [(OVERWRITE, database, (named(database, words[1]),), bare, b"", deadline)]
+
+    def answer(self, command: bytes, write: Write, protocol: int, now_ms: int) -> bytes | None:
+        words = words_in(command)
+        if len(words) != 2 or words[0].lower() != b"get" or words[1] != write[2][0]:
+            return None
+        return encode_reply(None if 0 < write[5] <= now_ms else words_in(write[3])[2], protocol)

@@ -1,0 +1,97 @@
+"""A datacenter as clients of Redis Cluster want to see it: ranges of slots, each with a primary and replicas.
+
+With `hash: redis_slot` a key's token is its slot. A range's primary is its owner in the caller's rack, the replicas are
+those of the other racks. An unreachable node is left out, and the next rack's owner becomes the primary.
+
+No node refuses a key, so these answers affect only the number of hops.
+"""
+
+import hashlib
+from bisect import bisect_left
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from dynomite_mp.membership.topology import Node
+from dynomite_mp.protocol.redis.replies import Reply
+
+SLOTS: Final = 16384
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A node of this datacenter."""
+
+    node: Node
+    client_port: int
+    is_there: bool
+    tls_port: int = 0
+
+    @property
+    def id(self) -> str:
+        return hashlib.sha1(f"{self.node.dc}/{self.node.rack}/{self.node.address}".encode()).hexdigest()
+
+
+class SlotMap:
+    """The slot ranges for a client in `rack`. If there is no such rack, the local node's rack is used."""
+
+    def __init__(self, members: Sequence[Member], rack: str) -> None:
+        self.local = next(member for member in members if member.node.is_local)
+        racks = sorted({member.node.rack for member in members})
+        first = racks.index(rack if rack in racks else self.local.node.rack)
+        circles = [
+            {token: member for member in members if member.node.rack == name for token in member.node.tokens}
+            for name in racks[first:] + racks[:first]
+        ]
+        tokens = [sorted(circle) for circle in circles]
+        self._ranges: list[tuple[int, int, tuple[Member, ...]]] = []
+        for last in sorted({SLOTS - 1, *(token for circle in circles for token in circle if token < SLOTS)}):
+            ends = (own[bisect_left(own, last) % len(own)] for own in tokens)
+            found = (circle[end] for circle, end in zip(circles, ends, strict=True))
+            owners = tuple(owner for owner in found if owner.is_there) or (self.local,)
+            begin = self._ranges[-1][1] + 1 if self._ranges else 0
+            if self._ranges and self._ranges[-1][2] == owners:
+                begin = self._ranges.pop()[0]
+            self._ranges.append((begin, last, owners))
+        self._members = [member for member in members if member.is_there]
+
+    def slots(self) -> Reply:
+        return [
+            [first, last, *([one.node.host, one.client_port, one.id, {}] for one in owners)]
+            for first, last, owners in self._ranges
+        ]
+
+    def shards(self) -> Reply:
+        bounds: dict[tuple[Member, ...], list[Reply]] = {}
+        for first, last, owners in self._ranges:
+            bounds.setdefault(owners, []).extend((first, last))
+        return [
+            {"slots": own, "nodes": [_described(one, one is owners[0]) for one in owners]}
+            for owners, own in bounds.items()
+        ]
+
+    def nodes(self) -> str:
+        lines = []
+        for member in self._members:
+            own = [f" {first}-{last}" for first, last, owners in self._ranges if owners[0] == member]
+            follows = [] if own else [owners[0].id for _, _, owners in self._ranges if member in owners]
+            flags = "myself," * member.node.is_local + (f"slave {follows[0]}" if follows else "master -")
+            address = f"{member.node.host}:{member.client_port}@{member.node.port}"
+            lines.append(f"{member.id} {address} {flags} 0 0 1 connected{''.join(own)}\n")
+        return "".join(lines)
+
+    def info(self) -> str:
+        fields = {
+            "state": "ok", "slots_assigned": SLOTS, "slots_ok": SLOTS, "slots_pfail": 0, "slots_fail": 0,
+            "known_nodes": len(self._members), "size": len({owners[0] for _, _, owners in self._ranges}),
+            "current_epoch": 1, "my_epoch": 1,
+        }  # fmt: skip
+        return "".join(f"cluster_{name}:{value}\r\n" for name, value in fields.items())
+
+
+def _described(member: Member, is_primary: bool) -> Reply:
+    return {
+        "id": member.id, "port": member.client_port, "ip": member.node.host, "endpoint": member.node.host,
+        "role": "master" if is_primary else "replica", "replication-offset": 0, "health": "online",
+        **({"tls-port": member.tls_port} if member.tls_port else {}),
+    }  # fmt: skip

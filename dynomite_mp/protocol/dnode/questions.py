@@ -1,0 +1,71 @@
+"""The internal requests that dynomite-mp nodes send each other: DYNO, a subcommand and an argument.
+
+    call, hear, about_mode, _place, _state ---> a request; it starts with OURS_ONLY
+    the answer  <--call_answered, answer_of-- the reply to a call
+
+These requests are always RESP, even in a memcached cluster.
+"""
+
+from typing import Final
+
+from dynomite_mp.errors import ProtocolError
+from dynomite_mp.protocol.redis.requests import request
+
+ALL_NODES: Final = "*"
+ALL_NODES_LOCAL_ANSWERS: Final = "*+"  # only the nodes of this datacenter are waited for
+OWN_DATACENTER: Final = "+"
+OWN_NODE: Final = ""
+"""The recipients of a broadcast that is not addressed to the node at one position of the token ring."""
+WITH_OWN_NODE: Final = (ALL_NODES, ALL_NODES_LOCAL_ANSWERS, OWN_DATACENTER, OWN_NODE)
+
+OURS_ONLY: Final = b"*3\r\n$4\r\nDYNO\r\n"
+"""The prefix of these requests. A Netflix Dynomite node would close the connection on it."""
+
+
+def call(question: bytes) -> bytes:
+    """Build a request for a node's replication process."""
+    return request(b"DYNO", b"CALL", question)
+
+
+def hear(news: bytes) -> bytes:
+    """Build a broadcast for a node's io workers. The reply has the same form as that to `call`."""
+    return request(b"DYNO", b"HEAR", news)
+
+
+def answer_of(answer: bytes) -> bytes:
+    """The reply that carries an answer."""
+    return b"$%d\r\n%b\r\n" % (len(answer), answer)
+
+
+def call_answered(reply: bytes) -> bytes:
+    """Return the answer in the reply to `call`. Raise ProtocolError with the reply's text if it is an error."""
+    if reply[:1] != b"$":
+        raise ProtocolError(reply.decode(errors="replace").strip())
+    return reply[reply.index(b"\n") + 1 : -2]
+
+
+def about_place() -> bytes:
+    """Build the request for a node's position in the token ring. The reply has the same form as that to `call`."""
+    return request(b"DYNO", b"PLACE", b"?")
+
+
+def about_state() -> bytes:
+    """Build the request for the enums.NodeState that a node was set to. The reply is like that to `call`."""
+    return request(b"DYNO", b"STATE", b"?")
+
+
+def about_mode(report: bytes) -> bytes:
+    """Build the request that exchanges two nodes' compat.switch.Report. The reply is like that to `call`."""
+    return request(b"DYNO", b"MODE", report)
+
+
+def move_request(frame: bytes, part_bytes: int) -> bytes:
+    """A frame about the cluster map, cut into parts that the other node's parser accepts."""
+    return request(b"DYNO", b"MOVE", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))
+
+
+def log_request(frame: bytes, part_bytes: int) -> bytes:
+    """A frame of the replication log, cut into parts that the other node's parser accepts."""
+    if len(frame) <= part_bytes:
+        return b"*3\r\n$4\r\nDYNO\r\n$3\r\nLOG\r\n$%d\r\n%b\r\n" % (len(frame), frame)
+    return request(b"DYNO", b"LOG", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))

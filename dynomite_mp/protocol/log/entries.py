@@ -1,0 +1,114 @@
+"""What a shard's log holds: entries, made of operations, made of writes.
+
+    Entry        one transaction of the leader's datastore; the unit of order and of commit
+      Operation  one command, transaction or script of a client, with its request id and its reply
+        Write    one command that makes an equal datastore equal again
+
+Writes and operations are plain tuples, because a leader makes several for each request. An entry is encoded once, and
+the same bytes go to the log file and to the followers. docs/internals/replication.md has the terms.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import msgpack  # type: ignore[import-untyped]
+
+RESERVED: Final = b"\xffdyno:log:"
+"""Keys with this prefix belong to the log. Clients do not see them."""
+
+# The kinds of a write
+MODIFY: Final = 0  # its result depends on the key's value
+OVERWRITE: Final = 1  # SET, DEL, RESTORE
+CREATE: Final = 2  # the effect of SET NX or HSETNX
+EXPECT: Final = 3  # no write: the key got a deadline earlier in this entry, and must still exist
+RELOAD: Final = 4  # no command: the effect is unknown, so followers reload the keys
+REPLAY: Final = 5  # a merge repeats an earlier write on top of an overwrite that arrived late
+RESTATE: Final = 6  # a new leader's value of a key that differed from its log
+CANCELLED: Final = 7  # no command: a merged pop whose element the other side had popped too
+PUBLISHED: Final = 8  # no command: a key's whole value, for the other datacenters
+WANTED: Final = 9  # no command: another datacenter is asked for a key's whole value
+REMINDER: Final = RESERVED + b"reminder:"
+"""Begins the reply of a CANCELLED write that is no pop. The rest is a merged write, which the merge rules keep."""
+
+Write = tuple[int, int, tuple[bytes, ...], bytes, bytes, int]
+"""Kind, database, keys (as in protocol.key_names), command, the reply that a follower must get or nothing, and the
+deadline in ms that the command gives its key or 0."""
+
+# The source of an operation; any other value is the origin of the hand-over that it was merged from
+AT_QUORUM: Final = 0
+AT_ONE: Final = 1
+FROM_REMOTE: Final = 2  # another datacenter
+FROM_REMOTE_VALUE: Final = 3  # the same, for whole values
+
+RESET: Final = 1 << 62
+"""Origins from here on are about other datacenters, and are never forgotten. See replication.datacenters.origins."""
+HOME: Final = 1 << 63
+"""From here on they are moves of home datacenters. See replication.datacenters.homes."""
+
+Operation = tuple[int, int, int, bytes | None, Sequence[Write], int]
+"""Origin and number (the request id), timestamp in microseconds, reply (None: too large to keep), writes, source."""
+
+Position = tuple[int, int]
+"""Epoch and sequence number of an entry. Elections compare positions."""
+START: Final[Position] = (0, 0)
+
+NO_DEADLINE: Final = -1
+NEW_KEY: Final = -2
+"""In place of the deadline of a merged write: the write found no key in its own datacenter."""
+
+
+class Entry(NamedTuple):
+    term: int
+    """The epoch of an elected leader, or a negative random number of an isolated leader."""
+    seq: int
+    commit: int
+    """The highest sequence number that was committed when this entry was made."""
+    operations: Sequence[Operation] = ()
+    keys: Sequence[bytes] = ()
+    """Every key of its writes."""
+    present: dict[bytes, int] = {}
+    """Keys that existed before the entry and that its writes build on, with their deadlines."""
+    absent: Sequence[bytes] = ()
+    """Keys that its writes build on and that did not exist. A follower deletes them first."""
+    origins: dict[int, int] = {}
+    """The highest request number of each origin in this entry."""
+    clock: int = 0
+    """With several datacenters: its time in microseconds, which is later than that of every entry before it."""
+    seen: dict[int, int] = {}
+    """With several datacenters: how far the log has merged each of their logs, this entry included."""
+    is_sent: bool = False
+    """With several datacenters: all their shards that overlap this one get it, even if no write is for them."""
+
+
+PACKER_BYTES: Final = 1 << 20
+_PACKERS: Final[list[Any]] = []  # making one costs more than packing a small entry
+
+
+def pack(value: Any) -> bytes:
+    packer = _PACKERS.pop() if _PACKERS else msgpack.Packer()
+    packed: bytes = packer.pack(value)
+    if len(packed) <= PACKER_BYTES:  # it keeps its buffer
+        _PACKERS.append(packer)
+    return packed
+
+
+unpack: Final[Callable[[bytes], Any]] = partial(msgpack.unpackb, use_list=False, strict_map_key=False)
+
+
+def entry_of(packed: bytes) -> Entry:
+    return Entry(*unpack(packed))
+
+
+def reminder_of(write: Write, expired_ms: int = 0) -> Write:
+    """Keep a merged write in the log even if it changes nothing here. It may outdate another datacenter's earlier
+    write, or take effect after a third datacenter's deletion. `expired_ms`: it is for a value that has expired then."""
+    return CANCELLED, write[1], write[2], b"", REMINDER + pack((write[0], *write[3:])), expired_ms
+
+
+def remembered(write: Write) -> Write:
+    """Return the write that a reminder is of. Any other write is returned as it is."""
+    if write[0] != CANCELLED or not write[4].startswith(REMINDER):
+        return write
+    kind, command, reply, deadline = unpack(write[4].removeprefix(REMINDER))
+    return kind, write[1], write[2], command, reply, deadline

@@ -1,0 +1,268 @@
+"""The messages of the replication log. docs/internals/replication.md has the table of who sends which.
+
+A frame between two nodes is a msgpack array: the sender, and the messages of one turn of the event loop. Each
+message is its index in MESSAGES, its shard and its fields. Between datacenters a frame may be compressed
+with zlib. The protocol tolerates loss, duplication and reordering.
+
+A later release may append fields with defaults and append messages; a reader ignores those that it does not know.
+"""
+
+import zlib
+from collections.abc import Sequence
+from enum import IntEnum
+from typing import Any, Final, NamedTuple
+
+from dynomite_mp.protocol.log.entries import Position, Write, pack, unpack
+
+# The kinds of a request
+READ: Final = 0
+WRITE: Final = 1
+BLIND: Final = 2  # an overwrite that its coordinator has already acknowledged; the payload is its writes
+MERGE: Final = 3  # one entry of a former leader whose replies did not wait for a majority
+VALUES: Final = 4  # whole values of a former leader
+REMOTE: Final = 5  # an entry of another datacenter: writes, `present`, `absent`, `seen`, a Page or None, and moves
+AWAIT: Final = 6  # is answered when the shard has merged that origin up to that number
+MOVE_HOME: Final = 7  # a rule, the datacenter, and whether the move is forced
+WANT_KEYS: Final = 8  # a datacenter, and keys whose values a repair has found to be right there
+
+MOVED: Final = b"\0"
+"""The reply to a write whose home is another datacenter."""
+
+# The levels of a request
+AT_MAJORITY: Final = 0
+AT_ANY: Final = 1  # DC_ONE
+AT_EVERY_DATACENTER: Final = 2
+
+Page = tuple[bool, Sequence[Write]]
+"""Of a sync between datacenters: whether it is the last one, and whole values."""
+
+Request = tuple[int, int, int, int, Any, int, int]
+"""Number, kind, level, the client's protocol version, payload, the highest sequence number that
+its sender knew to be committed, and for BLIND and FAR its timestamp."""
+
+Asked = tuple[str, int, Request]
+"""The node that has sent a request, its origin, and the request."""
+
+
+class Contents(IntEnum):
+    """How a datastore's keys relate to its replica's log."""
+
+    EXACT = 0  # they are the result of the log, apart from dirty keys
+    AHEAD = 1  # the dirty keys also have the effects of later entries, which the log does not have
+    MIXED = 2  # entries were applied on top of that, so no leader ever had this state
+    LOST = 3  # the datastore has lost keys, or a full sync has begun
+    UNKNOWN = 4  # it has keys and no position; they are never deleted unless they were merged
+
+
+class RemoteStatus(NamedTuple):
+    """What an elected leader says about the other datacenters."""
+
+    origin: int
+    """Under which they know its log; 0: it is not ready for them."""
+    origins: dict[int, int]
+    """How far it has merged their logs."""
+    is_filling: bool
+    """It has started empty and is getting their keys, so it serves no client."""
+    reaches_all: bool
+    sent: int = 0
+    """The number of its last entry for them."""
+    is_behind: bool = False
+    """It is a sole replica that has not yet merged the writes of its absence, so it serves no client."""
+
+    @property
+    def serves(self) -> bool:
+        return not (self.is_filling or self.is_behind)
+
+
+class Status(NamedTuple):
+    """One replica, as its node's heartbeat describes it. Statuses are also the pre-vote."""
+
+    log_id: int
+    epoch: int
+    leader: str
+    """The elected leader that it hears, or itself; empty: none."""
+    term: int
+    """Not 0 while it takes requests: its epoch, or negative as an isolated leader."""
+    position: Position
+    acknowledged: Position | None
+    """No entry that it has ever acknowledged is later than this. None: it does not know."""
+    commit: Position
+    contents: int
+    is_dirty: bool
+    is_open: bool
+    """Its datastore takes writes."""
+    can_lead: bool
+    unmerged: int
+    """Entries whose replies it has given without a majority."""
+    in_sync: Sequence[str] = ()
+    """Of a leader: the replicas that have every write that it has acknowledged."""
+    has_quorum: bool = False
+    is_full: bool = False
+    """Of a leader: its datastore is out of memory."""
+    lags: Sequence[tuple[str, int, int]] = ()
+    """Of a leader: each follower, and how many entries and milliseconds it is behind."""
+    remote: Sequence[Any] | None = None
+    """A RemoteStatus."""
+    is_founder: bool = False
+    """Its keys predate the log, and are still to be merged with the leader's."""
+
+
+class Heartbeat(NamedTuple):
+    boot: int
+    sent_us: int
+    """By the sender's monotonic clock."""
+    wall_us: int
+    offset_us: int | None
+    """The sender's wall clock when the target's last heartbeat arrived, minus that heartbeat's `sent_us`."""
+    hears: Sequence[str]
+    hears_directly: Sequence[str]
+    statuses: dict[str, Sequence[Any]]
+
+
+class Relay(NamedTuple):
+    """A frame between two nodes that cannot reach each other, by way of a third."""
+
+    target: str
+    frame: bytes
+
+
+class VoteRequest(NamedTuple):
+    epoch: int
+    position: Position
+
+
+class Vote(NamedTuple):
+    """A promise to ignore earlier epochs. The candidate judges by the status whether it may lead."""
+
+    epoch: int
+    status: Sequence[Any]
+
+
+class Follow(NamedTuple):
+    """Asks the leader for an Outline."""
+
+    epoch: int
+    number: int
+
+
+class Outline(NamedTuple):
+    """The shape of the leader's log, from which a follower finds where its own log diverged."""
+
+    epoch: int
+    terms: Sequence[tuple[int, int]]
+    """Each term with its first sequence number."""
+    first: int
+    last: int
+    number: int
+    """Of the Follow that it answers, or 0. An older outline would make the follower drop acknowledged entries."""
+    base: int = 0
+    """That of the leader's ballot."""
+
+
+class Append(NamedTuple):
+    epoch: int
+    previous: int
+    entries: Sequence[bytes]
+    round: int
+    """Followers repeat it, which confirms the leader's epoch for reads."""
+    commit: int
+    keep_from: int
+    """Some replica still needs the entries from here on."""
+
+
+class Ack(NamedTuple):
+    epoch: int
+    clean: int
+    """The datastore holds exactly the result of the log up to here. Only this counts towards a commit."""
+    applied: int
+    round: int
+    resume: int
+    """Not 0: send the entries from here on."""
+
+
+class Fetch(NamedTuple):
+    """Asks for the values of keys (a key reload), or for the next page of all keys (a full sync)."""
+
+    epoch: int
+    number: int
+    keys: Sequence[bytes]
+    cursor: int | None
+    page_keys: int
+    is_portable: bool
+    """The follower's datastore has refused the compact form of values."""
+
+
+class Values(NamedTuple):
+    """Values as they were just after the entry `seq`."""
+
+    epoch: int
+    number: int
+    seq: int
+    writes: Sequence[Write]
+    cursor: int | None
+    origins: dict[int, int]
+
+
+class Touch(NamedTuple):
+    """A sample of the keys that clients read, so that the replicas which did not answer keep them when they evict."""
+
+    keys: Sequence[bytes]
+
+
+class Requests(NamedTuple):
+    term: int
+    origin: int
+    previous: int
+    """The number of the request sent before these; 0: there is no earlier one that is still wanted."""
+    requests: Sequence[Request]
+
+
+class Replies(NamedTuple):
+    term: int
+    origin: int
+    commit: int
+    in_sync: Sequence[str]
+    is_early: bool
+    """They did not wait for a majority."""
+    replies: Sequence[tuple[int, bytes | None]]
+    """None: the request was executed, and its reply is no longer known."""
+    after: Sequence[int] = ()
+    """To another datacenter: it has these writes when it has merged this origin up to this number."""
+
+
+Message = (
+    Heartbeat | Relay | VoteRequest | Vote | Follow | Outline | Append | Ack | Fetch | Values | Requests | Replies
+    | Touch
+)  # fmt: skip
+MESSAGES: Final[tuple[Any, ...]] = (
+    Heartbeat, Relay, VoteRequest, Vote, Follow, Outline, Append, Ack, Fetch, Values, Requests, Replies, Touch,
+)  # fmt: skip
+COMPRESSED_BYTES_LEAST: Final = 128
+ZLIB_MARK: Final = 0x78  # the first byte of its format; no msgpack array starts so
+INDEX: Final = {kind: index for index, kind in enumerate(MESSAGES)}
+
+
+def frame_of(sender: str, messages: Sequence[tuple[str, Message]]) -> bytes:
+    return pack((sender, [(INDEX[type(message)], shard, message) for shard, message in messages]))
+
+
+def compressed(frame: bytes) -> bytes:
+    """For a link between datacenters. A frame that does not get smaller stays as it is."""
+    smaller = zlib.compress(frame, 1) if len(frame) >= COMPRESSED_BYTES_LEAST else frame
+    return smaller if len(smaller) < len(frame) else frame
+
+
+def opened(frame: bytes) -> tuple[str, list[tuple[str, Message]]]:
+    """The sender of a frame, and its messages with their shards."""
+    sender, rows = unpack(zlib.decompress(frame) if frame[0] == ZLIB_MARK else frame)
+    messages = []
+    for index, shard, fields in rows:
+        if index < len(MESSAGES):
+            kind = MESSAGES[index]
+            is_whole = len(fields) == len(kind._fields)  # then its constructor has nothing to do
+            messages.append((shard, tuple.__new__(kind, fields) if is_whole else known(kind, fields)))
+    return sender, messages
+
+
+def known(kind: Any, fields: Sequence[Any]) -> Any:
+    return kind(*fields[: len(kind._fields)])

@@ -1,0 +1,138 @@
+"""The messages with which nodes agree on the cluster map and move keys. docs/internals/moves.md has the protocol.
+
+A frame is a msgpack array of an Envelope, the index of one message in MESSAGES, and that message. The protocol
+tolerates loss, duplication and reordering. A later release may append fields with defaults, and append messages.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+from dynomite_mp.protocol.log.entries import Position, Write, pack, unpack
+from dynomite_mp.protocol.log.messages import known
+
+Epoch = tuple[int, str]
+"""Of a proposal: a number, and the node that has made it."""
+
+
+class Envelope(NamedTuple):
+    cluster: int
+    version: int
+    """Of the sender's map."""
+    sender: str
+    address: str
+    """The sender's, as it knows it."""
+    target: str
+    """The id of the node that the sender's map has at the receiver's address; empty: none."""
+
+
+class Report(NamedTuple):
+    """What a node has done about its version of the map."""
+
+    wants_answer: bool = False
+    was_removed: bool = False
+    """Since it has started."""
+    is_serving: bool = False
+    """All its replicas are in sync."""
+    is_cleaning: bool = False
+    waits_for: str = ""
+    """Why it is not ready for a pause."""
+    copied_keys: int = 0
+    copied_bytes: int = 0
+    is_drained: bool = False
+    positions: Sequence[tuple[str, Position]] | None = None
+    """In a pause, when all nodes are drained: those of its replicas and of its copies, by shard."""
+    homes: dict[int, int] = {}
+    """The latest move of each rule's home that its replicas have."""
+    is_prepared: bool = False
+    """It has frozen its replicas at `positions`, and can start the logs of the next generation."""
+    prepared_homes: dict[int, int] = {}
+    has_failed: bool = False
+    """It cannot become prepared in this pause."""
+    rings: dict[str, int] = {}
+    """Of a node without a map: see replication.moves.pinning."""
+    is_pinned: bool = False
+
+
+class Decided(NamedTuple):
+    map: Sequence[Any]
+
+
+class Prepare(NamedTuple):
+    epoch: Epoch
+
+
+class Promise(NamedTuple):
+    """The answer to Prepare and to Accept: the acceptor's state."""
+
+    promised: Epoch
+    accepted: Epoch
+    map: Sequence[Any] | None
+
+
+class Accept(NamedTuple):
+    epoch: Epoch
+    map: Sequence[Any]
+
+
+class Pull(NamedTuple):
+    """A future owner asks a replica for the entries behind `position`, and for values."""
+
+    number: int
+    shard: str
+    position: Position | None
+    """Term and sequence number; None: the copy begins at the end of the log."""
+    ranges: Sequence[tuple[int, int]]
+    keys: Sequence[bytes]
+    cursor: int | None
+    page_keys: int
+    is_portable: bool
+
+
+class Pulled(NamedTuple):
+    number: int
+    position: Position | None
+    """Of the last entry. None: the replica's log does not continue at the position that was asked for."""
+    connection: int = 0
+    """A cursor holds only while this stays the same."""
+    entries: Sequence[bytes] = ()
+    writes: Sequence[Write] | None = None
+    """The values as they were just after the last entry. None: the log has more entries."""
+    cursor: int | None = None
+
+
+class Survey(NamedTuple):
+    """Asks for Facts, from which a change is planned."""
+
+    number: int
+
+
+class Facts(NamedTuple):
+    number: int
+    dc: str
+    rack: str
+    is_member: bool
+    places: int
+    """A checksum of the racks and tokens that it routes by."""
+    settings: dict[str, str]
+    """Those that must be equal at all nodes."""
+    objection: str
+    """Why it cannot take part in a change."""
+    keys: int
+    size_bytes: int
+    has_leftovers: bool
+    waiting: Sequence[str]
+    """The addresses of the nodes that have asked it to be added."""
+
+
+MESSAGES: Final[tuple[Any, ...]] = (Report, Decided, Prepare, Promise, Accept, Pull, Pulled, Survey, Facts)
+INDEX: Final = {kind: index for index, kind in enumerate(MESSAGES)}
+
+
+def frame_of(envelope: Envelope, message: Any) -> bytes:
+    return pack((envelope, INDEX[type(message)], message))
+
+
+def opened(frame: bytes) -> tuple[Envelope, Any]:
+    """The message is None if it is of a later release."""
+    envelope, index, fields, *_ = unpack(frame)
+    return known(Envelope, envelope), known(MESSAGES[index], fields) if index < len(MESSAGES) else None

@@ -1,0 +1,51 @@
+"""Builds the requests with which nodes read, write and remove a whole memcached item. A key may contain any bytes."""
+
+import base64
+import re
+from typing import Final, NamedTuple
+
+from dynomite_mp.protocol.redis.requests import request
+
+NOT_IN_A_LINE: Final = re.compile(rb"[ \n\0]")
+
+
+class Item(NamedTuple):
+    value: bytes
+    flags: int
+    expiry: int
+    """Unix time in seconds, or 0 for never, as in a request."""
+
+
+def line_of(name: bytes, key: bytes, *words: bytes, is_binary: bool = False) -> bytes:
+    """Build a meta command line. The key is base64 only if necessary, because a text key may be too long for that."""
+    if is_binary or NOT_IN_A_LINE.search(key):
+        return b" ".join((name, base64.b64encode(key), *words, b"b")) + b"\r\n"
+    return b" ".join((name, key, *words)) + b"\r\n"
+
+
+def peek(key: bytes, *, with_value: bool = True) -> bytes:
+    """Build a request that reads an item without counting as a use of it."""
+    return request(b"mc:peek", key, line_of(b"mg", key, b"v f t u" if with_value else b"u"))
+
+
+def item_in(reply: bytes, now_s: int) -> Item | None:
+    """Parse the reply to `peek`.
+
+    A stale item, or the empty placeholder for a recache, counts as missing. Copied to another datastore, it would look
+    like an ordinary value.
+    """
+    line, _, data = reply.partition(b"\r\n")
+    code, *words = line.split()
+    told = {word[:1]: word[1:] for word in words}
+    if code != b"VA" or b"X" in told or (b"Z" in told and data == b"\r\n"):
+        return None
+    left_s = int(told[b"t"])
+    return Item(data[:-2], int(told[b"f"]), 0 if left_s < 0 else now_s + left_s)
+
+
+def put(key: bytes, item: Item | None, *, is_binary: bool = False) -> bytes:
+    """Build the request that replaces the key by this item, or deletes it for None."""
+    if item is None:
+        return request(b"mc:delete", key)
+    line = line_of(b"ms", key, b"%d F%d T%d" % (len(item.value), item.flags, item.expiry), is_binary=is_binary)
+    return request(b"mc:put", key, line, item.value + b"\r\n")

@@ -1,0 +1,227 @@
+"""How a leader merges the entries of another datacenter, so that all datacenters end with the same values.
+
+Each write is merged by the datastore's rules (Conflicts). Concurrent writes with the same label give the same result
+in any order, and that is the end of it. Any others may leave the datacenters with different values. So the datacenter
+with the latest of those writes is asked for its whole value:
+
+    a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
+    a write builds on a key that is missing here      WANTED as needed, to its sender
+    a write depends on other keys, such as RENAME     WANTED, to its sender, because those keys may differ here
+    WANTED arrives                                    PUBLISHED: the whole value, to all datacenters
+    PUBLISHED has lost more to expiry than the key    PUBLISHED in return, as needed by its sender (see lifetime.pyx)
+    PUBLISHED arrives and has seen all writes here    it replaces the key; if it is only an offer, WANTED as a whole
+    PUBLISHED has not seen them                       it is ignored; the one that needs it repeats them on top of it
+    a write arrives that has not seen PUBLISHED       WANTED, to its sender
+
+A large value is offered first, so it does not travel again and again while both sides still write the key.
+WANTED and PUBLISHED are writes in the log, so a change of leader loses neither.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final
+
+from dynomite_mp.datastore.interface import Executed, Job
+from dynomite_mp.protocol.log.entries import (
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
+    MODIFY,
+    OVERWRITE,
+    PUBLISHED,
+    RELOAD,
+    REPLAY,
+    WANTED,
+    Write,
+    pack,
+    remembered,
+    unpack,
+)
+from dynomite_mp.replication.datacenters.lifetime import EXPIRY, Lifetime
+from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
+from dynomite_mp.replication.datacenters.origins import Seen, Sync, place_of
+from dynomite_mp.replication.datacenters.shipper import by_first_key, published
+from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.ports import Host
+
+OFFERED_BYTES: Final = 4096
+OVERWRITTEN: Final = "overwrite"  # see Conflicts.kind
+WRITES_READ_PER_PAUSE: Final = 5000
+
+Published = tuple[int | None, Sequence[Write], Seen, Sequence[int]]
+"""See shipper.published."""
+Merged = tuple[Sequence[Write], bytes, int]
+"""The writes of one operation in this shard's log, what it keeps as its reply, and its source."""
+
+
+class Arrivals:
+    """The entries of one origin that one transaction merges. `own` is this shard's origin."""
+
+    def __init__(self, copy: LocalCopy, window: Window, own: int, host: Host, *, is_filling: bool) -> None:
+        self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
+        self._is_filling = is_filling
+        self._merger = Merger(window, copy.datastore, own, host.wall_us() // 1000, host.note_conflict)
+        self._want = self._merger.want
+        self.to_publish: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
+        self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
+        self._sender: Arrived | None = None
+
+    @property
+    def _now_us(self) -> int:
+        return self._merger.now_ms * 1000
+
+    def merge(self, entry: Arrived, writes: Sequence[Write]) -> Job[list[Merged]]:
+        self._sender = entry
+        merged: list[Write] = []
+        values: list[Merged] = []
+        by_key, merge = self._datastore.by_key, self._merger.merge
+        yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
+        for whole in writes:
+            if whole[0] == PUBLISHED:
+                values += self._take_value(entry, whole[2][0], unpack(whole[4]))
+            elif whole[0] == WANTED:
+                self._take_wish(entry, whole[2][0], *unpack(whole[4])[:3])
+            elif len(whole[2]) > 1:
+                merged += self._merger.merge_parts(entry, whole, by_key(whole))
+            else:
+                merged += merge(entry, whole)
+        return [(merged, b"", FROM_REMOTE), *values] if merged else values
+
+    def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
+        self._sender = entry
+        taken: list[Write] = []
+        for key, own in by_first_key(writes).items():
+            window = self._window.keys.get(key)
+            if window is not None and (window.unseen(entry.origin, entry.seen) or _has_later(entry, window)):
+                if sync is not Sync.ADDS:
+                    self._want(entry, key, entry.place, True)
+            else:
+                taken += own if sync is Sync.REPLACES else self._datastore.if_absent(own)
+                self._values[key], self._merger.expected[key] = sync is not Sync.REPLACES, None
+        return [(taken, pack((entry.seen, Lifetime().packed)), FROM_REMOTE_VALUE)] if taken else []
+
+    # ---- whole values
+
+    def _take_wish(self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int) -> None:
+        window = self._window.keys.get(key)
+        lacks = window is not None and window.awaits_value(entry.seen.get(self._own, 0))
+        if place != place_of(self._own):
+            return
+        if self._is_filling:  # its value may be only a part
+            self._want(entry, key, entry.place, True)
+        elif is_needed or not (lacks or self._merger.to_want.get(key, (0, False))[1]):
+            needed, before = self.to_publish.get(key, (False, OFFER))
+            self.to_publish[key] = needed or is_needed, max(before, form)
+
+    def _take_value(self, entry: Arrived, key: bytes, fields: Published) -> list[Merged]:
+        needed_at, writes, contains, age = fields
+        theirs, lifetimes, now = Lifetime.unpacked(age), self._merger.lifetimes, self._now_us
+        if lifetimes.of(key, now).outlasts(theirs, now):
+            self.to_publish[key] = True, max(WHOLE, self.to_publish.get(key, (True, WHOLE))[1])
+            return []
+        is_needed = needed_at == place_of(self._own)
+        window = self._window.keys.get(key) or KeyWindow()
+        seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
+        unseen = window.unseen(entry.origin, seen)
+        if _has_later(entry, window) or (unseen and not is_needed):
+            return []
+        if any(item.write[0] in (OVERWRITE, RELOAD) for item in unseen):
+            return []
+        if not writes:
+            self._want(entry, key, entry.place, False, WHOLE)
+            return []
+        self._values[key], self._merger.expected[key] = False, None
+        value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
+        standing = self._standing(window, unseen, theirs) if unseen else []
+        lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
+        return [(self._repeated(value, standing), pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
+
+    def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:
+        """The writes of a whole value, and on top of it those that it lacks."""
+        new = self._datastore.conflicts
+        if len(value) == 1 and any(write[5] > 0 for write in (*value, *(item.write for item in items))):
+            conflicts = new()  # a deadline may have passed, so the result depends on when each write was made
+            for item in items:
+                conflicts.note(item.clock, item.write, False)
+            if (merged := conflicts.merge(0, value[0], 0, self._merger.now_ms)) is not None:
+                return merged
+        again = (one for item in items for one in new().merge(0, item.write, 0, self._merger.now_ms) or ())
+        return [*value, *((REPLAY, *write[1:]) for write in again)]
+
+    def _standing(self, window: KeyWindow, items: Iterable[Item], value: Lifetime) -> list[Item]:
+        """Those of the writes that count on top of a whole value. The others have expired, or a later overwrite or
+        change of the expiry has replaced them."""
+        kind = self._datastore.conflicts().kind
+        latest = {OVERWRITTEN: 0, EXPIRY: value.changed}
+        for item in window.items:
+            if item.is_write and (write := remembered(item.write))[0] in (OVERWRITE, MODIFY):
+                own = kind(write)
+                latest[own] = max(item.clock, latest.get(own, 0))
+        later = (item for item in items if item.clock >= latest[OVERWRITTEN])
+        kept = [item for item in later if item.clock >= latest[EXPIRY] or kind(item.write) != EXPIRY]
+        first = value.cleared
+        if latest[EXPIRY] == value.changed:  # otherwise the merge rules know the latest deadline
+            first = value.first_to_count(((item.clock, item.write) for item in kept), self._now_us)
+        return [item for item in kept if item.clock >= first or kind(item.write) == EXPIRY]
+
+    # ---- after the transaction
+
+    def finish(self, executed: Executed, failed: Sequence[bytes]) -> Job[list[Write]]:
+        """Returns the writes that tell the other datacenters which whole values are wanted, and those that were."""
+        datastore, entry = self._datastore, self._sender
+        assert entry is not None
+        sender, absent = entry.place, set(executed.absent)
+        self._merger.now_ms = self._host.wall_us() // 1000  # a deadline may have passed during the transaction
+        for key, has_existed in self._merger.expected.items():
+            if (has_existed and key in absent) or self._merger.lacks_deadline(key, key in absent):
+                self._want(entry, key, sender, True)
+            elif has_existed is False and key in executed.present and not self._is_filling:
+                self.to_publish.setdefault(key, (True, WHOLE))
+        kept = yield from datastore.values([key for key in failed if self._values.get(key)], False, self._merger.now_ms)
+        existing = {write[2][0] for write in datastore.if_absent(kept)}
+        for key in failed:
+            if key not in existing and not self._is_refused_again(key):
+                self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE)
+        for key, (_, is_lacking, _) in self._merger.to_want.items():
+            if is_lacking and key in self.to_publish and not self.to_publish[key][0]:
+                del self.to_publish[key]  # its value would claim the writes that were not merged
+        return (yield from self._notes(sender, absent))
+
+    def _notes(self, sender: int, absent: Collection[bytes]) -> Job[list[Write]]:
+        datastore, lifetimes = self._datastore, self._merger.lifetimes
+        is_removal = datastore.conflicts().is_removal
+        writes: list[Write] = []
+        for is_portable in (False, True):
+            keys = [key for key, (_, form) in self.to_publish.items() if (form == PORTABLE) is is_portable]
+            values = by_first_key((yield from datastore.values(keys, is_portable, self._merger.now_ms)))
+            now = self._host.wall_us()  # a key may have expired just before it was read
+            for key, own in values.items():
+                contains = (self._window.keys.get(key) or KeyWindow()).contains
+                is_needed, form = self.to_publish[key]
+                is_offer = form == OFFER and sum(len(write[3]) for write in own) > OFFERED_BYTES
+                lifetime = lifetimes.of(key, now, key in absent)
+                lifetime.note_read(None if len(own) == 1 and is_removal(own[0]) else own[0][5], now)
+                needed_at = sender if is_needed else None
+                writes.append(published(key, () if is_offer else own, needed_at, contains, lifetime))
+        for key, wish in self._merger.to_want.items():
+            self._host.count("log_merge_conflicts")
+            writes.append(wanted(key, wish, lifetimes.of(key, self._now_us, key in absent)))
+        return writes
+
+    def _is_refused_again(self, key: bytes) -> bool:
+        """The datastore refuses the value in its portable form too, so asking again would never end."""
+        window = self._window.keys.get(key)
+        wishes = [item.write for item in window.items if item.write[0] == WANTED] if window is not None else []
+        if key in self._values and wishes and unpack(wishes[-1][4])[2] == PORTABLE:
+            self._host.count("log_incomplete_merges")
+            return True
+        return False
+
+
+def wanted(key: bytes, wish: tuple[int, bool, int], lifetime: Lifetime) -> Write:
+    """`wish`: the place that is asked, whether the value is needed, and how it is wanted."""
+    return WANTED, 0, (key,), b"", pack((*wish, lifetime.packed)), 0
+
+
+def _has_later(entry: Arrived, window: KeyWindow) -> bool:
+    """Of two concurrent whole values, the later one wins."""
+    return window.has_later_value(entry.origin, entry.seen, entry.clock)

@@ -1,0 +1,152 @@
+"""The requests of one shard's clients that another datacenter executes.
+
+    a write whose key has its home there       the reply waits until this datacenter has merged the write, so the
+    a write at DC_EACH_SAFE_QUORUM             client can read it here; the first datacenter orders these
+    any request while this shard has no data   its only replica is away, or it is still being filled
+
+Invariant: after writes have failed over, this node sends the shard's leader no request until it has merged them.
+"""
+
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, Protocol
+
+from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AWAIT, MOVED, READ, WRITE, RemoteStatus
+from dynomite_mp.replication.datacenters.homes import Homes, moves_in
+from dynomite_mp.replication.datacenters.origins import overlaps
+from dynomite_mp.replication.log.shards import Shard, datacenter_of
+from dynomite_mp.replication.log.stream import Pending
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+
+class Sender(Protocol):
+    """A coordinator."""
+
+    shard: Shard
+    last_written: Sequence[int]
+
+    @property
+    def leader(self) -> str: ...
+    def enqueue(self, pending: Pending) -> None: ...
+
+
+class Forwarding:
+    """`local` coordinates the shard, and `far` the shards of the other datacenters."""
+
+    def __init__(self, around: Surroundings, local: Sender, remote: Sequence[Sender]) -> None:
+        self._around = around
+        self._commands = around.host.commands
+        self._local = local
+        self._remote = [(one, around.host.keys_in(one.shard)) for one in remote if overlaps(local.shard, one.shard)]
+        self.homes = Homes(around, local.shard)
+        self.moves: dict[int, int] = {}
+        self._moved: list[Pending] = []  # their home has said that it no longer is, or not yet
+        self._failed_over: deque[tuple[Sender, Pending]] = deque()  # writes that may be unanswered
+        self._stand_ins: list[Sender] = []  # they have writes that the shard's leader has not been asked to await
+        self._awaits = 0
+        self.has_failed_over = False
+        """The shard's leader may lack writes that another datacenter has taken from this node."""
+
+    def note_status(self, status: RemoteStatus) -> None:
+        self.moves |= moves_in(status.origins)
+
+    def takes_any(self, commands: Sequence[bytes], level: int) -> bool:
+        """Returns whether `take_write` would take one of these."""
+        return level == AT_EVERY_DATACENTER or self.homes.has_any(commands)
+
+    def take_write(self, asker: Any, command: bytes, level: int, protocol: int) -> bool:
+        """Returns whether one datacenter orders the write, and it is on its way there."""
+        if level != AT_EVERY_DATACENTER and self.homes.rule_of(command) is None:
+            return False
+        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        self._send_home(Pending(WRITE, level, protocol, command, [asker], deadline_ms=deadline_ms))
+        return True
+
+    def _send_home(self, pending: Pending) -> None:
+        found = self.homes.rule_of(pending.payload)
+        home = self.homes.first if found is None else self.homes.home_of(*found, self.moves)
+        pending.then = partial(self._on_reply, pending)
+        if home == self._around.datacenter:
+            self._local.enqueue(pending)
+            return
+        keys = self._commands.keys_of(pending.payload)
+        for one, owns in self._remote:
+            if datacenter_of(one.shard.members[0]) == home and all(map(owns, keys)):
+                one.enqueue(pending)
+                return
+        self._around.host.reply(pending.askers[0], self._commands.error("no_home"))
+
+    def _on_reply(self, pending: Pending, reply: bytes, after: Sequence[int]) -> None:
+        def give(*_: object) -> None:
+            self._around.host.reply(pending.askers[0], reply)
+
+        if reply == MOVED:
+            self._moved.append(replace(pending, number=0))
+        elif after and self._local.leader:
+            deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+            self._local.enqueue(Pending(AWAIT, AT_ANY, 0, after, deadline_ms=deadline_ms, then=give))
+        else:
+            give()
+
+    def tick(self) -> None:
+        moved, self._moved = self._moved, []
+        for pending in moved:
+            if self._around.now_ms < pending.deadline_ms:
+                self._send_home(pending)
+            else:
+                self._around.host.reply(pending.askers[0], self._commands.error("no_home"))
+
+    def close(self) -> None:
+        while self._moved:
+            self._around.host.reply(self._moved.pop().askers[0], self._commands.error("no_home"))
+
+    @property
+    def has_stand_in(self) -> bool:
+        return any(one.leader for one, _ in self._remote)
+
+    def keys_of(self, pending: Pending) -> list[bytes]:
+        """Of a client's request; a request of the node itself has none."""
+        if pending.kind not in (READ, WRITE):
+            return []
+        commands = pending.payload if len(pending.askers) > 1 else [pending.payload]
+        return [key for command in commands for key in self._commands.keys_of(command)]
+
+    def stand_in(self, pending: Pending, keys: Sequence[bytes], has_no_data: bool) -> bool:
+        """Of a request that has no leader here. Returns whether another datacenter has taken it."""
+        if pending.then is not None or pending.kind not in (READ, WRITE):
+            return False
+        if not (has_no_data or (self._around.limits.reads_remote and pending.kind == READ)):
+            return False
+        for one, owns in self._remote:
+            if one.leader and all(map(owns, keys)):
+                one.enqueue(pending)
+                if pending.kind == WRITE:
+                    self._drop_answered()
+                    self._failed_over.append((one, pending))
+                    self._stand_ins += [] if one in self._stand_ins else [one]
+                    self.has_failed_over = True
+                return True
+        return False
+
+    def _drop_answered(self) -> None:
+        writes = self._failed_over
+        while writes and not (writes[0][0].leader and writes[0][1].askers):
+            writes.popleft()
+
+    def fail_back(self) -> list[Pending]:
+        """The shard has a leader again. Returns the requests that it answers when it has the failed-over writes."""
+        self._drop_answered()
+        if self._failed_over:
+            return []
+        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        positions, self._stand_ins = [one.last_written for one in self._stand_ins if one.last_written], []
+        self._awaits += len(positions)
+        self.has_failed_over = self._awaits > 0
+        return [Pending(AWAIT, AT_ANY, 0, one, deadline_ms=deadline_ms, then=self._on_merged) for one in positions]
+
+    def _on_merged(self, _reply: bytes, _after: Sequence[int]) -> None:
+        self._awaits -= 1
+        self.has_failed_over = bool(self._awaits or self._stand_ins)
+        self._around.has_news = True

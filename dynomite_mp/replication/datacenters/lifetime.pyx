@@ -1,0 +1,195 @@
+"""Which of two whole values of a key is more complete, after the key has expired in some datacenter.
+
+A datastore deletes a key at its deadline, although a renewal from another datacenter may be on its way. Two values can
+then result from the same writes and still differ: one has lost everything before the deadline. So each datacenter
+knows since when its value has lost nothing, and every whole value carries that time.
+
+Invariant: once a deadline of the key has passed, no value replaces one that has been complete for longer. The
+datacenter with the latest renewal loses nothing after that renewal, so the key keeps what the renewal has found.
+"""
+
+from libc.stdint cimport int64_t
+
+from dynomite_mp.protocol.log.entries import CANCELLED, CREATE, EXPECT, MODIFY, NEW_KEY, OVERWRITE, REPLAY, remembered
+
+cdef int64_t NEVER = 1LL << 62, ABSENT = NEVER - 1
+EXPIRY = "expiry"                   # see Conflicts.kind
+
+
+cdef int64_t deadline_us(deadline_ms) except? -1:
+    """A client may give any deadline that fits into 64 bits as milliseconds."""
+    return min(deadline_ms, (ABSENT - 1) // 1000) * 1000 if deadline_ms > 0 else NEVER
+
+
+cdef class Lifetime:
+    """Of one key in one datacenter. Times are in microseconds, and 0 is earlier than any write in the window."""
+
+    def __cinit__(self):
+        self.deadline = self.first_deadline = NEVER
+
+    @staticmethod
+    def unpacked(packed):
+        cdef Lifetime new = Lifetime.__new__(Lifetime)
+        new.created, new.complete_since, new.cleared, new.changed, new.deadline, new.first_deadline = packed[:6]
+        new.lacks_deadline = packed[6]
+        return new
+
+    @staticmethod
+    def worst():
+        """Any other value replaces this one."""
+        cdef Lifetime new = Lifetime.__new__(Lifetime)
+        new.complete_since = NEVER
+        return new
+
+    @property
+    def packed(self):
+        return (self.created, self.complete_since, self.cleared, self.changed, self.deadline, self.first_deadline,
+                self.lacks_deadline)
+
+    cdef Lifetime copy(self):
+        return Lifetime.unpacked(self.packed)
+
+    cdef bint is_absent(self, int64_t now) noexcept:
+        return self.created == ABSENT or self.created < self.deadline <= now
+
+    # ---- the log
+
+    cdef int note_found(self, deadline_ms) except -1:
+        """A write has found the key with this deadline."""
+        cdef int64_t deadline = deadline_us(deadline_ms)
+        self.first_deadline = min(self.first_deadline, deadline)
+        if not self.changed:
+            self.deadline = deadline
+        return 0
+
+    cdef void note_absent(self, int64_t now) noexcept:
+        if self.created < self.deadline <= now:
+            self.complete_since, self.cleared = max(self.complete_since, self.deadline), self.deadline
+        elif self.created != ABSENT:    # it was emptied, or has expired at a deadline that is not in the window
+            self.complete_since, self.deadline = now, self.deadline if self.deadline <= now else NEVER
+        self.created = ABSENT
+
+    cdef int note(self, tuple logged, int64_t clock, int64_t now, kind_of) except -1:
+        cdef bint is_applied = logged[0] != CANCELLED
+        cdef tuple write = logged if is_applied else remembered(logged)
+        kind = write[0]
+        cdef bint is_change = kind == OVERWRITE or write[5] > 0 or (kind == MODIFY and kind_of(write) == EXPIRY)
+        if not is_applied and logged[5] and (is_change or kind == EXPECT):
+            self.note_found(logged[5])
+        elif not is_applied and logged[5]:
+            self.first_deadline = min(self.first_deadline, deadline_us(logged[5]))
+            self.complete_since = max(self.complete_since, clock)
+        if is_applied and self.created == ABSENT and write[3] and (kind == CREATE or not is_change):
+            self.created = max(clock, self.cleared) if kind == REPLAY else clock
+            self.lacks_deadline |= self.created < self.deadline <= now      # it has expired during the transaction
+        if is_change and kind != REPLAY and kind != EXPECT:
+            self.note_change(write, clock, now, is_applied)
+        return 0
+
+    cdef int note_change(self, tuple write, int64_t clock, int64_t now, bint is_applied) except -1:
+        cdef int64_t deadline = deadline_us(write[5])
+        cdef bint is_latest = clock >= self.changed, is_overwrite = write[0] == OVERWRITE
+        self.first_deadline = deadline if is_latest and is_overwrite else min(self.first_deadline, deadline)
+        if is_latest and not is_applied and self.is_absent(now):    # the reminder comes before the change itself
+            self.note_absent(now)
+            self.lacks_deadline = True
+        if is_latest:
+            self.changed, self.deadline = clock, deadline
+        if is_overwrite:
+            self.created = self.complete_since = self.cleared = clock
+        if is_applied:
+            self.lacks_deadline &= self.created == ABSENT
+            self.note_passed(now)
+        return 0
+
+    cdef void note_passed(self, int64_t now) noexcept:
+        """A deadline that is already past deletes the key, and the merge rules repeat the writes that survive it."""
+        if self.deadline <= now:
+            self.created, self.complete_since, self.cleared, self.lacks_deadline = ABSENT, now, self.deadline, False
+
+    def note_read(self, deadline_ms, int64_t now):
+        if deadline_ms is None:
+            self.note_absent(now)
+            return
+        self.created = now if self.created == ABSENT else self.created
+        if deadline_ms:
+            self.lacks_deadline = False
+        elif self.created < self.deadline and not self.lacks_deadline:      # it was emptied and created again
+            self.deadline = NEVER
+
+    # ---- writes and values of other datacenters
+
+    cdef bint is_too_late(self, int64_t clock, int64_t found_ms, int64_t now) noexcept:
+        """Whether a write is for a value that has expired here. `found_ms`: the past deadline of its key, or 0."""
+        if clock < self.deadline <= now or clock < self.cleared >= self.first_deadline:
+            return True
+        # After the latest change, that change decides. The write may have found the deadline of one that has lost.
+        return not 0 < self.changed <= clock and 0 < found_ms * 1000 <= self.created < ABSENT
+
+    def outlasts(self, Lifetime other not None, int64_t now):
+        return min(self.first_deadline, other.first_deadline) <= now and self.rank(now) < other.rank(now)
+
+    cdef int64_t rank(self, int64_t now) noexcept:
+        if self.lacks_deadline and self.created < self.deadline < NEVER:
+            return NEVER            # even a missing key is better
+        return max(self.complete_since, ABSENT if self.is_absent(now) else 0)
+
+    def first_to_count(self, writes, int64_t now):
+        if self.deadline > now:
+            return self.cleared
+        if not self.is_absent(now):
+            return self.deadline
+        creations = [clock for clock, write in writes if write[0] == CREATE or write[5] == NEW_KEY]
+        return min([clock for clock in creations if clock >= self.deadline], default=NEVER)
+
+    cdef Lifetime replaced_by(self, Lifetime other, first_repeated, int64_t now):
+        cdef Lifetime new = other.copy()
+        new.first_deadline = min(self.first_deadline, other.first_deadline)
+        if self.changed > other.changed:
+            new.changed, new.deadline = self.changed, self.deadline
+            new.lacks_deadline = new.created == ABSENT and first_repeated is None
+            new.note_passed(now)
+        elif new.is_absent(now):
+            new.note_absent(now)
+        if new.created == ABSENT and first_repeated is not None:
+            new.created = first_repeated
+        return new
+
+
+cdef class Lifetimes:
+    """Those of the keys of one transaction. `before` gives what the window knows, which lacks this transaction."""
+
+    def __init__(self, before, kind_of):
+        self.before, self.kind_of = before, kind_of
+        self.merged, self.incomplete, self.by_key, self.known, self.replaced = [], set(), {}, {}, set()
+
+    cpdef Lifetime of(self, bytes key, int64_t now, bint was_absent=False):
+        cdef Lifetime lifetime
+        cdef list own
+        cdef Py_ssize_t at, noted
+        for at in range(0, len(self.merged), 2):
+            for write in self.merged[at + 1]:
+                for one in write[2]:
+                    self.by_key.setdefault(one, []).append((self.merged[at], write))
+        self.merged.clear()
+        was_absent = was_absent and key not in self.replaced
+        if was_absent or key not in self.known:
+            lifetime, noted = (<Lifetime?>(self.before(key) or Lifetime())).copy(), 0
+        else:
+            lifetime, noted = self.known[key]
+        if was_absent:
+            lifetime.note_absent(now)
+        own = self.by_key.get(key, [])
+        for clock, write in own[noted:]:
+            lifetime.note(write, clock, now, self.kind_of)
+        if key in self.incomplete:
+            lifetime.complete_since = max(lifetime.complete_since, now)
+        self.known[key] = lifetime, len(own)
+        return lifetime
+
+    def replace(self, bytes key, Lifetime other not None, first_repeated, int64_t now):
+        cdef Lifetime lifetime = self.of(key, now).replaced_by(other, first_repeated, now)
+        self.known[key] = lifetime, len(self.by_key.get(key, ()))
+        self.replaced.add(key)
+        self.incomplete.discard(key)
+        return lifetime

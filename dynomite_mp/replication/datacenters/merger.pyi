@@ -1,0 +1,66 @@
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, final
+
+from dynomite_mp.datastore.interface import Datastore, Job
+from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.replication.datacenters.lifetime import Lifetimes
+from dynomite_mp.replication.datacenters.origins import Seen
+from dynomite_mp.replication.datacenters.window import Window
+
+OFFER: Final[int]
+WHOLE: Final[int]
+PORTABLE: Final[int]
+
+@final
+class Arrived:
+    def __init__(
+        self,
+        origin: int,
+        number: int,
+        clock: int,
+        seen: Seen,
+        present: dict[bytes, int],
+        absent: Iterable[bytes],
+        is_early: bool,
+    ) -> None: ...
+    @property
+    def origin(self) -> int: ...
+    @property
+    def number(self) -> int: ...
+    @property
+    def clock(self) -> int: ...
+    @property
+    def place(self) -> int: ...
+    @property
+    def seen(self) -> Seen: ...
+
+@final
+class Merger:
+    now_ms: int
+    def __init__(
+        self,
+        window: Window,
+        datastore: Datastore,
+        own: int,
+        now_ms: int,
+        note_conflict: Callable[[bytes, str, str], None],
+    ) -> None: ...
+    @property
+    def to_want(self) -> dict[bytes, tuple[int, bool, int]]: ...
+    @property
+    def expected(self) -> dict[bytes, bool | None]: ...
+    @property
+    def lifetimes(self) -> Lifetimes: ...
+    def read_ahead(self, entry: Arrived, writes: Sequence[Write], per_pause: int) -> Job[None]:
+        """Comes before `merge`. After a long partition, reading a key's concurrent writes can take seconds. Without
+        pauses the supervisor would restart the io worker, and the next one would begin again."""
+    def merge_parts(self, entry: Arrived, whole: Write, parts: list[Write]) -> list[Write]:
+        """Like `merge`, for a write with several keys. `parts` are those of Datastore.by_key."""
+    def merge(self, entry: Arrived, write: Write) -> list[Write]:
+        """Returns the writes for this shard's log; none if a third datacenter's value had it already."""
+    def want(
+        self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int = ..., has_expired: bool = ...
+    ) -> int:
+        """Asks that place for the whole value. `has_expired`: it is needed only because the key may have expired."""
+    def lacks_deadline(self, key: bytes, was_absent: bool) -> bool:
+        """Whether a key that the transaction has created should have expired."""

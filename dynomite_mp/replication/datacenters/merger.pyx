@@ -1,0 +1,232 @@
+"""Merges the writes of another datacenter's clients by the datastore's rules, and finds the keys for which that is not
+enough. arrivals.py asks for their whole values."""
+
+cimport cython
+from libc.stdint cimport int64_t
+
+from dynomite_mp.replication.datacenters.lifetime cimport Lifetime, Lifetimes
+from dynomite_mp.replication.datacenters.window cimport Concurrent, Item, KeyWindow, Window, is_later, marked
+
+from dynomite_mp.replication.datacenters.lifetime import EXPIRY
+from dynomite_mp.replication.datacenters.origins import place_of
+from dynomite_mp.enums import POPPED_TWICE
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED, CREATE, EXPECT, MODIFY, OVERWRITE, PUBLISHED, REMINDER, REPLAY, reminder_of,
+)
+
+OFFER, WHOLE, PORTABLE = 0, 1, 2    # how a value is wanted
+
+cdef enum:
+    FEW_WRITES = 8                  # of one key; reading them takes no longer than merging a write
+    ALL_WRITES = 1 << 30
+
+
+@cython.final
+cdef class Arrived:
+    """One entry of another datacenter. `is_early`: it has seen entries of a third one that have not arrived."""
+
+    cdef readonly int64_t origin, number, clock
+    cdef readonly object place
+    cdef readonly dict seen
+    cdef dict present
+    cdef set absent
+    cdef bint is_early
+
+    def __init__(self, origin, number, clock, dict seen not None, dict present not None, absent, bint is_early):
+        self.origin, self.number, self.clock, self.place = origin, number, clock, place_of(origin)
+        self.seen, self.present, self.absent, self.is_early = seen, present, set(absent), is_early
+
+
+@cython.final
+cdef class Merger:
+    """For the entries of one origin that one transaction merges. `own` is this shard's origin."""
+
+    cdef Window window
+    cdef object datastore, new, note_conflict, own
+    cdef public int64_t now_ms
+    cdef readonly dict to_want      # the place that is asked, whether the value is needed, and how it is wanted
+    cdef readonly dict expected     # whether each key existed at the sender; None: that says nothing about this side
+    cdef readonly Lifetimes lifetimes
+    cdef dict merged                # the writes to keys of the window, which gets them only after the transaction
+    cdef dict dated                 # of those, the last one that has created its key or changed its expiry
+    cdef dict deadlines             # the earliest that this transaction gives each key
+    cdef Py_ssize_t reads
+
+    def __init__(self, Window window not None, datastore, own, now_ms, note_conflict):
+        self.window, self.datastore, self.new = window, datastore, datastore.conflicts
+        self.own, self.now_ms = own, now_ms
+        self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind)
+        self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
+
+    def read_ahead(self, Arrived entry not None, writes, Py_ssize_t per_pause):
+        cdef KeyWindow window
+        cdef Concurrent found
+        cdef tuple write
+        for write in writes:
+            for key in write[2] if write[0] < PUBLISHED else ():
+                window = self.window.keys.get(key)
+                if window is None or len(window.all) - window.start <= FEW_WRITES:
+                    continue
+                found = window.concurrent(entry.origin, entry.seen, self.label_of(write), self.new)
+                while found.read < len(window.all):
+                    self.reads += window.read(entry.origin, found, per_pause - self.reads)
+                    if self.reads >= per_pause:
+                        self.reads = 0
+                        yield from self.datastore.pause()
+
+    cdef str label_of(self, tuple write):
+        return "" if write[0] == EXPECT else self.window.label(write)
+
+    def merge_parts(self, Arrived entry not None, tuple whole not None, list parts not None):
+        """Of a write with several keys. A command that cannot be divided is repeated, so that it takes effect together
+        with the rest of its entry. The keys that it reads may differ here, so the sender's result follows."""
+        cdef bint repeats = whole[0] == MODIFY and not entry.is_early
+        for part in parts:
+            repeats = repeats and not self.has_conflict(entry, part[2][0])
+        if not repeats:
+            return [write for part in parts for write in self.merge(entry, part)]
+        for part in parts:
+            self.expected.setdefault(part[2][0], None)
+            self.want(entry, part[2][0], entry.place, False)
+        self.lifetimes.merged += (entry.clock, parts)
+        return [whole]
+
+    cdef bint has_conflict(self, Arrived entry, bytes key) except -1:
+        """Whether the key has a concurrent write, or a whole value that already includes the entry."""
+        cdef KeyWindow window = self.window.keys.get(key)
+        if window is None:
+            return False
+        cdef Concurrent found = window.concurrent(entry.origin, entry.seen, "", self.new)
+        window.read(entry.origin, found, ALL_WRITES)
+        found.uses += 1
+        return bool(found.latest) or window.contains.get(entry.origin, 0) >= entry.number
+
+    def merge(self, Arrived entry not None, tuple write not None):
+        cdef KeyWindow window = self.window.keys.get(write[2][0])
+        cdef list merged = []
+        if window is None or not window.contains or window.contains.get(entry.origin, 0) < entry.number:
+            merged = self.merge_write(entry, marked(write, entry.absent) if entry.absent else write, window)
+            self.lifetimes.merged += (entry.clock, merged)
+        if entry.is_early:          # whatever it has done here, the writes that it has overtaken conflict with it
+            return [*merged, (CANCELLED, write[1], write[2], b"", b"", 0)]
+        return merged
+
+    cdef list merge_write(self, Arrived entry, tuple write, KeyWindow window):
+        cdef list merged = None
+        cdef Item rival = None
+        cdef Concurrent found = None
+        kind, key = write[0], write[2][0]
+        deadline = write[5] if kind == EXPECT else entry.present.get(key, 0)
+        cdef int64_t passed = deadline if 0 < deadline <= self.now_ms else 0
+        cdef bint is_expiry = kind == MODIFY and self.window.kind(write) == EXPIRY
+        if write[5] > 0:
+            self.deadlines[key] = min(write[5], self.deadlines.get(key, write[5]))
+        if window is not None:
+            label = self.label_of(write)
+            found = window.concurrent(entry.origin, entry.seen, label, self.new)
+            window.read(entry.origin, found, ALL_WRITES)
+            found.uses += 1
+            rival = None if kind == EXPECT else rival_of(found, label)
+            self.recall(entry.clock, write, found, is_expiry)
+            if kind == MODIFY and not is_expiry and (passed or window.lifetime.first_deadline <= self.now_ms * 1000):
+                merged = self.dropped(entry, write, passed)
+        if merged is None and kind != REPLAY:
+            merged = (self.new() if found is None else found.conflicts).merge(entry.clock, write, passed, self.now_ms)
+        if window is not None and kind != EXPECT and window.has_unseen(entry.origin, entry.seen):
+            self.note_conflict(key, self.window.kind(write), outcome_of(merged))
+        if key not in self.expected:
+            is_known = not (found is not None and found.latest) and merged is not None
+            is_known = is_known and (key in entry.present or key in entry.absent)
+            self.expected[key] = key in entry.present if is_known else None
+        if merged is None and (rival is None or passed or is_expiry):
+            self.want(entry, key, entry.place, True, OFFER, passed or is_expiry)
+        if window is not None:
+            self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
+        if is_expiry:
+            return logged_change(write, merged, passed, self.now_ms, window is not None)
+        return [reminder_of(write, passed)] if merged is None and passed and kind != EXPECT else merged or []
+
+    cdef int want_if_it_may_differ(self, Arrived entry, key, KeyWindow window, Item rival, list merged) except -1:
+        cdef Item value = window.value
+        if value is not None and value.origin == self.own and value.is_unseen(entry.origin, entry.seen):
+            self.want(entry, key, entry.place, False, OFFER, False)
+        elif rival is not None and not is_later(rival, entry.clock, entry.origin):
+            self.want(entry, key, entry.place, False, OFFER, False)
+        elif rival is not None and rival.origin != self.own:
+            self.want(entry, key, place_of(rival.origin), False, OFFER, False)
+        elif merged and merged[0][0] == CANCELLED and merged[0][5]:     # it may not have expired at the sender
+            self.want(entry, key, entry.place, False, OFFER, False)
+        return 0
+
+    cdef list dropped(self, Arrived entry, tuple write, int64_t passed):
+        """The reminder of a write whose value has expired here; None for any other write."""
+        cdef Lifetime lifetime = self.lifetimes.of(write[2][0], self.now_ms * 1000)
+        if not lifetime.is_too_late(entry.clock, passed, self.now_ms * 1000):
+            return None
+        return [reminder_of(write, passed or lifetime.first_deadline // 1000)]
+
+    cdef int recall(self, clock, tuple write, Concurrent found, bint is_expiry) except -1:
+        """The rules must know the key's last deadline, and for a CREATE the deletion before it. Both may be in the
+        same transaction."""
+        kind, key = write[0], write[2][0]
+        if found.uses == 1 and key in self.dated:
+            found.conflicts.outdate(*self.dated[key])
+        if kind == OVERWRITE or (kind == MODIFY and (write[5] or is_expiry)):
+            self.dated[key] = clock, write
+        if kind == OVERWRITE:
+            self.merged[key] = [(clock, write)]
+        elif kind == MODIFY:
+            self.merged.setdefault(key, []).append((clock, write))
+        elif kind == CREATE:
+            for earlier in self.merged.get(key, ()):
+                found.conflicts.outdate(*earlier)
+        return 0
+
+    cpdef int want(self, Arrived entry, bytes key, place, bint is_needed, form=OFFER, bint has_expired=False) except -1:
+        cdef KeyWindow window = self.window.keys.get(key)
+        cdef bint is_asked = (window is not None and window.was_needed >= is_needed and place == entry.place
+                              and window.wanted > entry.seen.get(self.own, 0))
+        if is_needed and not has_expired:
+            self.lifetimes.incomplete.add(key)
+        if form != OFFER or not is_asked:
+            asked, needed, before = self.to_want.get(key, (0, False, OFFER))
+            place = asked if needed and not is_needed else place    # only that datacenter has what is missing here
+            self.to_want[key] = place, needed or is_needed, max(before, form, WHOLE if is_needed else OFFER)
+        return 0
+
+    def lacks_deadline(self, bytes key, bint was_absent):
+        cdef KeyWindow window = self.window.keys.get(key) if was_absent else None
+        cdef int64_t now = self.now_ms * 1000
+        cdef bint has_passed = key in self.deadlines and self.deadlines[key] <= self.now_ms
+        has_passed = has_passed or (window is not None and window.lifetime.first_deadline <= now)
+        return has_passed and self.lifetimes.of(key, now, was_absent).lacks_deadline
+
+
+cdef Item rival_of(Concurrent found, str label):
+    """The latest of the concurrent writes that do not commute with one that has this label."""
+    cdef Item rival = None, last
+    for other, last in found.latest.items():
+        if (not label or other != label) and (rival is None or is_later(last, rival.clock, rival.origin)):
+            rival = last
+    return rival
+
+
+cdef list logged_change(tuple write, list merged, passed, now_ms, bint is_in_window):
+    """A change of the expiry counts even if the key has expired here. Of one that has lost to a later change, the log
+    keeps only a deadline that has passed."""
+    if merged is not None and not merged:
+        passed = passed or (write[5] if write[5] <= now_ms else 0)
+        return [reminder_of((EXPECT, write[1], write[2], b"", b"", 0), passed)] if passed else []
+    return [reminder_of(write, passed), *(merged or [write])] if merged is None or is_in_window else merged
+
+
+cdef str outcome_of(list merged):
+    cdef str outcome = "dropped"
+    if merged is None:
+        return "the later value wins"
+    for write in merged:
+        if write[0] != CANCELLED:
+            outcome = "merged"
+        elif not write[4].startswith(REMINDER):
+            return POPPED_TWICE
+    return outcome

@@ -1,0 +1,65 @@
+# The recent writes that another datacenter may not have seen, by key. See window.pyx.
+cimport cython
+from libc.stdint cimport int64_t
+
+from dynomite_mp.replication.datacenters.lifetime cimport Lifetime
+
+
+@cython.final
+@cython.no_gc
+cdef class Item:
+    cdef int64_t seq                # of the entry in this shard's log
+    cdef bytes key
+    cdef int64_t origin, number
+    cdef readonly int64_t clock
+    cdef readonly tuple write
+    cdef str label                  # see Conflicts.label; None: it is concurrent with no entry, or is no client's write
+    cdef readonly bint is_write     # False for a part of a whole value
+
+    cdef bint is_unseen(self, int64_t origin, dict seen) except -1
+
+
+@cython.final
+cdef class Concurrent:
+    cdef dict seen
+    cdef object conflicts
+    cdef dict latest                # by label: the latest Item
+    cdef Py_ssize_t read, uses
+
+
+@cython.final
+cdef class KeyWindow:
+    cdef list all                   # Items; those before `start` are forgotten
+    cdef Py_ssize_t start
+    cdef dict labels                # how many items have each
+    cdef dict by_origin
+    cdef Item value                 # the last whole value that this shard has sent or taken
+    cdef readonly dict contains     # what the last value that was taken had seen; it may include writes still to come
+    cdef int64_t wanted             # the number of the entry that last asked for the whole value
+    cdef bint was_needed
+    cdef Lifetime lifetime
+
+    cdef Concurrent concurrent(self, int64_t origin, dict seen, str label, new)
+    cdef int read(self, int64_t origin, Concurrent found, Py_ssize_t most) except -1
+    cdef bint has_unseen(self, int64_t origin, dict seen) except -1
+    cdef int drop_first(self) except -1
+
+
+@cython.final
+cdef class Window:
+    cdef object copy, label, kind
+    cdef bint has_third
+    cdef readonly dict keys
+    cdef readonly set expired       # keys with a merge after a deadline; `read` must not skip their lifetimes
+    cdef object order               # all Items
+    cdef int64_t since, until       # the entries behind `since` up to `until` have been read
+
+    cdef divided(self, writes)
+    cdef KeyWindow note_own(self, Item item)
+    cdef KeyWindow note_merged(self, Item item, bint is_value, reply)
+    cdef str label_of(self, tuple write)
+    cdef KeyWindow add(self, Item item)
+
+
+cdef bint is_later(Item one, int64_t clock, int64_t origin) noexcept
+cdef tuple marked(tuple write, absent)

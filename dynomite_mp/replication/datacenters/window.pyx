@@ -1,0 +1,276 @@
+"""The recent writes of a shard's log that another datacenter may not have seen, by key.
+
+Each entry that arrives says how far its shard had merged every log. A write in the window that lies beyond that is
+concurrent with the entry. The window is read from the log, so any new leader has it.
+"""
+
+from cpython.object cimport PyObject
+from libc.stdint cimport int64_t
+
+from dynomite_mp.replication.datacenters.lifetime cimport Lifetime
+
+from collections import deque
+
+from dynomite_mp.replication.datacenters.origins import number_of
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED, EXPECT, FROM_REMOTE, FROM_REMOTE_VALUE, MODIFY, NEW_KEY, OVERWRITE, PUBLISHED, REMINDER, REPLAY, RESTATE,
+    WANTED, remembered, unpack,
+)
+
+cdef extern from "Python.h":
+    void PyObject_GC_UnTrack(void* value)
+
+cdef enum:
+    WRITES_READ_PER_USE = 64
+    LAST_FEW = 8
+
+cdef frozenset UNLABELLED = frozenset({EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED})
+
+
+cdef class Item:
+    """One write of one key."""
+
+    cdef bint is_unseen(self, int64_t origin, dict seen) except -1:
+        return self.origin != origin and (seen is None or self.number > seen.get(self.origin, 0))
+
+
+cdef Item new_item(int64_t seq, bytes key, int64_t origin, int64_t number, int64_t clock, tuple write):
+    cdef Item item = Item.__new__(Item)
+    item.seq, item.key, item.origin, item.number, item.clock, item.write = seq, key, origin, number, clock, write
+    item.is_write = True
+    return item
+
+
+cdef bint is_later(Item one, int64_t clock, int64_t origin) noexcept:
+    return one.clock > clock or (one.clock == clock and one.origin > origin)
+
+
+cdef class Concurrent:
+    """What the merge rules know of the writes that are concurrent with one origin's entries."""
+
+
+cdef class KeyWindow:
+    def __cinit__(self):
+        self.all, self.labels, self.by_origin, self.contains = [], {}, {}, {}
+        self.lifetime = Lifetime.__new__(Lifetime)
+
+    @property
+    def items(self):
+        return self.all[self.start:]
+
+    cdef Concurrent concurrent(self, int64_t origin, dict seen, str label, new):
+        """The caller reads what it lacks. A write that the origin has seen is older than its entry, so counting it as
+        concurrent costs at most a whole value. That is used to keep the work for a hot key linear."""
+        cdef dict wanted = None if label and len(self.labels) <= (label in self.labels) else seen
+        cdef Concurrent found = self.by_origin.get(origin)
+        if found is None or (
+                (found.uses + 1) * WRITES_READ_PER_USE > len(self.all) - self.start and found.seen != wanted):
+            found = self.by_origin[origin] = Concurrent.__new__(Concurrent)
+            found.seen, found.conflicts, found.latest, found.read = wanted, new(), {}, self.start
+        return found
+
+    cdef int read(self, int64_t origin, Concurrent found, Py_ssize_t most) except -1:
+        """Tells the merge rules of at most so many writes. Returns their number."""
+        cdef Py_ssize_t first = found.read
+        cdef Item item, last
+        while found.read < len(self.all) and found.read - first < most:
+            item = self.all[found.read]
+            kind = item.write[0]
+            if item.label is None and kind == CANCELLED:
+                is_reminder = item.write[4].startswith(REMINDER)
+                is_seen = not item.is_unseen(origin, found.seen) if is_reminder else item.origin == origin
+                found.conflicts.note(item.clock, item.write, is_seen)
+            elif item.label is not None and item.is_unseen(origin, found.seen):
+                found.conflicts.note(item.clock, item.write, False)
+                last = found.latest.get(item.label)
+                if last is None or is_later(item, last.clock, last.origin):
+                    found.latest[item.label] = item
+            elif (kind == OVERWRITE and (item.is_write or not found.latest)) or (kind == MODIFY and item.is_write):
+                found.conflicts.outdate(item.clock, item.write)     # a whole value replaces the earlier deadline too
+            found.read += 1
+        return found.read - first
+
+    cdef bint has_unseen(self, int64_t origin, dict seen) except -1:
+        """Whether one of its last few writes is concurrent with an entry. Only statistics rely on it."""
+        cdef Item item
+        cdef Py_ssize_t at
+        for at in range(len(self.all) - 1, max(self.start, len(self.all) - LAST_FEW) - 1, -1):
+            item = self.all[at]
+            if item.label is not None and item.is_unseen(origin, seen):
+                return True
+        return False
+
+    def unseen(self, int64_t origin, dict seen not None):
+        cdef Item item
+        cdef list found = []
+        last = None
+        for item in self.items:
+            write = remembered(item.write)
+            if item.is_unseen(origin, seen) and (item.label is not None or (write is not item.write and write[3])):
+                own = item.origin, item.number, write[3]
+                if own != last or item.label is None:       # a write that had an effect follows its reminder
+                    found.append(new_item(item.seq, item.key, item.origin, item.number, item.clock, write))
+                last = own if item.label is None else None
+        return found
+
+    def has_later_value(self, int64_t origin, dict seen not None, int64_t clock):
+        return self.value is not None and self.value.is_unseen(origin, seen) and self.value.clock > clock
+
+    def awaits_value(self, int64_t seen):
+        return self.was_needed and self.wanted > seen
+
+    cdef int drop_first(self) except -1:
+        cdef Item item = self.all[self.start]
+        self.all[self.start] = None
+        self.start += 1
+        self.by_origin.clear()
+        if item.label is not None:
+            self.labels[item.label] -= 1
+            if not self.labels[item.label]:
+                del self.labels[item.label]
+        if 2 * self.start >= len(self.all):
+            del self.all[:self.start]
+            self.start = 0
+        return 0
+
+
+cdef class Window:
+    """`has_third`: there are more than two datacenters, so merged writes can be concurrent with later ones too."""
+
+    def __init__(self, copy, bint has_third):
+        self.copy, self.has_third = copy, has_third
+        self.label, self.kind = copy.datastore.conflicts().label, copy.datastore.conflicts().kind
+        self.keys, self.expired, self.order = {}, set(), deque()
+        self.since = self.until = copy.log.last
+
+    @property
+    def first(self):
+        return (<Item>self.order[0]).seq if self.order else None
+
+    def lifetime_of(self, bytes key):
+        return (<KeyWindow>self.keys[key]).lifetime if key in self.keys else None
+
+    def read(self, origin, int64_t since):
+        if since < self.since or since > self.until:
+            self.keys, self.expired, self.order, self.since, self.until = {}, set(), deque(), since, since
+        for at, page in enumerate(self.copy.log.pages(self.until)):
+            if at:
+                yield from self.copy.datastore.pause()
+            for entry in page:
+                self.note(origin, entry)
+        self.until = self.copy.log.last
+
+    def note(self, int64_t own, entry):
+        cdef int64_t seq = entry.seq, now = entry.clock, own_number = number_of(self.copy.log, entry.seq)
+        cdef int64_t origin, number, clock
+        cdef set absent = set(entry.absent), unnoted = set(absent)
+        cdef dict present = entry.present
+        cdef bint is_own, is_value
+        cdef KeyWindow window
+        cdef Item item
+        cdef tuple write
+        for operation in entry.operations:
+            reply, writes, source = operation[3:]
+            is_value = source == FROM_REMOTE_VALUE
+            is_own = not is_value and source != FROM_REMOTE
+            origin, number, clock = (own, own_number, now) if is_own else operation[:3]
+            for write in self.divided(writes):
+                write = marked(write, absent) if absent and is_own else write
+                for key in write[2]:
+                    item = new_item(seq, key, origin, number, clock, write)
+                    window = self.note_own(item) if is_own else self.note_merged(item, is_value, reply)
+                    if window is None:
+                        continue
+                    if is_value or write[0] >= PUBLISHED:
+                        window.lifetime = Lifetime.unpacked(unpack(reply)[1] if is_value else unpack(write[4])[3])
+                    else:
+                        if key in unnoted:
+                            unnoted.remove(key)
+                            window.lifetime.note_absent(now)
+                        elif present.get(key, 0) > 0:
+                            window.lifetime.note_found(present[key])
+                        window.lifetime.note(write, clock, now, self.kind)
+                    if window.lifetime.first_deadline <= now and (not is_own or write[0] >= PUBLISHED):
+                        self.expired.add(key)
+        self.until = seq
+
+    cdef divided(self, writes):
+        """Writes of at most one key each."""
+        cdef tuple write
+        for write in writes:
+            if len(write[2]) > 1:
+                return [part for whole in writes for part in self.copy.datastore.by_key(whole)]
+        return writes
+
+    cdef KeyWindow note_own(self, Item item):
+        kind = item.write[0]
+        item.label = "" if kind == REPLAY else self.label_of(item.write)
+        cdef KeyWindow window = self.add(item)
+        if kind == PUBLISHED or kind == RESTATE:
+            note_value(window, item)
+        elif kind == WANTED:
+            window.wanted, window.was_needed = item.number, unpack(item.write[4])[1]
+        return window
+
+    cdef KeyWindow note_merged(self, Item item, bint is_value, reply):
+        """Returns None if the key is not in the window."""
+        cdef KeyWindow window
+        kind = item.write[0]
+        if is_value and self.has_third and kind != REPLAY:
+            item.is_write = False
+            window = self.add(item)
+            note_value(window, item)
+            window.contains = unpack(reply)[0]
+            return window
+        if not is_value and (self.has_third or kind == CANCELLED):
+            item.label = self.label_of(item.write)
+            return self.add(item)
+        window = self.keys.get(item.key)
+        if window is not None and not is_value and (kind == OVERWRITE or kind == MODIFY):
+            self.add(item)
+        return window
+
+    cdef str label_of(self, tuple write):
+        if write[0] == CANCELLED and not write[4]:  # see Arrivals.merge
+            return ""
+        return None if write[0] in UNLABELLED else self.label(write)
+
+    cdef KeyWindow add(self, Item item):
+        cdef KeyWindow window = self.keys.get(item.key)
+        if window is None:
+            window = self.keys[item.key] = KeyWindow.__new__(KeyWindow)
+        # A write has no cycles, and after a long partition the collector would take seconds to find that out.
+        PyObject_GC_UnTrack(<PyObject*>item.write)
+        if type(item.write[2]) is tuple:
+            PyObject_GC_UnTrack(<PyObject*>item.write[2])
+        window.all.append(item)
+        if item.label is not None:
+            window.labels[item.label] = window.labels.get(item.label, 0) + 1
+        self.order.append(item)
+        return window
+
+    def forget(self, is_seen, Py_ssize_t most):
+        cdef Item item, known = None
+        cdef KeyWindow window
+        for _ in range(min(most, len(self.order))):
+            item = self.order[0]
+            is_known = known is not None and item.origin == known.origin and item.number == known.number
+            if not (is_known or is_seen(item.origin, item.number)):
+                return False
+            known, window = self.order.popleft(), self.keys[item.key]
+            window.drop_first()
+            if not window.all:
+                del self.keys[item.key]
+                self.expired.discard(item.key)
+        return bool(self.order)
+
+
+cdef void note_value(KeyWindow window, Item value) noexcept:
+    """The answer to an earlier wish may lose to this value, so that wish no longer counts."""
+    window.value, window.wanted, window.was_needed = value, 0, False
+
+
+cdef tuple marked(tuple write, absent):
+    """Tells the merge rules that the write's entry found no key."""
+    is_new = write[0] == MODIFY and not write[5] and len(write[2]) == 1 and write[2][0] in absent
+    return (write[0], write[1], write[2], write[3], write[4], NEW_KEY) if is_new else write

@@ -1,0 +1,281 @@
+"""How a leader turns the requests that wait into its next entry.
+
+    requests --> known already? its stored reply --> Work --> one datastore transaction --> Entry, and the replies
+
+Invariant: a write is executed only if its number is above the highest of its origin in the log.
+"""
+
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from dynomite_mp.datastore.interface import Job, Work
+from dynomite_mp.protocol.log.entries import AT_ONE, AT_QUORUM, RESERVED, RESTATE, Entry, Operation, Write, pack
+from dynomite_mp.protocol.log.messages import (
+    AT_ANY,
+    BLIND,
+    MERGE,
+    MOVE_HOME,
+    MOVED,
+    REMOTE,
+    VALUES,
+    WANT_KEYS,
+    Asked,
+    Request,
+)
+from dynomite_mp.replication.datacenters.arrivals import Arrivals
+from dynomite_mp.replication.datacenters.exchange import Exchange
+from dynomite_mp.replication.datacenters.origins import remote_origins
+from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, Overwrites, StoredReplies
+from dynomite_mp.replication.log.local_copy import ALL_KEYS, LocalCopy
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+WORKS_MOST: Final = 1024
+KEYS_MOST: Final = 4096
+BYTES_MOST: Final = 4 << 20
+REMOTE_WRITES_MOST: Final = 4096
+"""Far fewer than a shipper has in flight, so that the next ones are here when a transaction ends."""
+MERGE_IDLE_ROUNDS: Final = 30
+
+Answer = tuple[str, int, int, int, bytes | None]
+"""The node that has asked, the origin, the level, the request's number, and the reply."""
+
+
+@dataclass(slots=True)
+class Batch:
+    """The requests of one transaction."""
+
+    started_us: int
+    works: list[Work] = field(default_factory=list)
+    heads: list[tuple[int, int, int, bytes | None, int]] = field(default_factory=list)
+    """For each work: origin, number, timestamp, the reply if it is known beforehand, and source."""
+    asked: list[tuple[Asked, int, int]] = field(default_factory=list)
+    """Each request with the range of its works."""
+    answers: list[Answer] = field(default_factory=list)
+    origins: dict[int, int] = field(default_factory=dict)
+    journal: dict[bytes, None] = field(default_factory=dict)
+    wanted: dict[int, list[bytes]] = field(default_factory=dict)
+    """By the number of a merged entry: the keys whose whole values its sender is to send."""
+    protocol: int = 0
+    size_bytes: int = 0
+    remote_writes: int = 0
+    entry: Entry | None = None
+    messages: list[Sequence[bytes]] = field(default_factory=list)
+    notes: list[Write] = field(default_factory=list)
+    """Writes without a command, for the other datacenters."""
+    arrivals: Arrivals | None = None
+    last_remote: tuple[int, Request] | None = None
+    """The last request of another datacenter, behind its origin."""
+
+    def add(self, work: Work, origin: int, number: int, timestamp: int, reply: bytes | None, source: int) -> None:
+        self.works.append(work)
+        self.heads.append((origin, number, timestamp, reply, source))
+        self.size_bytes += work.size_bytes
+        if work.is_write:
+            if number >= self.origins.get(origin, 0):
+                self.origins[origin] = number
+            for key in work.keys:
+                self.journal[key] = None
+            if work.has_other_keys:
+                self.journal[ALL_KEYS] = None
+
+    @property
+    def has_room(self) -> bool:
+        if self.remote_writes >= REMOTE_WRITES_MOST:
+            return False
+        return len(self.works) < WORKS_MOST and len(self.journal) < KEYS_MOST and self.size_bytes < BYTES_MOST
+
+    def admits(self, work: Work) -> bool:
+        """A connection speaks one protocol version at a time, and a watch must see the writes before it."""
+        if work.protocol and self.protocol and work.protocol != self.protocol:
+            return False
+        if (
+            work.watched
+            and self.journal
+            and (ALL_KEYS in self.journal or not self.journal.keys().isdisjoint(work.watched))
+        ):
+            return False
+        self.protocol = self.protocol or work.protocol
+        return True
+
+
+class Batches:
+    """Of one leader, for one term."""
+
+    def __init__(self, around: Surroundings, copy: LocalCopy, term: int, exchange: Exchange | None) -> None:
+        self._exchange = exchange
+        self._around = around
+        self._copy = copy
+        self._term = term
+        self._executor = copy.datastore.executor()
+        self._stored = StoredReplies(copy)
+        self._overwrites = Overwrites(copy)
+        self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
+        self.waiting: deque[Asked] = deque()
+
+    def forget_old(self) -> None:
+        """To be called about once a second, between two batches."""
+        self._stored.forget_unused()
+        self._overwrites.forget_old(self._around.host.wall_us())
+        self._executor.forget_old(self._around.wall_ms())
+        merges = self._merges.items()
+        self._merges = {source: (merge, idle + 1) for source, (merge, idle) in merges if idle < MERGE_IDLE_ROUNDS}
+
+    def restate(self) -> Job[Batch]:
+        """An entry with this replica's values of its dirty keys, which are the truth from now on."""
+        copy = self._copy
+        batch = Batch(self._around.host.wall_us())
+        keys = [key for key in copy.dirty if not key.startswith(RESERVED)]
+        values = yield from copy.datastore.values(keys, False, batch.started_us // 1000)
+        writes = [(RESTATE, *write[1:]) for write in values]
+        operations: list[Operation] = [(0, 0, batch.started_us, None, writes, AT_QUORUM)] if writes else []
+        batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
+        if self._exchange is not None:
+            batch.entry = self._exchange.stamp(batch.entry, copy.origins, is_sent=True)
+        return batch
+
+    def execute(self) -> Job[Batch]:
+        copy, waiting = self._copy, self.waiting
+        batch = Batch(self._around.host.wall_us())
+        is_merge = waiting[0][2][1] >= MERGE
+        first_origin = waiting[0][1]
+        while waiting and batch.has_room:
+            _, origin, (number, kind, _, protocol, payload, since, timestamp) = asked = waiting[0]
+            if (kind >= MERGE) != is_merge or (is_merge and origin != first_origin):
+                break  # a merge must find all other writes in the log
+            prepare: Any = self._executor.prepare if type(payload) is bytes else self._executor.prepare_run
+            work = prepare(payload, protocol, batch.started_us // 1000) if kind < BLIND else None
+            if work is not None and not batch.admits(work):
+                break
+            waiting.popleft()
+            first = len(batch.works)
+            if work is not None and not work.is_write:
+                batch.add(work, origin, number, 0, None, AT_ONE)
+            elif number <= batch.origins.get(origin, 0):
+                continue  # it was sent twice
+            elif number <= copy.origins.get(origin, 0):
+                reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.find(origin, number, since))
+                batch.answers.append((asked[0], origin, asked[2][2], number, reply))
+                continue
+            elif work is not None and self._is_elsewhere(payload):
+                batch.answers.append((asked[0], origin, AT_ANY, number, MOVED))
+                continue
+            elif work is not None:
+                self._add_command(batch, work, origin, number, asked[2][2])
+            elif kind == BLIND:
+                if not self._overwrites.covers(since, timestamp):
+                    yield from self._overwrites.extend(since)
+                self._add_blind(batch, origin, asked[2])
+            elif kind == MOVE_HOME:
+                moved = self._exchange.homes.move(payload, copy.origins | batch.origins) if self._exchange else {}
+                batch.origins |= {origin: number, **moved}
+            elif kind == WANT_KEYS:
+                batch.notes += self._exchange.wishes(*payload) if self._exchange else ()
+                batch.origins[origin] = number
+            elif kind == REMOTE:
+                yield from self._add_remote(batch, origin, asked[2])
+            else:
+                yield from self._add_merged(batch, origin, asked[2])
+            batch.asked.append((asked, first, len(batch.works)))
+        yield from self._run(batch)
+        return batch
+
+    def _is_elsewhere(self, command: bytes | Sequence[bytes]) -> bool:
+        """A coordinator joins no command that has a home to others."""
+        if self._exchange is None or not isinstance(command, bytes):
+            return False
+        return self._exchange.homes.is_elsewhere(command, self._copy.origins)
+
+    def _add_command(self, batch: Batch, work: Work, origin: int, number: int, level: int) -> None:
+        batch.add(work, origin, number, batch.started_us, None, AT_ONE if level == AT_ANY else AT_QUORUM)
+        if keys := work.keys if work.is_overwrite else work.overwritten:
+            self._overwrites.note_keys(keys, batch.started_us, origin)
+
+    def _add_blind(self, batch: Batch, origin: int, request: Request) -> None:
+        number, _, _, _, writes, since, timestamp = request
+        work = self._executor.prepare_writes(writes)
+        if losing := self._overwrites.newer_among(work.keys, origin, since, timestamp):
+            work = self._executor.prepare_writes([write for write in writes if write[2][0] not in losing])
+        timestamp = min(timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
+        batch.add(work, origin, number, timestamp, b"", AT_ONE)
+        self._overwrites.note_keys(work.keys, timestamp, origin)
+
+    def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
+        number, kind, _, _, (source, *payload), since, _ = request
+        merge = self._merges[source][0] if source in self._merges else Merge(self._copy, source, since)
+        if source not in self._merges and not merge.is_complete:
+            self._around.host.count("log_incomplete_merges")
+        self._merges[source] = merge, 0
+        yield from merge.read_log()
+        wanted = batch.wanted[number] = []
+        if kind == VALUES:
+            writes, timestamps = payload
+            self._around.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
+            for key, timestamp in timestamps.items():
+                if own := merge.winning([write for write in writes if write[2][0] == key], {key: timestamp}):
+                    batch.add(self._executor.prepare_writes(own), origin, number, timestamp, None, source)
+        else:
+            operations, present = payload
+            for operation in operations:
+                if not merge.has(operation):
+                    writes, keys = merge.writes_for(operation, present, batch.started_us // 1000)
+                    wanted += keys
+                    head: tuple[int, int, int, bytes | None] = operation[:4]
+                    batch.add(self._executor.prepare_writes(writes), *head, source)
+            self._around.host.count("log_merged_writes", len(operations))
+        batch.origins[origin] = number
+
+    def _add_remote(self, batch: Batch, origin: int, request: Request) -> Job[None]:
+        assert self._exchange is not None
+        if batch.arrivals is None:
+            batch.arrivals = yield from self._exchange.arrivals(request)
+        for writes, reply, source in (yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)):
+            batch.add(self._executor.prepare_writes(writes), origin, request[0], request[6], reply, source)
+        if batch.arrivals is not None:  # so that a restart publishes them too
+            batch.journal |= dict.fromkeys(batch.arrivals.to_publish)
+        batch.remote_writes += len(request[4][0])
+        batch.origins[origin], batch.last_remote = request[0], (origin, request)
+
+    def _run(self, batch: Batch) -> Job[None]:
+        copy, host = self._copy, self._around.host
+        seq, origins, record = copy.log.last + 1, copy.origins, None
+        if batch.origins:
+            origins = copy.origins_with((batch.origins,))
+            record = copy.record(self._term, seq, list(batch.journal), origins)
+        elif not batch.works:
+            return
+        executed = yield from self._executor.run(batch.works, record, self._around.wall_ms)
+        operations: list[Operation] = []
+        for work, (origin, number, timestamp, known, source) in zip(batch.works, batch.heads, strict=True):
+            if work.is_write:
+                reply = work.reply if known is None and source <= AT_ONE else known
+                kept = reply if reply is not None and len(reply) <= REPLY_BYTES_KEPT else None
+                operations.append((origin, number, timestamp, kept, work.writes, source))
+                batch.messages += work.messages
+                is_noted = work.is_overwrite or (len(work.overwritten) == len(work.keys) and not work.has_other_keys)
+                if source > AT_ONE or not is_noted:
+                    self._overwrites.note(operations[-1], seq)
+                if work.strays:
+                    host.on_strays(work.strays)
+        for (sender, origin, request), first, end in batch.asked:
+            reply = batch.works[first].reply if request[1] < BLIND else b""
+            if request[1] == MERGE:
+                failed = (key for work in batch.works[first:end] for key in work.failed)
+                reply = pack([*batch.wanted[request[0]], *failed])
+                operations.append((origin, request[0], 0, reply, (), request[4][0]))
+            batch.answers.append((sender, origin, request[2], request[0], reply))
+        if batch.arrivals is not None:
+            refused = [key for work in batch.works for key in work.failed]
+            batch.notes += yield from batch.arrivals.finish(executed, refused)
+        if batch.notes:
+            operations.append((0, 0, batch.started_us, None, batch.notes, AT_QUORUM))
+        if record:
+            keys = list(executed.keys)
+            batch.entry = Entry(
+                self._term, seq, copy.commit, operations, keys, executed.present, executed.absent, batch.origins
+            )
+            if self._exchange is not None:
+                batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=False)
+            elif self._around.remote:  # an isolated leader's entries are sent if it is elected later
+                batch.entry = batch.entry._replace(clock=batch.started_us, seen=remote_origins(origins), is_sent=True)

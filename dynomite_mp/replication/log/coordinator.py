@@ -1,0 +1,493 @@
+"""The side of a shard that every node has: it takes its clients' requests to the leader, whichever replica that is.
+
+    request --> waits for a leader --> Stream --> reply, or the same request to the next leader
+    blind overwrite at DC_ONE --> outbox on disk --> OK at once; it follows in the same stream
+
+Invariants:
+- a request that is refused was never sent. One that was sent and is given up gets "outcome unknown";
+- this node reads directly only from replicas that have every write that it has been answered;
+- no request fails over to another datacenter ahead of a write of its key that is in the outbox or in flight, and no
+  write ahead of such a read.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from itertools import chain, repeat, takewhile
+from typing import Any, Final
+
+from dynomite_mp.protocol.log.entries import Write, pack, unpack
+from dynomite_mp.protocol.log.messages import (
+    AT_ANY,
+    AT_EVERY_DATACENTER,
+    BLIND,
+    READ,
+    WRITE,
+    RemoteStatus,
+    Replies,
+    Status,
+    known,
+)
+from dynomite_mp.replication.datacenters.forwarding import Forwarding
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.stream import Pending, Stream
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+log = logging.getLogger("dynomite_mp.io")
+
+OUTBOX_WRITES_MOST: Final = 4096  # beyond these a client waits for the leader, which bounds the lag
+OUTBOX_BYTES_MOST: Final = 16 << 20
+RUN_MOST: Final = 256
+GIVE_UP_SILENCES: Final = 4  # without a leader for so long, requests are refused at once
+
+
+class Outboxes:
+    """The acknowledged overwrites of all shards that no leader has confirmed yet."""
+
+    def __init__(self) -> None:
+        self.tokens: dict[int, Pending] = {}
+        """The newest one of each token. A read of such a key must not go to a replica directly."""
+        self.serial = 0
+        self.is_delaying = False
+        """More overwrites are expected soon, so those in the outboxes are sent only with other requests."""
+        self.coordinators: list[Coordinator] = []
+
+    def is_confirmed(self, serial: int) -> bool:
+        """Whether the leaders have every overwrite up to that one."""
+        return not any(one.lacks(serial) for one in self.coordinators)
+
+    def has_earlier(self, serial: int, asking: "Coordinator") -> bool:
+        """Whether another shard still waits for an overwrite that was acknowledged before a request came.
+
+        Programs store a job's data and then push its id, so whoever pops the id must find the data.
+        """
+        return any(one is not asking and one.leader and one.lacks(serial) for one in self.coordinators)
+
+
+class Coordinator:
+    """`statuses()` gives those of the shard's replicas that are reachable.
+
+    `far` are the coordinators of the other datacenters' shards, which have no `outboxes`.
+    """
+
+    def __init__(
+        self,
+        around: Surroundings,
+        shard: Shard,
+        outboxes: Outboxes | None,
+        statuses: Callable[[], dict[str, Status]],
+        remote: Sequence["Coordinator"] = (),
+    ) -> None:
+        self._around = around
+        self._host = around.host
+        self.shard = shard
+        self._is_remote = outboxes is None
+        self._outboxes = outboxes = outboxes or Outboxes()
+        self.forwarding = Forwarding(around, self, remote) if remote else None
+        # Keys in the outbox cannot fail over, so overwrites for a sole replica on another node are not blind.
+        self._is_sole_elsewhere = bool(remote) and len(shard.members) == 1 and around.me not in shard.members
+        self._after: Sequence[int] = ()
+        self.last_written: Sequence[int] = ()
+        """Of another datacenter's shard: the position in its log that includes every write that it has answered."""
+        self._is_filling = False
+        self._statuses = statuses
+        patience_ms = 2 * around.limits.silence_ms if self._is_remote else 0
+        self._stream = Stream(around, shard.name, around.host.nonce(), self._done, patience_ms)
+        self._outbox = None if self._is_remote else around.host.disk(shard).records("outbox")
+        self._earlier = self._recover()  # streams of earlier processes go first
+        self._commands = around.host.commands
+        self._run: Pending | None = None  # the blind overwrites of this turn
+        self._delayed: list[Pending] = []  # those of earlier turns that were not sent
+        self._shape: tuple[bool, int, int] | None = None  # of the last request of this turn, if others can join it
+        self._blind: deque[Pending] = deque()  # unconfirmed, oldest first
+        self._blind_bytes = self._blind_writes = 0
+        self._status: Status | None = None  # of the leader
+        self._since = 0
+        self._trimmed_ms = 0.0
+        self._leaderless_ms: float | None = around.now_ms
+        self._unmerged_at = ""  # the replica that has answered this node without a majority
+        self.in_sync: Sequence[str] = ()
+        outboxes.coordinators.append(self)
+
+    @property
+    def leader(self) -> str:
+        return self._stream.leader
+
+    @property
+    def is_idle(self) -> bool:
+        return not (self._stream.sent or self._stream.unsent or self._earlier)
+
+    @property
+    def outbox_writes(self) -> int:
+        return self._blind_writes + sum(map(len, self._earlier))
+
+    @property
+    def can_send(self) -> bool:
+        """Whether the first request that waits may go now."""
+        if not self._stream.unsent or self._status is None or any(self._earlier):
+            return False
+        if self.forwarding is not None and self._is_held():
+            return False
+        barrier = self._stream.unsent[0].barrier
+        return not (barrier and self._outboxes.tokens and self._outboxes.has_earlier(barrier, self))
+
+    def _is_held(self) -> bool:
+        """Whether requests wait, because the shard is about to fail over or is failing back."""
+        if self.forwarding is None or self._status is None:
+            return False
+        return self.forwarding.has_failed_over or (len(self.shard.members) == 1 and not self._status.can_lead)
+
+    def lacks(self, serial: int) -> bool:
+        """Whether the leader has not yet confirmed an overwrite up to that one."""
+        return bool(self._blind) and self._blind[0].barrier <= serial
+
+    def _recover(self) -> list[Stream]:
+        streams: dict[int, Stream] = {}
+        if self._outbox is None:
+            return []
+        number = self._outbox.first
+        while number <= self._outbox.last and (records := self._outbox.read(number, 1 << 20)):
+            number += len(records)
+            for origin, requests in map(unpack, records):
+                stream = streams.setdefault(origin, Stream(self._around, self.shard.name, origin, lambda *_: None))
+                for own, kind, level, protocol, payload, since, timestamp in requests:
+                    stream.take(Pending(kind, level, protocol, payload, since=since, timestamp=timestamp, number=own))
+        return list(streams.values())
+
+    # ---- requests
+
+    def submit(self, asker: Any, command: bytes, token: int, is_write: bool, level: int, protocol: int) -> None:
+        """`token`: that of its key, or -1 if it has several. Similar requests of one turn are sent as one."""
+        if is_write and self.forwarding is not None and self.forwarding.take_write(asker, command, level, protocol):
+            return
+        if level == AT_ANY and token >= 0 and (
+            self._take_blind([asker], [command], [token]) if is_write else self._answer(asker, command, token, protocol)
+        ):
+            return
+        self._queue(asker, command, is_write, level, protocol)
+
+    def _queue(self, asker: Any, command: bytes, is_write: bool, level: int, protocol: int) -> None:
+        shape, unsent = (is_write, level, protocol), self._stream.unsent
+        joins = self._status is not None and self._commands.joins(command)
+        if joins and shape == self._shape and len(unsent[-1].askers) < RUN_MOST:
+            pending = unsent[-1]
+            if len(pending.askers) == 1:
+                pending.payload = [pending.payload]
+            pending.payload.append(command)
+            pending.askers.append(asker)
+        else:
+            pending = Pending(WRITE if is_write else READ, level, protocol, command, [asker])
+            pending.deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+            unsent.append(pending)
+            self._shape = shape if joins else None
+        pending.barrier = self._outboxes.serial if is_write else 0
+
+    def submit_all(
+        self, askers: list[Any], commands: list[bytes], tokens: list[int], is_write: bool, level: int, protocol: int
+    ) -> None:
+        """Does the same as `submit` for each of several requests, at a fraction of the cost if all can be joined."""
+        taken = self.take_overwrites(askers, commands, tokens) if is_write and level == AT_ANY else 0
+        is_run = len(askers) > 1 and not taken and self._status is not None and (is_write or level != AT_ANY)
+        is_run = is_run and all(map(self._commands.joins, commands))
+        if not is_run or (is_write and self.forwarding is not None and self.forwarding.takes_any(commands, level)):
+            # After a write that is not blind, no later one is.
+            is_plain = self.forwarding is None and (is_write or level != AT_ANY)
+            for at in range(taken, len(askers)):
+                if is_plain:
+                    self._queue(askers[at], commands[at], is_write, level, protocol)
+                else:
+                    self.submit(askers[at], commands[at], tokens[at], is_write, level, protocol)
+            return
+        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        for at in range(0, len(askers), RUN_MOST):
+            run = commands[at : at + RUN_MOST]
+            payload, own = run if len(run) > 1 else run[0], askers[at : at + RUN_MOST]
+            self.enqueue(Pending(WRITE if is_write else READ, level, protocol, payload, own, deadline_ms=deadline_ms))
+
+    def take_overwrites(self, askers: list[Any], commands: list[bytes], tokens: list[int]) -> int:
+        """Of writes at DC_ONE, puts the first ones into the outbox while they are blind. Returns their number."""
+        if -1 in tokens:
+            commands = commands[: tokens.index(-1)]
+        if self.forwarding is not None and self.forwarding.takes_any(commands, AT_ANY):
+            return 0
+        return self._take_blind(askers, commands, tokens)
+
+    def enqueue(self, pending: Pending) -> None:
+        self._shape, pending.barrier = None, self._outboxes.serial if pending.kind == WRITE else 0
+        self._stream.unsent.append(pending)
+
+    def _take_blind(self, askers: list[Any], commands: list[bytes], tokens: list[int]) -> int:
+        run, room = self._run, OUTBOX_WRITES_MOST - self._blind_writes
+        if self._stream.unsent or room <= 0 or self._blind_bytes >= OUTBOX_BYTES_MOST:
+            return 0
+        if run is None and (self._status is None or self._status.is_full or self._earlier or self._is_sole_elsewhere):
+            return 0
+        if run is None and self._is_held():
+            return 0
+        timestamp = self._leader_time_us() if run is None else run.timestamp
+        each = map(self._commands.blind, commands[:room] if timestamp else (), repeat(timestamp // 1000))
+        found: list[Any] = list(takewhile(bool, each))
+        if not found:
+            return 0
+        if run is None:
+            self._outboxes.serial += 1
+            run = self._run = Pending(BLIND, AT_ANY, 0, [], [], {}, since=self._since, timestamp=timestamp)
+            run.barrier = self._outboxes.serial
+            self._stream.take(run)
+            self._blind.append(run)
+        assert run.tokens is not None
+        taken, writes = len(found), list(chain.from_iterable(found))
+        size_bytes = sum(map(len, commands[:taken]))
+        run.payload += writes
+        run.askers += askers[:taken]
+        run.tokens.update(zip(tokens, found, strict=False))
+        self._outboxes.tokens.update(zip(tokens[:taken], repeat(run)))
+        run.size_bytes += size_bytes
+        self._blind_bytes += size_bytes
+        self._blind_writes += len(writes)
+        return taken
+
+    def _leader_time_us(self) -> int:
+        """No earlier than the leader's clock, so an overwrite never loses to one that the leader executed before."""
+        if self.leader == self._around.me:
+            return self._host.wall_us()
+        offset_us = self._around.peers.offset_us(self.leader)
+        return 0 if offset_us is None else self._host.monotonic_us() + offset_us
+
+    def _answer(self, asker: Any, command: bytes, token: int, protocol: int) -> bool:
+        """From the outbox. A later write of the key that was answered would have confirmed the overwrite first."""
+        newest = self._outboxes.tokens.get(token)
+        if newest is None or newest.tokens is None or not self.leader:
+            return False
+        write: Write = newest.tokens[token][-1]
+        reply = self._commands.answer(command, write, protocol, self._leader_time_us() // 1000)
+        if reply is not None:
+            self._host.reply(asker, reply)
+        return reply is not None
+
+    def flush(self) -> None:
+        """Sends what has come in this turn."""
+        stream, fresh = self._stream, [] if self._run is None else [self._run]
+        if self.forwarding is not None and self.forwarding.has_failed_over and self._status is not None:
+            for pending in self.forwarding.fail_back():
+                stream.take(pending)
+                stream.is_due = True
+        if not (fresh or stream.unsent or stream.is_due or self._earlier or self._delayed):
+            return
+        self._run = self._shape = None
+        if fresh:
+            self._log_outbox(fresh[0])
+        self._delayed += fresh
+        if self._outboxes.is_delaying and not (stream.unsent or stream.is_due or self._earlier):
+            return
+        fresh, self._delayed = self._delayed, []
+        while self._earlier and not self._earlier[0]:
+            del self._earlier[0]
+        if self._earlier:
+            self._earlier[0].aim(self._stream.leader, self._stream.term)
+            self._earlier[0].send([])
+        while self._status is not None and self.can_send:
+            pending = stream.unsent.popleft()
+            if pending.level == AT_ANY or _can_commit(self._status, pending.level):
+                pending.since = self._since
+                stream.take(pending)
+                fresh.append(pending)
+            else:
+                self._reply_all(pending, self._commands.error("no_majority"))
+        stream.send(fresh)
+        if self._leaderless_ms is not None and stream.unsent:
+            if self.forwarding is not None:
+                self._fail_over(self.forwarding)
+            self._refuse_if_hopeless()
+
+    def _fail_over(self, forwarding: Forwarding) -> None:
+        unsent, has_no_data = self._stream.unsent, self._is_filling or len(self.shard.members) == 1
+        if not (has_no_data or self._around.limits.reads_remote):
+            return
+        runs = chain(self._blind, *(stream.sent.values() for stream in self._earlier))
+        held = {key for run in runs for write in run.payload for key in write[2]}
+        being_read: set[bytes] = set()
+        for pending in self._stream.sent.values():  # the next leader gets these again
+            (being_read if pending.kind == READ else held).update(forwarding.keys_of(pending))
+        waiting = []
+        while unsent:
+            keys = forwarding.keys_of(unsent[0])
+            if not held.isdisjoint(keys) or (unsent[0].kind == WRITE and not being_read.isdisjoint(keys)):
+                held.update(keys)
+                waiting.append(unsent.popleft())
+            elif forwarding.stand_in(unsent[0], keys, has_no_data):
+                unsent.popleft()
+                self._set_in_sync(self.in_sync)  # after a write, no replica here may answer reads
+            else:
+                break
+        unsent.extendleft(reversed(waiting))
+
+    def _withdraw_sent(self) -> None:
+        """Later requests are about to fail over, so these must not be sent again behind them. Reads fail over too."""
+        stream, self._shape = self._stream, None
+        for pending in [one for one in stream.sent.values() if one.kind == WRITE]:
+            self._give_up(pending)
+        for pending in reversed([one for one in stream.sent.values() if one.kind == READ]):
+            del stream.sent[pending.number]
+            stream.unsent.appendleft(replace(pending, number=0))
+
+    def _log_outbox(self, run: Pending) -> None:
+        assert self._outbox is not None
+        if self.leader:  # no earlier than the last of them has come
+            run.timestamp = max(run.timestamp, self._leader_time_us())
+        try:
+            self._outbox.append([pack((self._stream.origin, [run.request()]))])
+        except OSError as failure:  # they are answered when the leader has them
+            log.error("shard %s: the outbox cannot be written: %s", self.shard.name, failure.strerror)
+            return
+        self._reply_all(run, self._commands.ok)
+
+    def _reply_all(self, pending: Pending, reply: bytes) -> None:
+        if pending.then is not None:
+            pending.then(reply, self._after)
+            return
+        askers, pending.askers, give = pending.askers, [], self._host.reply
+        for asker in askers:
+            give(asker, reply)
+
+    def on_replies(self, sender: str, message: Replies) -> None:
+        for stream in (self._stream, *self._earlier):
+            if stream.origin == message.origin and (sender, message.term) == (stream.leader, stream.term):
+                self._since = message.commit
+                self._unmerged_at = sender if message.is_early else self._unmerged_at
+                self._set_in_sync(message.in_sync)
+                self._after = message.after
+                if message.after:  # replies overtake each other
+                    is_same_log = tuple(message.after[:1]) == tuple(self.last_written[:1])
+                    self.last_written = max(tuple(message.after), tuple(self.last_written) if is_same_log else ())
+                stream.on_replies(message)
+                self._after = ()
+        if self._blind:
+            self._drop_confirmed()
+
+    def _done(self, pending: Pending, reply: bytes | None) -> None:
+        if pending.tokens is not None:
+            self._reply_all(pending, self._commands.ok)
+            tokens = self._outboxes.tokens
+            for token in pending.tokens:
+                if tokens.get(token) is pending:
+                    del tokens[token]
+        elif reply is None or len(pending.askers) <= 1:
+            self._reply_all(pending, self._commands.error("outcome_unknown") if reply is None else reply)
+        else:
+            askers, pending.askers, give = pending.askers, [], self._host.reply
+            for asker, own in zip(askers, unpack(reply), strict=True):
+                give(asker, own)
+
+    def _drop_confirmed(self) -> None:
+        blind, sent = self._blind, self._stream.sent
+        while blind and blind[0].number not in sent:
+            self._blind_bytes -= blind[0].size_bytes
+            self._blind_writes -= len(blind.popleft().payload)
+
+    # ---- the leader
+
+    def choose_leader(self) -> None:
+        statuses, stream = self._statuses(), self._stream
+        filling = [
+            one for one, status in statuses.items() if status.remote and not known(RemoteStatus, status.remote).serves
+        ]
+        taking = {member: status for member, status in statuses.items() if status.term and member not in filling}
+        self._is_filling = bool(filling)
+        leader = max(taking, key=lambda one: (max(taking[one].term, 0), one == stream.leader), default="")
+        unmerged = statuses.get(self._unmerged_at)
+        if unmerged is None or not unmerged.unmerged:
+            self._unmerged_at = ""
+        elif leader != self._unmerged_at:
+            leader = ""  # until that replica has handed over, the leader lacks writes of this node's clients
+        self._status = status = taking.get(leader)
+        if status is None:
+            self._set_in_sync(() if filling else self.in_sync)
+            stream.aim("", 0)
+            if self._is_sole_elsewhere and not statuses and self.forwarding and self.forwarding.has_stand_in:
+                self._withdraw_sent()
+            self._leaderless_ms = self._around.now_ms if self._leaderless_ms is None else self._leaderless_ms
+            return
+        if self.forwarding is not None and status.remote:
+            self.forwarding.note_status(known(RemoteStatus, status.remote))
+        self._leaderless_ms = None
+        self._since = status.commit[1]
+        stream.aim(leader, status.term)
+        self._set_in_sync(status.in_sync)
+        if status.term < 0:  # an isolated leader must not execute these
+            for pending in [one for one in stream.sent.values() if one.level != AT_ANY]:
+                self._give_up(pending)
+
+    def _set_in_sync(self, members: Sequence[str]) -> None:
+        if self.forwarding is not None and self.forwarding.has_failed_over:
+            members = ()
+        if members != self.in_sync and not self._is_remote:
+            self.in_sync = members
+            self._host.allow_reads(self.shard, members)
+
+    def tick(self) -> None:
+        stream, now_ms, self._shape = self._stream, self._around.now_ms, None
+        if self.forwarding is not None:
+            self.forwarding.tick()
+        for one in (stream, *self._earlier[:1]):
+            one.tick()
+        expired = []
+        for pending in stream.sent.values():
+            if pending.kind != BLIND:
+                if pending.deadline_ms > now_ms:
+                    break
+                expired.append(pending)
+        for pending in expired:
+            self._give_up(pending)
+        while stream.unsent and stream.unsent[0].deadline_ms <= now_ms:
+            self._refuse(stream.unsent.popleft())
+        if now_ms > self._trimmed_ms + self._around.heartbeat_ms:
+            self._trim_outbox()
+
+    def _trim_outbox(self) -> None:
+        """A record is confirmed when its last request is."""
+        if self._outbox is None or self._outbox.last < self._outbox.first or self._earlier:
+            return
+        self._trimmed_ms = self._around.now_ms
+        try:
+            if not self._blind:
+                self._outbox.reset(self._outbox.last)
+            else:  # each record has a request, so those before the last `len(blind)` are confirmed
+                self._outbox.trim(self._outbox.last - len(self._blind), 0, 1 << 62)
+        except OSError as failure:
+            log.error("shard %s: the outbox cannot be trimmed: %s", self.shard.name, failure.strerror)
+
+    def _refuse_if_hopeless(self) -> None:
+        assert self._leaderless_ms is not None
+        waited_ms = self._around.now_ms - self._leaderless_ms
+        is_coming = self._unmerged_at or self._is_filling
+        if waited_ms > GIVE_UP_SILENCES * self._around.limits.silence_ms and not is_coming:
+            while self._stream.unsent:
+                self._refuse(self._stream.unsent.popleft())
+
+    def _refuse(self, pending: Pending) -> None:
+        self._reply_all(pending, self._commands.error("no_home" if self._is_remote and pending.then else "no_leader"))
+
+    def _give_up(self, pending: Pending) -> None:
+        del self._stream.sent[pending.number]
+        error = "outcome_unknown" if pending.kind == WRITE else "no_leader"
+        self._reply_all(pending, self._commands.error(error))
+
+    def close(self) -> None:
+        """Ends every request. Overwrites that no leader has confirmed stay in the outbox, for the next start."""
+        self._stream.aim("", 0)
+        if self.forwarding is not None:
+            self.forwarding.close()
+        self._trim_outbox()
+        for pending in [one for one in self._stream.sent.values() if one.kind != BLIND]:
+            self._give_up(pending)
+        while self._stream.unsent:
+            self._refuse(self._stream.unsent.popleft())
+
+
+def _can_commit(leader: Status, level: int) -> bool:
+    reaches_all = (
+        level != AT_EVERY_DATACENTER or leader.remote is None or known(RemoteStatus, leader.remote).reaches_all
+    )
+    return leader.has_quorum and reaches_all

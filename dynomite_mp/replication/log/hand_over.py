@@ -1,0 +1,142 @@
+"""A follower gives its leader what only its own copy has, before that copy is replaced.
+
+    1. the entries whose replies it gave without a majority, one request each; the leader merges them
+    2. the whole values of the keys for which the leader has no merge rule
+    3. all its keys, if its datastore predates the log, or if its log has overflowed
+
+Entries are numbered by their sequence numbers under an origin that is kept in the ballot, so a hand-over that is
+interrupted can start again, with any leader, and merges each entry once.
+"""
+
+import logging
+from collections.abc import Iterator
+from typing import Final
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import (
+    AT_QUORUM,
+    CANCELLED,
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
+    Entry,
+    Operation,
+    unpack,
+)
+from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, Replies
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.stream import Pending, Stream
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+log = logging.getLogger("dynomite_mp.io")
+
+BYTES_IN_FLIGHT: Final = 128 << 10
+"""The leader decodes all that is in flight in one turn of its event loop, and must not miss a heartbeat for it."""
+WRITE_BYTES: Final = 100  # for the fields of a write beside its command
+VALUES_IN_FLIGHT: Final = 4
+KEYS_AT_ONCE: Final = 100
+NEVER_EARLY: Final = (AT_QUORUM, FROM_REMOTE, FROM_REMOTE_VALUE)  # their senders send them again
+
+
+class HandOver:
+    """`fork` is the last entry that this replica's log shares with the leader's. It is None for a founder that follows
+    the leader meanwhile, and so has only keys to hand over."""
+
+    def __init__(
+        self, around: Surroundings, shard: Shard, copy: LocalCopy, leader: str, epoch: int, fork: int | None
+    ) -> None:
+        self._around = around
+        self._copy = copy
+        self._is_following = fork is None
+        self._fork = fork = copy.log.last if fork is None else fork
+        ballot = copy.ballot
+        self._source = ballot.unmerged_origin or around.host.nonce()
+        self._entries = Stream(around, shard.name, self._source, self._merged)
+        self._values = Stream(around, shard.name, around.host.nonce(), lambda *_: None)
+        self._entries.aim(leader, epoch)
+        self._values.aim(leader, epoch)
+        after = max(fork, ballot.unmerged_from - 1) if ballot.unmerged_from else copy.log.last
+        self._pages: Iterator[list[Entry]] | None = None if self._is_following else copy.log.pages(after)
+        self._flying_bytes = 0
+        self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
+        self._wanted: dict[bytes, None] = {}
+        self._has_overflowed = after + 1 < copy.log.first and copy.has_position
+        self._cursor = 0 if self._has_overflowed or ballot.is_founder else None
+        if self._has_overflowed:
+            around.host.count("log_incomplete_merges")
+            log.error(
+                "shard %s: the log had no room for all writes of the partition, so whole keys are merged; overwrites "
+                "and deletions of that time may be lost. Raise hint_log_bytes_max",
+                shard.name,
+            )
+
+    @property
+    def is_done(self) -> bool:
+        return self._pages is None and self._cursor is None and not (self._entries or self._values or self._wanted)
+
+    def on_replies(self, message: Replies) -> None:
+        for stream in (self._entries, self._values):
+            if stream.origin == message.origin and stream.term == message.term:
+                stream.on_replies(message)
+
+    def tick(self) -> None:
+        for stream in (self._entries, self._values):
+            stream.tick()
+            stream.send([])
+
+    def _merged(self, pending: Pending, reply: bytes | None) -> None:
+        self._flying_bytes -= pending.size_bytes
+        if self._copy.has_position:  # else the datastore does not have the whole values
+            operations = pending.payload[1]
+            unknown = (key for operation in operations for write in operation[4] for key in write[2])
+            self._wanted |= dict.fromkeys(unknown if reply is None else unpack(reply))
+
+    def next_job(self) -> Job[None] | None:
+        if self._pages is not None:
+            return self._send_entries() if self._flying_bytes < BYTES_IN_FLIGHT else None
+        if self._entries or len(self._values) >= VALUES_IN_FLIGHT:
+            return None
+        return self._send_values() if self._wanted or self._cursor is not None else None
+
+    def _send_entries(self) -> Job[None]:
+        assert self._pages is not None
+        fresh = []
+        page = next(self._pages, None)
+        for entry in page or ():
+            if operations := [_whole(one) for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
+                self._written |= {key: one[2] for one in operations for write in one[4] for key in write[2]}
+                payload = self._source, operations, entry.present
+                size = sum(WRITE_BYTES + len(write[3]) for one in operations for write in one[4])
+                fresh.append(Pending(MERGE, AT_ANY, 0, payload, size_bytes=size, since=self._fork, number=entry.seq))
+                self._flying_bytes += size
+                self._entries.take(fresh[-1])
+        self._entries.send(fresh)
+        self._pages = self._pages if page else None
+        yield from self._copy.datastore.pause()
+
+    def _send_values(self) -> Job[None]:
+        datastore = self._copy.datastore
+        is_wanted = bool(self._wanted)
+        if self._is_following:  # each page is a merge of its own, so the leader keeps only a few entries in memory
+            self._source, self._fork = self._around.host.nonce(), self._copy.clean
+        if is_wanted:
+            keys = [self._wanted.popitem()[0] for _ in range(min(KEYS_AT_ONCE, len(self._wanted)))]
+            cursor = self._cursor
+        else:
+            assert self._cursor is not None
+            after, keys = yield from datastore.scan(self._cursor, KEYS_AT_ONCE)
+            cursor = after or None
+        writes = yield from datastore.values(keys, False, self._around.wall_ms())
+        if not (is_wanted or self._has_overflowed):
+            writes = datastore.if_absent(writes)
+        timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
+        pending = Pending(VALUES, AT_ANY, 0, (self._source, writes, timestamps), since=self._fork)
+        self._values.take(pending)
+        self._values.send([pending])
+        self._cursor = cursor
+
+
+def _whole(operation: Operation) -> Operation:
+    """With its writes, if a merge has put them aside because restated values had their effect."""
+    kind, _, keys, _, kept, _ = operation[4][0]
+    return (*operation[:4], unpack(kept), operation[5]) if kind == CANCELLED and not keys else operation

@@ -1,0 +1,217 @@
+"""What a leader looks up in its own log: stored replies, recent overwrites, and the writes that a merge meets.
+
+All three are read from the log on demand, so they need no replication of their own and any new leader has them.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import repeat
+from typing import Final
+
+from dynomite_mp.datastore.interface import Conflicts, Job
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED,
+    EXPECT,
+    NO_DEADLINE,
+    OVERWRITE,
+    PUBLISHED,
+    RESTATE,
+    Entry,
+    Operation,
+    Write,
+    pack,
+)
+from dynomite_mp.replication.log.local_copy import LocalCopy
+
+REPLY_BYTES_KEPT: Final = 1 << 20
+
+Overwrite = tuple[int, int, int]
+"""Timestamp, origin and sequence number."""
+
+
+@dataclass(slots=True)
+class Scan:
+    """The entries (since, seq] have been read."""
+
+    since: int
+    seq: int
+    is_used: bool = True
+
+
+class StoredReplies:
+    """For requests that come again."""
+
+    def __init__(self, copy: LocalCopy) -> None:
+        self._copy = copy
+        self._scans: dict[int, tuple[Scan, dict[int, Operation]]] = {}
+
+    def find(self, origin: int, number: int, since: int) -> Job[bytes | None]:
+        if origin not in self._scans or self._scans[origin][0].since > since:
+            self._scans[origin] = Scan(since, since), {}
+        scan, found = self._scans[origin]
+        scan.is_used = True
+        for at, page in enumerate(self._copy.log.pages(scan.seq) if scan.seq < self._copy.log.last else ()):
+            if at:
+                yield from self._copy.datastore.pause()
+            for operation in (operation for entry in page for operation in entry.operations):
+                if operation[0] == origin:
+                    found[operation[1]] = operation
+                elif operation[4] and operation[4][0][0] == RESTATE:
+                    _forget_restated(found, {write[2][0] for write in operation[4]})
+            scan.seq = page[-1].seq
+        return found[number][3] if number in found else None
+
+    def forget_unused(self) -> None:
+        self._scans = {origin: kept for origin, kept in self._scans.items() if kept[0].is_used}
+        for scan, _ in self._scans.values():
+            scan.is_used = False
+
+
+def _forget_restated(found: dict[int, Operation], keys: set[bytes]) -> None:
+    """A new leader may have lacked the effect of these operations, so their replies may not hold."""
+    for number in [number for number, one in found.items() if any(not keys.isdisjoint(write[2]) for write in one[4])]:
+        del found[number]
+
+
+class Overwrites:
+    """The last overwrite of each key, so that a blind overwrite that arrives late loses to a newer one."""
+
+    def __init__(self, copy: LocalCopy) -> None:
+        self._copy = copy
+        self.newer: dict[bytes, Overwrite] = {}
+        self._older: dict[bytes, Overwrite] = {}
+        self._latest: dict[int, int] = {}  # by origin: no timestamp in the two is higher
+        self._newer_since = self._since = copy.log.last  # every overwrite behind `_since` is in one of the two
+        self._newer_since_us = self._since_us = 1 << 62  # and so is every one that is later than this
+
+    def covers(self, since: int, timestamp: int) -> bool:
+        return since >= self._since or timestamp > self._since_us
+
+    def extend(self, since: int) -> Job[None]:
+        for page in self._copy.log.pages(since):
+            for entry in page:
+                if entry.seq <= self._since:
+                    for operation in entry.operations:
+                        self.note(operation, entry.seq, self._older)
+            if page[-1].seq >= self._since:
+                break
+            yield from self._copy.datastore.pause()
+        self._since = since
+
+    def note(self, operation: Operation, seq: int, table: dict[bytes, Overwrite] | None = None) -> None:
+        table = self.newer if table is None else table
+        for write in operation[4]:
+            if write[0] == OVERWRITE:
+                self._latest[operation[0]] = max(operation[2], self._latest.get(operation[0], 0))
+                for key in write[2]:
+                    if table.get(key, (0, 0, 0))[2] <= seq:
+                        table[key] = operation[2], operation[0], seq
+
+    def note_keys(self, keys: Sequence[bytes], timestamp: int, origin: int) -> None:
+        """Takes overwrites that are about to become part of the next entry."""
+        self.newer.update(zip(keys, repeat((timestamp, origin, self._copy.log.last + 1))))
+        self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
+
+    def newer_among(self, keys: Sequence[bytes], origin: int, since: int, timestamp: int) -> set[bytes]:
+        """The keys that have a newer overwrite, which the origin cannot have known."""
+        if not [other for other, latest in self._latest.items() if latest > timestamp and other != origin]:
+            return set()
+        lasts = zip(keys, map(self.newer.get, keys, map(self._older.get, keys)), strict=True)
+        return {key for key, last in lasts if last and last[0] > timestamp and last[1] != origin and last[2] > since}
+
+    def forget_old(self, now_us: int) -> None:
+        self._older, self._since, self._since_us = self.newer, self._newer_since, self._newer_since_us
+        self.newer, self._newer_since, self._newer_since_us = {}, self._copy.log.last, now_us
+
+
+@dataclass(slots=True)
+class KeyHistory:
+    unread: list[tuple[int, Write, bool]] = field(default_factory=list)
+    conflicts: Conflicts | None = None
+
+
+class Merge:
+    """The leader's side of one hand-over: what its log has since the two logs diverged, by key."""
+
+    def __init__(self, copy: LocalCopy, source: int, since: int) -> None:
+        self._copy = copy
+        self._source = source
+        self.scan = Scan(since, since)
+        self._keys: dict[bytes, KeyHistory] = {}
+        self._requests: set[tuple[int, int]] = set()
+        self._highest: dict[int, int] = {}  # the request number of each origin
+        self._restated: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
+        self.is_complete = since + 1 >= copy.log.first
+
+    def read_log(self) -> Job[None]:
+        self.scan.is_used = True
+        for at, page in enumerate(self._copy.log.pages(self.scan.seq)):
+            if at:
+                yield from self._copy.datastore.pause()
+            for entry in page:
+                self._read(entry)
+            self.scan.seq = page[-1].seq
+
+    def _read(self, entry: Entry) -> None:
+        for origin, number, timestamp, _, writes, source in entry.operations:
+            self._requests.add((origin, number))
+            if writes and writes[0][0] == RESTATE:
+                keys = {write[2][0] for write in writes}
+                for own, last in entry.origins.items():
+                    self._restated.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
+            for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
+                for key in write[2] if write[0] < PUBLISHED else ():
+                    history = self._keys.get(key) or self._keys.setdefault(key, KeyHistory())
+                    history.unread.append((timestamp, write, source == self._source))
+        for origin, number in entry.origins.items():
+            self._highest[origin] = max(number, self._highest.get(origin, 0))
+
+    def _conflicts_of(self, key: bytes) -> Conflicts:
+        history = self._keys.get(key)
+        if history is None:
+            return self._copy.datastore.conflicts()
+        if history.conflicts is None:
+            history.conflicts = self._copy.datastore.conflicts()
+        for timestamp, write, is_merged in history.unread:
+            history.conflicts.note(timestamp, write, is_merged)
+        history.unread.clear()
+        return history.conflicts
+
+    def is_concurrent(self, key: bytes) -> bool:
+        """Whether the leader's side has written the key."""
+        return not self._conflicts_of(key).merge_value(0)
+
+    def has(self, operation: Operation) -> bool:
+        """Whether the request was executed on both sides, because its coordinator sent it again."""
+        return (operation[0], operation[1]) in self._requests
+
+    def _has_effect(self, operation: Operation) -> bool:
+        """A leader's datastore can have executed a request that its log lacks. It has then restated those keys."""
+        origin, number = operation[:2]
+        return any(
+            origin == own and number in numbers and all(keys.issuperset(write[2]) for write in operation[4])
+            for own, numbers, keys in self._restated
+        )
+
+    def writes_for(
+        self, operation: Operation, present: dict[bytes, int], now_ms: int
+    ) -> tuple[list[Write], list[bytes]]:
+        """The writes that merge an operation, and the keys for which the other side's whole value is needed."""
+        if self._has_effect(operation):  # not executed, and kept in case this leader has to hand it over
+            return [(CANCELLED, 0, (), b"", pack(operation[4]), 0)], []
+        writes: list[Write] = []
+        wanted: list[bytes] = []
+        for write in (part for whole in operation[4] for part in self._copy.datastore.by_key(whole)):
+            keys = write[2]
+            deadline = write[5] if write[0] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
+            merged = self._conflicts_of(keys[0]).merge(operation[2], write, deadline, now_ms) if keys else []
+            if merged is None:
+                wanted += keys
+            else:
+                writes += merged
+        return writes, wanted
+
+    def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
+        """Those of the other side's whole values that win."""
+        losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
+        return [write for write in writes if write[2][0] not in losing]

@@ -1,0 +1,469 @@
+"""A shard's leader: it executes requests, sends the entries to its followers, and decides when a reply may be given.
+
+A reply is given when all that its request could have seen is committed, a majority has confirmed the epoch since the
+request came, and every in-sync follower has applied it. A follower that makes a reply wait for more than LATE_MS stops
+being in sync, and coordinators stop reading from it.
+
+While no majority acknowledges, replies at DC_ONE are given early, without a commit. The ballot then says from which
+entry on, so that these entries are merged and not dropped if another replica wins the next election. An isolated
+leader is a leader without an epoch and without followers, all of whose replies are early.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.datastore.interface import DatastoreTrouble, Job
+from dynomite_mp.protocol.log.entries import RESERVED, RESET, pack
+from dynomite_mp.protocol.log.messages import (
+    AT_ANY,
+    AT_EVERY_DATACENTER,
+    AWAIT,
+    REMOTE,
+    Ack,
+    Append,
+    Asked,
+    Contents,
+    Fetch,
+    Outline,
+    Replies,
+    Requests,
+    Status,
+    Values,
+)
+from dynomite_mp.replication.datacenters.exchange import Exchange
+from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.log.batches import Answer, Batch, Batches
+from dynomite_mp.replication.log.local_copy import ALL_KEYS, LocalCopy
+from dynomite_mp.replication.log.shards import Shard, datacenter_of
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+log = logging.getLogger("dynomite_mp.io")
+
+LATE_MS: Final = 8
+WINDOW_BYTES: Final = 8 << 20  # sent to a follower and not yet applied
+RESTATED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
+RETRIED_ENTRIES: Final = 10_000
+OVERTAKING_MOST: Final = 4096
+FORGET_MS: Final = 1000
+
+
+@dataclass(slots=True)
+class Progress:
+    """What the leader knows of one follower."""
+
+    next: int = 0
+    """The next entry to send; 0 until the follower has said where it resumes."""
+    clean: int = 0
+    applied: int = 0
+    round: int = 0
+    in_flight: deque[tuple[int, int]] = field(default_factory=deque)
+    """The last entry and the size of each Append that it has not applied."""
+    in_flight_bytes: int = 0
+    current_ms: float = 0.0
+    """When it last had every entry whose replies were given."""
+    rejoin_ms: float = 0.0
+
+
+@dataclass(slots=True)
+class Unanswered:
+    seq: int
+    round: int
+    made_ms: float
+    answers: list[Answer]
+    messages: Sequence[Sequence[bytes]] = ()
+    sent: int = 0
+    """The last entry up to `seq` that other datacenters get."""
+    ready_ms: float | None = None
+    """Since when it waits only for in-sync followers."""
+
+
+class Leader:
+    """`term` is the epoch in which it was elected, or negative for an isolated leader."""
+
+    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, term: int) -> None:
+        self._around = around
+        self._shard = shard
+        self._majority = shard.majority
+        self._copy = copy
+        self.term = term
+        self.exchange = Exchange(around, shard, copy) if around.remote and term > 0 else None
+        self._batches = Batches(around, copy, term, self.exchange)
+        self._followers = {
+            member: Progress(current_ms=around.now_ms) for member in shard.members if member != around.me
+        }
+        self._first = 0  # its first entry; 0 until that is made
+        self._round = self._confirmed = 0
+        self._received: dict[int, int] = {}  # the highest request number of each origin
+        self._overtaking: dict[tuple[int, int], Requests] = {}  # by origin, and the number that each comes behind
+        self._fetches: dict[str, Fetch] = {}
+        self._waiting: list[deque[Unanswered]] = [deque(), deque(), deque()]  # by level
+        self._answered = 0  # the last entry whose replies were given
+        self._early = 0  # the last entry whose replies were given early
+        self._uncommitted: deque[tuple[int, float]] = deque()
+        self._forget_ms = self._beat_ms = self._quorum_ms = around.now_ms
+        self.in_sync: tuple[str, ...] = (around.me,)
+        self.has_quorum = term > 0
+        self.is_leaving = False
+
+    @property
+    def is_sole(self) -> bool:
+        """Whether only another datacenter can take over from it."""
+        return self.exchange is not None and not self._followers
+
+    @property
+    def is_idle(self) -> bool:
+        return not (any(self._waiting) or (self.exchange and self.is_sole and self.exchange.has_unconfirmed))
+
+    @property
+    def is_busy(self) -> bool:
+        return any(self._waiting) or (self.exchange is not None and self.exchange.has_unsent)
+
+    @property
+    def readable(self) -> tuple[str, ...]:
+        """The replicas that may answer reads by themselves, this one first."""
+        is_empty = self.exchange is not None and not (self.exchange.serves and self._first)
+        return () if is_empty else self.in_sync
+
+    def lags(self) -> list[tuple[str, int, int]]:
+        last, now_ms = self._copy.log.last, self._around.now_ms
+        return [
+            (member, last - progress.clean, int(now_ms - progress.current_ms) if progress.clean < self._answered else 0)
+            for member, progress in (self._followers.items() if self.term > 0 else ())
+        ]
+
+    def note_statuses(self, statuses: dict[str, Status]) -> None:
+        able = sum(status.is_open and status.contents != Contents.UNKNOWN for status in statuses.values())
+        syncing = sum(
+            status.is_open and status.contents == Contents.LOST
+            for one, status in statuses.items()
+            if one != self._around.me
+        )
+        if able - syncing >= self._shard.majority:
+            self._quorum_ms = self._around.now_ms
+        # A datastore that reconnects counts as absent no sooner than a node that is silent.
+        has_quorum = self.term > 0 and self._around.now_ms < self._quorum_ms + self._around.limits.silence_ms
+        if has_quorum != self.has_quorum:
+            self.has_quorum, self._around.has_news = has_quorum, True
+        if self.exchange is not None and self._first:
+            self.exchange.find_receivers()
+            self._release()
+        self._drop([member for member in self.in_sync if member not in statuses or not statuses[member].is_open])
+        self._answer()
+
+    # ---- the datastore
+
+    def next_job(self) -> Job[None] | None:
+        if not self._first:
+            return self._begin()
+        if self._fetches:
+            return self._give_values(*self._fetches.popitem())
+        if self._around.now_ms > self._forget_ms + FORGET_MS:
+            self._forget_ms = self._around.now_ms
+            self._batches.forget_old()
+            if self.exchange is not None:
+                self.exchange.forget_old()
+            self._copy.log.trim(self._keep_from(), self._around.limits.recent_bytes, self._around.limits.log_bytes)
+        elif self.exchange is not None and self.exchange.has_more_to_forget:
+            self.exchange.forget_old()
+        if self.term > 0 and self._copy.dirty:
+            return self._restate()
+        if self.is_leaving:
+            self._around.has_news |= self.is_idle  # it steps down now, and not at the next heartbeat
+            return None
+        syncing = [one for one in self.exchange.shippers if one.wants_page] if self.exchange is not None else []
+        return self._sync(syncing[0]) if syncing else self._execute() if self._batches.waiting else None
+
+    def _begin(self) -> Job[None]:
+        copy = self._copy
+        if self.term > 0:
+            if not copy.has_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST:
+                yield from self._rebase()
+            if self.exchange is not None:
+                yield from self.exchange.begin()
+            yield from self._restate()
+            if copy.ballot.unmerged_from:
+                self._early = copy.log.last
+            base = self._around.host.nonce() if copy.ballot.is_founder else copy.ballot.base
+            copy.promise(remembers=True, is_founder=False, base=base)
+        elif not copy.has_position:  # the record is gone, and the log still knows which requests were executed
+            for page in copy.log.pages(copy.log.last - RETRIED_ENTRIES):
+                copy.origins = copy.origins_with(entry.origins for entry in page)
+                yield from copy.datastore.pause()
+        self._first = copy.log.last + (self.term < 0)
+        self._answered = copy.log.last
+        for member in self._followers if self.term > 0 else ():
+            self.on_follow(member)
+        self._around.has_news = True
+        self._advance()
+
+    def _rebase(self) -> Job[None]:
+        """Makes the datastore's keys the truth. No log leads to them, so every follower needs a full sync."""
+        copy = self._copy
+        log.warning("shard %s: the log starts anew from this node's datastore", self._shard.name)
+        if not copy.has_position and self.exchange is not None:  # so the other datacenters send all their keys
+            copy.origins = {one: last for one, last in copy.origins.items() if one < RESET}
+            copy.origins[RESET] = self._around.host.nonce()
+        copy.mark_lost(max(copy.contents, Contents.LOST))
+        yield from copy.save()
+        copy.log.reset([*copy.log.terms, (-self._around.host.nonce(), copy.log.last + 1)], copy.log.last + 1)
+        copy.contents = Contents.EXACT
+        yield from copy.save()
+
+    def _restate(self) -> Job[None]:
+        """Puts this replica's values of its dirty keys into the log."""
+        copy = self._copy
+        batch = yield from self._batches.restate()
+        assert batch.entry is not None
+        keys, is_behind = list(copy.dirty), copy.clean < copy.log.last or copy.contents is not Contents.EXACT
+        if not is_behind:  # the record's journal says the same
+            copy.dirty = {}
+        yield from copy.datastore.save(copy.record(self.term, batch.entry.seq, keys, copy.origins))
+        self._append(batch)
+        if is_behind:  # only now may the record claim the whole log; no follower has been sent the entry yet
+            assert not self._first
+            copy.dirty, copy.contents = {}, Contents.EXACT
+            yield from copy.save()
+
+    def _sync(self, shipper: Shipper) -> Job[None]:
+        yield from shipper.read_page()
+        yield from self._restate()  # an empty entry, since no key is dirty
+        if self._batches.waiting:  # clients get a turn behind each page
+            yield from self._execute()
+
+    def _execute(self) -> Job[None]:
+        jumps = self._around.clock_jumps
+        batch = yield from self._batches.execute()
+        if jumps != self._around.clock_jumps:  # the datastore may have taken keys for expired that are not
+            raise DatastoreTrouble("this node's clock has jumped during a transaction, which is discarded")
+        self._append(batch)
+
+    def _append(self, batch: Batch) -> None:
+        copy, entry, now_ms = self._copy, batch.entry, self._around.now_ms
+        packed = []
+        if entry is not None:
+            packed = [pack(entry)]
+            copy.log.append([entry], packed)
+            copy.origins = copy.origins_with((entry.origins,))
+            self._uncommitted.append((entry.seq, now_ms))
+            self._around.host.on_written(entry.keys)
+            if self.exchange is not None and batch.last_remote is not None:
+                self.exchange.on_merged(*batch.last_remote, entry, has_writes=batch.arrivals is not None)
+        self._round += 1
+        sent = self.exchange.last_sent if self.exchange is not None else 0
+        by_level: dict[int, list[Answer]] = {}
+        for answer in batch.answers:
+            by_level.setdefault(answer[2], []).append(answer)
+        for level in sorted(by_level):
+            unanswered = Unanswered(copy.log.last, self._round, now_ms, by_level[level], batch.messages, sent)
+            self._waiting[level].append(unanswered)
+            batch.messages = []
+        for member, progress in self._followers.items():
+            if packed and progress.next == copy.log.last and progress.in_flight_bytes < WINDOW_BYTES:
+                self._send(member, progress, packed)
+            elif progress.next and not packed:
+                self._send(member, progress, [])
+        self._release()
+        self._advance()
+
+    def _give_values(self, member: str, fetch: Fetch) -> Job[None]:
+        copy = self._copy
+        cursor, keys = None, [key for key in fetch.keys if not key.startswith(RESERVED)]
+        if fetch.cursor is not None:
+            after, keys = yield from copy.datastore.scan(fetch.cursor, fetch.page_keys)
+            cursor = after or None
+        read = copy.datastore.values if fetch.cursor is None else copy.datastore.page_values
+        writes = yield from read(keys, fetch.is_portable, self._around.wall_ms())
+        self._around.send(
+            member, self._shard.name, Values(self.term, fetch.number, copy.log.last, writes, cursor, copy.origins)
+        )
+
+    # ---- messages
+
+    def on_requests(self, sender: str, message: Requests) -> None:
+        """Frames between datacenters take several connections, so they overtake each other."""
+        origin = message.origin
+        if message.term != self.term:
+            return
+        if message.previous > self._received.get(origin, 0):
+            self._overtaking[origin, message.previous] = message
+            if len(self._overtaking) > OVERTAKING_MOST:
+                del self._overtaking[next(iter(self._overtaking))]
+            return
+        following: Requests | None = message
+        while following is not None:
+            self._received[origin] = max(following.requests[-1][0], self._received.get(origin, 0))
+            for request in following.requests:
+                if request[1] not in (REMOTE, AWAIT):
+                    self._batches.waiting.append((sender, origin, request))
+                elif self.exchange is not None:
+                    self.exchange.hold((sender, origin, request))
+                elif request[1] == AWAIT:
+                    self._answer_awaiting((sender, origin, request))
+            following = self._overtaking.pop((origin, following.requests[-1][0]), None) if self._overtaking else None
+        self._release()
+
+    def _release(self) -> None:
+        for asked in self.exchange.release() if self.exchange is not None else ():
+            if asked[2][1] == AWAIT:
+                self._answer_awaiting(asked)
+            else:
+                self._batches.waiting.append(asked)
+
+    def _answer_awaiting(self, asked: Asked) -> None:
+        answer = asked[0], asked[1], AT_ANY, asked[2][0], b""
+        self._waiting[AT_ANY].append(Unanswered(self._copy.log.last, 0, self._around.now_ms, [answer]))
+        self._answer()
+
+    def on_follow(self, member: str, number: int = 0) -> None:
+        if self._first:
+            known = self._followers[member]
+            self._followers[member] = Progress(current_ms=known.current_ms, applied=known.applied)
+            self._drop([member])
+            copy = self._copy
+            outline = Outline(self.term, copy.log.terms, copy.log.first, copy.log.last, number, copy.ballot.base)
+            self._around.send(member, self._shard.name, outline)
+
+    def on_remote_replies(self, sender: str, shard: str, message: Replies) -> None:
+        if self.exchange is not None:
+            self.exchange.on_replies(sender, shard, message)
+            self._answer()
+
+    def on_fetch(self, member: str, fetch: Fetch) -> None:
+        self._fetches[member] = fetch
+
+    def on_ack(self, member: str, ack: Ack) -> None:
+        progress = self._followers[member]
+        if not self._first or ack.applied > self._copy.log.last:
+            return
+        if ack.resume or not progress.next:
+            progress.next, progress.in_flight_bytes = ack.resume or ack.applied + 1, 0
+            progress.in_flight.clear()
+        progress.clean, progress.applied, progress.round = ack.clean, ack.applied, max(progress.round, ack.round)
+        while progress.in_flight and progress.in_flight[0][0] <= ack.applied:
+            progress.in_flight_bytes -= progress.in_flight.popleft()[1]
+        if progress.next <= self._copy.log.last:
+            self._catch_up(member, progress)
+        if ack.resume and progress.next:
+            self._send(member, progress, [])
+        if ack.clean >= self._answered:
+            progress.current_ms = self._around.now_ms
+            if member not in self.in_sync and ack.clean >= self._first and self._around.now_ms >= progress.rejoin_ms:
+                self.in_sync, self._around.has_news = (*self.in_sync, member), True
+        self._advance()
+
+    def _catch_up(self, member: str, progress: Progress) -> None:
+        while progress.next <= self._copy.log.last and progress.in_flight_bytes < WINDOW_BYTES:
+            if not (packed := self._copy.log.read(progress.next)):
+                self.on_follow(member)  # the outline shows it that it needs a full sync
+                progress.next = 0
+                return
+            self._send(member, progress, packed)
+
+    def _send(self, member: str, progress: Progress, packed: Sequence[bytes]) -> None:
+        append = Append(self.term, progress.next - 1, packed, self._round, self._copy.commit, self._keep_from())
+        self._around.send(member, self._shard.name, append)
+        if packed:
+            size_bytes = sum(map(len, packed))
+            progress.next += len(packed)
+            progress.in_flight.append((progress.next - 1, size_bytes))
+            progress.in_flight_bytes += size_bytes
+
+    def _keep_from(self) -> int:
+        first = self._copy.commit + 1
+        for progress in self._followers.values():
+            first = min(first, progress.applied + 1)
+        if self.exchange is None:  # an isolated leader does not know what other datacenters have
+            return 0 if self._around.remote else first
+        return min(first, self.exchange.keep_from)
+
+    def tick(self) -> None:
+        if self._around.now_ms >= self._beat_ms + self._around.heartbeat_ms:
+            self._beat_ms = self._around.now_ms
+            for member, progress in self._followers.items():
+                if progress.next:  # a follower that has lost an Append sees the gap
+                    self._send(member, progress, [])
+        if self.exchange is not None:
+            self.exchange.tick()
+        self._answer()
+
+    # ---- commit
+
+    def _advance(self) -> None:
+        copy = self._copy
+        if self.term > 0 and self._first:
+            rounds, cleans = [self._round], [copy.log.last]
+            for progress in self._followers.values():
+                rounds.append(progress.round)
+                cleans.append(progress.clean)
+            self._confirmed, held = sorted(rounds)[-self._majority], sorted(cleans)[-self._majority]
+            if held >= self._first and held > copy.commit:  # as in Raft, only by an entry of its own epoch
+                self._commit(held)
+        self._answer()
+
+    def _commit(self, seq: int) -> None:
+        copy = self._copy
+        assert copy.log.term_at(seq) == self.term and seq <= copy.log.last
+        copy.commit = seq
+        while self._uncommitted and self._uncommitted[0][0] <= seq:
+            self._uncommitted.popleft()
+        if not copy.ballot.log_id:
+            copy.promise(log_id=self._around.host.nonce())
+            self._around.has_news = True
+        if copy.ballot.unmerged_from and seq >= self._early and not self._is_degraded():
+            copy.promise(unmerged_from=0, unmerged_origin=0)
+            self._around.has_news = True
+        if self.exchange is not None:
+            self.exchange.on_commit(is_urgent=bool(self._waiting[AT_EVERY_DATACENTER]))
+
+    def _is_degraded(self) -> bool:
+        waited_ms = self._around.now_ms - self._uncommitted[0][1] if self._uncommitted else 0
+        return not self.has_quorum or waited_ms > 2 * self._around.limits.silence_ms
+
+    def _answer(self) -> None:
+        copy, now_ms = self._copy, self._around.now_ms
+        for level, waiting in enumerate(self._waiting):
+            while waiting:
+                first = waiting[0]
+                is_early = first.seq > copy.commit or first.round > self._confirmed
+                if is_early and not (level == AT_ANY and self._is_degraded()):
+                    break
+                if level == AT_EVERY_DATACENTER and self.exchange is not None and first.seq > self.exchange.confirmed:
+                    break
+                if late := [one for one in self.in_sync[1:] if self._followers[one].clean < first.seq]:
+                    first.ready_ms = now_ms if first.ready_ms is None else first.ready_ms
+                    if now_ms < first.ready_ms + LATE_MS:
+                        break
+                    self._drop(late)
+                if first.seq > max(copy.commit, self._early):
+                    self._note_early(first.seq)
+                self._reply(waiting.popleft(), first.seq > copy.commit)
+
+    def _note_early(self, seq: int) -> None:
+        copy = self._copy
+        self._early = seq
+        if not copy.ballot.unmerged_from:
+            copy.promise(unmerged_from=copy.commit + 1, unmerged_origin=self._around.host.nonce())
+            self._around.has_news = True
+
+    def _drop(self, members: Sequence[str]) -> None:
+        for member in members:
+            if member in self.in_sync[1:]:
+                self.in_sync, self._around.has_news = tuple(one for one in self.in_sync if one != member), True
+                self._followers[member].rejoin_ms = self._around.now_ms + self._around.heartbeat_ms
+                self._around.host.count("log_followers_dropped")
+
+    def _reply(self, unanswered: Unanswered, is_early: bool) -> None:
+        self._answered = max(self._answered, unanswered.seq)
+        by_origin: dict[tuple[str, int], list[tuple[int, bytes | None]]] = {}
+        for sender, origin, _, number, reply in unanswered.answers:
+            by_origin.setdefault((sender, origin), []).append((number, reply))
+        for (sender, origin), replies in by_origin.items():
+            message = Replies(self.term, origin, self._copy.commit, self.readable, is_early, replies)
+            if self.exchange is not None and origin < RESET and datacenter_of(sender) != self._around.datacenter:
+                message = message._replace(after=self.exchange.send_now(unanswered.sent))
+            self._around.send(sender, self._shard.name, message)
+        if unanswered.messages:
+            self._around.host.publish(unanswered.messages)

@@ -1,0 +1,265 @@
+"""The replication log of one node, as a state machine without I/O: events go in, and calls of its Host come out.
+
+    submit, on_frame, on_link, on_datastore, on_datastore_replies, tick     take note
+    flush                                                                   acts; once for each turn of the event loop
+
+The node has a Coordinator for every shard of its datacenter, and a Replica for each shard that it owns.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from operator import attrgetter
+from types import MappingProxyType
+from typing import Any, Final
+
+from dynomite_mp.protocol.log.entries import RESET
+from dynomite_mp.protocol.log.messages import (
+    AT_MAJORITY,
+    MOVE_HOME,
+    WANT_KEYS,
+    Heartbeat,
+    Message,
+    Relay,
+    Replies,
+    Status,
+    Touch,
+    compressed,
+    frame_of,
+    opened,
+)
+from dynomite_mp.replication.log.coordinator import Coordinator, Outboxes
+from dynomite_mp.replication.log.peers import Peers
+from dynomite_mp.replication.log.ports import Host, Limits
+from dynomite_mp.replication.log.replica import Replica
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.stream import Pending
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+CAN_SEND: Final = attrgetter("can_send")
+
+
+class LogNode:
+    """`has_crashed`: the machine has failed since the node last ran, so its files may lack their last writes.
+    `far` has the shards of each other datacenter."""
+
+    def __init__(
+        self,
+        me: str,
+        shards: Sequence[Shard],
+        host: Host,
+        limits: Limits,
+        has_crashed: bool,
+        remote: Mapping[str, Sequence[Shard]] = MappingProxyType({}),
+    ) -> None:
+        self._me = me
+        self._host = host
+        self.shards = shards
+        self.remote = remote
+        remote_shards = [shard for own in remote.values() for shard in own]
+        self.peers = Peers(
+            me, sorted({member for shard in (*shards, *remote_shards) for member in shard.members}), limits
+        )
+        self._around = around = Surroundings(me, self.peers, host, limits, remote)
+        self._boot = host.nonce()
+        self.replicas = {shard.name: Replica(around, shard, has_crashed) for shard in shards if me in shard.members}
+        self.outboxes = Outboxes()
+        others = [Coordinator(around, shard, None, partial(self.statuses, shard)) for shard in remote_shards]
+        self.coordinators = [
+            Coordinator(around, shard, self.outboxes, partial(self.statuses, shard), others) for shard in shards
+        ]
+        self._all = [*self.coordinators, *others]
+        self._by_name: dict[str, list[Coordinator]] = {}  # shards of two datacenters may have the same name
+        for shard, coordinator in zip((*shards, *remote_shards), self._all, strict=True):
+            self._by_name.setdefault(shard.name, []).append(coordinator)
+        self._beat_ms = 0.0
+        self._has_changed = True  # what this node knows of the others
+        self._is_frozen = False
+        self.connection = self._boot
+        """Changes whenever the datastore may have restarted, which makes the cursors of its scans void."""
+
+    def statuses(self, shard: Shard) -> dict[str, Status]:
+        """Of the shard's replicas that are reachable."""
+        if self._me in shard.members:
+            return self.replicas[shard.name].statuses()
+        return {one: status for one in shard.members if (status := self.peers.status_of(one, shard.name))}
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it needs a tick every few milliseconds; otherwise one for each heartbeat is enough."""
+        return any(replica.is_busy for replica in self.replicas.values())
+
+    # ---- events
+
+    def read_clock(self) -> None:
+        self._around.read_clock()
+
+    def on_link(self, member: str, is_linked: bool, *, has_ended: bool = False) -> None:
+        if member in self.peers.all:
+            self.peers.note_link(member, is_linked, has_ended)
+            self._has_changed = self._around.has_news = True
+
+    def on_datastore(self, shard: Shard, is_connected: bool) -> None:
+        self.connection += 1
+        self.replicas[shard.name].on_connection(is_connected)
+
+    def on_datastore_replies(self, shard: Shard, replies: list[bytes]) -> None:
+        self._around.read_clock()
+        self.replicas[shard.name].on_replies(replies)
+
+    def on_frame(self, frame: bytes, *, is_direct: bool = True) -> None:
+        sender, messages = opened(frame)
+        if sender not in self.peers.all:
+            return
+        self._around.read_clock()
+        if self.peers.note_frame(sender, self._around.now_ms, is_direct=is_direct):
+            self._host.reconnect(sender)  # it hears this node only on this node's connection, and soon leads alone
+        for shard, message in messages:
+            if type(message) is Heartbeat:
+                if self.peers.note_heartbeat(sender, message, self._host.monotonic_us(), self._host.wall_us()):
+                    self._reconsider()  # the messages behind it may be for the role that follows from it
+            elif type(message) is not Relay:
+                self._deliver(sender, shard, message)
+            elif message.target == self._me:
+                self.on_frame(message.frame, is_direct=False)
+            elif message.target in self.peers.all:
+                self._host.send(message.target, frame_of(self._me, [("", message)]))
+
+    def _deliver(self, sender: str, shard: str, message: Message) -> None:
+        if type(message) is Replies:
+            if message.origin > RESET:  # to a leader at this node, from another datacenter
+                for one in self.replicas.values():
+                    one.on_remote_replies(sender, shard, message)
+                return
+            for coordinator in self._by_name.get(shard, ()):
+                coordinator.on_replies(sender, message)
+        if (replica := self.replicas.get(shard)) and not self._is_frozen:
+            replica.on_message(sender, message)
+
+    def tick(self) -> None:
+        around = self._around
+        around.read_clock()
+        if around.now_ms >= self._beat_ms + around.heartbeat_ms * 0.9:
+            around.has_news = True
+        elif any(replica.role is None for replica in self.replicas.values()):
+            self._has_changed = True
+        for replica in () if self._is_frozen else self.replicas.values():
+            replica.tick()
+        for coordinator in self._all:
+            coordinator.tick()
+
+    def note_read(self, shard: Shard, keys: Sequence[bytes]) -> None:
+        """Takes one of a sample of the reads. Only one replica answers a read, and all of them evict."""
+        for member in shard.members:
+            self._around.send(member, shard.name, Touch(keys))
+
+    def move_home(self, rule: str, datacenter: str, *, is_forced: bool) -> None:
+        """Every leader gets the order, and those that it is for log it."""
+        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        for coordinator in self._all:
+            if coordinator.leader:
+                order = rule, datacenter, is_forced
+                coordinator.enqueue(Pending(MOVE_HOME, AT_MAJORITY, 0, order, deadline_ms=deadline_ms))
+
+    def want_keys(self, shard: Shard, datacenter: str, keys: Sequence[bytes]) -> None:
+        """The shard's leader asks that datacenter for the whole values."""
+        pending = Pending(WANT_KEYS, AT_MAJORITY, 0, (datacenter, keys))
+        pending.deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        self.coordinators[list(self.shards).index(shard)].enqueue(pending)
+
+    def homes(self) -> dict[str, set[str]]:
+        """The home of each rule. There are several while it moves."""
+        found: dict[str, set[str]] = {}
+        for forwarding in filter(None, (one.forwarding for one in self.coordinators)):
+            for rule in forwarding.homes.rules:
+                found.setdefault(rule, set()).add(forwarding.homes.home_of(rule, None, forwarding.moves))
+        return found
+
+    def clock_skews_us(self) -> dict[str, int]:
+        """By how much this node's clock is ahead of each other node's, or 0 if that is within the limit."""
+        return self._around.clock_skews_us()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no request waits for a leader that could answer it."""
+        return all(one.is_idle or not one.leader for one in self._all)
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether leaders have answered every request of this node, and confirmed every write of its outboxes."""
+        return all(one.is_idle for one in self._all)
+
+    def freeze(self, is_frozen: bool) -> None:
+        """Frozen replicas keep their roles and their positions, as if their process were paused."""
+        self._around.has_news |= is_frozen != self._is_frozen
+        self._is_frozen = is_frozen
+        for replica in self.replicas.values():
+            replica.is_frozen = is_frozen
+
+    def close(self) -> None:
+        for coordinator in self._all:
+            coordinator.close()
+
+    def set_limits(self, limits: Limits) -> None:
+        """Only the timeout may differ from that at the start."""
+        self._around.limits = limits
+
+    def note_order(self) -> None:
+        """To be called after a replica's `is_leaving`, `is_resting` or `is_forced` was changed."""
+        self._around.has_news = True
+
+    # ---- acting
+
+    def _reconsider(self) -> None:
+        self._has_changed = False
+        if self.peers.refresh(self._around.now_ms):
+            self._around.has_news = True
+        for replica in () if self._is_frozen else self.replicas.values():
+            replica.reconsider()
+        for coordinator in self._all:
+            coordinator.choose_leader()
+
+    def flush(self) -> None:
+        around = self._around
+        has_news = False
+        while True:
+            if self._has_changed or around.has_news:
+                has_news, around.has_news = has_news or around.has_news, False
+                self._reconsider()
+            for coordinator in self._all:
+                coordinator.flush()
+            while around.own:
+                self._deliver(self._me, *around.own.popleft())
+            for replica in self.replicas.values():
+                replica.pump()
+            if not (around.own or around.has_news or self._can_send_more()):
+                break
+        if has_news:
+            self._beat()
+        if around.outgoing:
+            self._send_all()
+
+    def _can_send_more(self) -> bool:
+        return any(map(CAN_SEND, self._all))
+
+    def _beat(self) -> None:
+        """Heartbeats go first in their frames, and also by the direct way while that does not seem to work."""
+        around, peers, host = self._around, self.peers, self._host
+        self._beat_ms = around.now_ms
+        statuses: dict[str, Sequence[Any]] = {name: replica.status() for name, replica in self.replicas.items()}
+        times = self._boot, host.monotonic_us(), host.wall_us()
+        for member, peer in peers.all.items():
+            heartbeat = Heartbeat(*times, peer.echo_us, peers.hears, peers.hears_directly, statuses)
+            if peers.routes.get(member) != member:
+                frame = frame_of(self._me, [("", heartbeat)])
+                host.send(member, frame)
+                if member not in peers.routes and (route := peers.route_to(member)) not in ("", member):
+                    host.send(route, frame_of(self._me, [("", Relay(member, frame))]))
+            around.outgoing.setdefault(member, []).insert(0, ("", heartbeat))
+
+    def _send_all(self) -> None:
+        outgoing, self._around.outgoing = self._around.outgoing, {}
+        for member, messages in outgoing.items():
+            if route := self.peers.routes.get(member):
+                frame = frame_of(self._me, messages)
+                frame = compressed(frame) if self.peers.all[member].is_remote else frame
+                self._host.send(route, frame if route == member else frame_of(self._me, [("", Relay(member, frame))]))

@@ -1,0 +1,152 @@
+"""What one node knows of the others from their heartbeats: who can be reached, by which way, and whose clock is right.
+
+Two nodes that cannot reach each other exchange their frames through a third node that reaches both. So the rest of the
+log sees a partial or one-way partition as no partition at all.
+
+Each heartbeat bounds the difference between its sender's wall clock and this node's monotonic clock from both sides.
+A delay only widens these bounds, so it never makes a right clock look wrong.
+"""
+
+import math
+from collections import deque
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.protocol.log.entries import START
+from dynomite_mp.protocol.log.messages import Heartbeat, Status, known
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.shards import datacenter_of
+
+CLOCK_SAMPLES: Final = 8
+REMOTE_SILENCES: Final = 4  # a lost packet stalls a link between datacenters for several round trips
+
+
+@dataclass(slots=True)
+class Peer:
+    is_remote: bool
+    """It is in another datacenter."""
+    silence_ms: float
+    is_linked: bool = False
+    has_ended: bool = False
+    """Its machine refuses connections, so it is not running on the other side of a partition."""
+    heard_ms: float = -math.inf
+    heard_directly_ms: float = -math.inf
+    hears: Sequence[str] = ()
+    hears_directly: Sequence[str] = ()
+    statuses: dict[str, Status] = field(default_factory=dict)
+    newest: tuple[int, int] = (0, 0)
+    """Boot and time of its last heartbeat."""
+    standing: object = None
+    """The parts of that heartbeat on which roles and routes depend."""
+    echo_us: int | None = None
+    lowest_us: int = 0
+    highest_us: deque[int] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES))
+
+
+class Peers:
+    def __init__(self, me: str, members: Iterable[str], limits: Limits) -> None:
+        self._me = me
+        self._limits = limits
+        are_remote = {member: datacenter_of(member) != datacenter_of(me) for member in members if member != me}
+        self.all = {
+            one: Peer(remote, limits.silence_ms * (REMOTE_SILENCES if remote else 1))
+            for one, remote in are_remote.items()
+        }
+        self.routes: dict[str, str] = {}
+        """For each node that this one hears and is heard by: the node to which its frames are sent."""
+        self.hears: tuple[str, ...] = ()
+        self.hears_directly: tuple[str, ...] = ()
+
+    def note_link(self, member: str, is_linked: bool, has_ended: bool) -> None:
+        peer = self.all[member]
+        if peer.is_linked and not is_linked:
+            peer.heard_ms = peer.heard_directly_ms = -math.inf
+        peer.is_linked, peer.has_ended = is_linked, has_ended
+
+    def note_frame(self, member: str, now_ms: float, *, is_direct: bool) -> bool:
+        """Returns whether it ends a silence on that node's own connection."""
+        peer = self.all[member]
+        peer.heard_ms = now_ms
+        if not is_direct:
+            return False
+        before_ms, peer.heard_directly_ms = peer.heard_directly_ms, now_ms
+        return now_ms > before_ms + peer.silence_ms
+
+    def note_heartbeat(self, member: str, heartbeat: Heartbeat, monotonic_us: int, wall_us: int) -> bool:
+        """Returns whether it has any news but the progress of replicas that have a leader."""
+        peer = self.all[member]
+        if heartbeat.boot == peer.newest[0] and heartbeat.sent_us < peer.newest[1]:
+            return False  # it was overtaken on another route
+        peer.newest = heartbeat.boot, heartbeat.sent_us
+        peer.hears, peer.hears_directly = heartbeat.hears, heartbeat.hears_directly
+        peer.statuses = {shard: known(Status, fields) for shard, fields in heartbeat.statuses.items()}
+        peer.echo_us = wall_us - heartbeat.sent_us
+        peer.lowest_us = heartbeat.wall_us - monotonic_us
+        if peer.highest_us and min(peer.highest_us) < peer.lowest_us:  # its clock has jumped ahead
+            peer.highest_us.clear()
+        if heartbeat.offset_us is not None and heartbeat.offset_us >= peer.lowest_us:
+            peer.highest_us.append(heartbeat.offset_us)
+        before = peer.standing
+        peer.standing = heartbeat.boot, peer.hears, peer.hears_directly, _standing(peer.statuses)
+        return peer.standing != before or self.routes.get(member) != member
+
+    def refresh(self, now_ms: float) -> bool:
+        """Finds the routes anew. Returns whether there is news for the other nodes."""
+        before = self.hears, self.hears_directly
+        self.hears = tuple(member for member, peer in self.all.items() if now_ms < peer.heard_ms + peer.silence_ms)
+        self.hears_directly = tuple(
+            member
+            for member, peer in self.all.items()
+            if peer.is_linked and now_ms < peer.heard_directly_ms + peer.silence_ms
+        )
+        routes = {member: self.route_to(member) for member in self.hears if self._me in self.all[member].hears}
+        self.routes = {member: route for member, route in routes.items() if route}
+        return before != (self.hears, self.hears_directly)
+
+    def route_to(self, member: str) -> str:
+        """The node itself, another one that reaches it, or nothing."""
+        if member in self.hears_directly and self._me in self.all[member].hears_directly:
+            return member
+        # Two nodes of one datacenter do not go through another datacenter, whose delay would be in every write.
+        is_remote = self.all[member].is_remote
+        for one in self.hears_directly:
+            peer = self.all[one]
+            if peer.is_remote <= is_remote and self._me in peer.hears_directly and member in peer.hears_directly:
+                return one
+        return ""
+
+    def status_of(self, member: str, shard: str) -> Status | None:
+        return self.all[member].statuses.get(shard) if member in self.routes else None
+
+    def offset_us(self, member: str) -> int | None:
+        """At least the difference between its wall clock and this node's monotonic clock."""
+        samples = self.all[member].highest_us
+        return min(samples) if samples else None
+
+    def clock_error_us(self, own_offset_us: int) -> int:
+        """By how much this node's clock is ahead of most others, or behind if negative; 0: it is within the limit.
+        Of two nodes that disagree, neither is known to be wrong."""
+        errors = sorted(self.skews_us(own_offset_us).values())
+        if len(errors) < 2:
+            return 0
+        lower, upper = errors[(len(errors) - 1) // 2], errors[len(errors) // 2]
+        return max(lower, 0) or min(upper, 0)
+
+    def skews_us(self, own_offset_us: int) -> dict[str, int]:
+        """The same against each node that has been heard."""
+        limit_us, skews = self._limits.skew_ms * 1000, {}
+        for member, peer in self.all.items():
+            if peer.highest_us:
+                ahead, behind = own_offset_us - peer.highest_us[-1], own_offset_us - peer.lowest_us
+                skews[member] = ahead if ahead > limit_us else behind if behind < -limit_us else 0
+        return skews
+
+
+def _standing(statuses: dict[str, Status]) -> dict[str, Status]:
+    """The statuses without the fields that change with every entry. Elections need those, so a replica that has no
+    leader keeps them."""
+    return {
+        shard: status._replace(position=START, acknowledged=None, commit=START, lags=()) if status.leader else status
+        for shard, status in statuses.items()
+    }

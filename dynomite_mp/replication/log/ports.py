@@ -1,0 +1,111 @@
+"""What the replication log needs from its surroundings. The io worker provides it, and so does the simulator."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, Protocol
+
+from dynomite_mp.datastore.interface import Commands, Datastore, Exchange
+from dynomite_mp.replication.log.shards import Shard
+
+
+class Limits(NamedTuple):
+    silence_ms: int = 500
+    """A node that has sent nothing for this long is unreachable."""
+    timeout_ms: int = 5000
+    """A request waits this long for its reply."""
+    skew_ms: int = 1000
+    """A clock that differs by more from most others is wrong."""
+    log_bytes: int = 4 << 30
+    """The most that a shard keeps for replicas that lag."""
+    recent_bytes: int = 16 << 20
+    """The least that it keeps, for retried requests."""
+    reads_remote: bool = False
+    """Another datacenter answers the reads of a shard that has no leader."""
+    homes: Sequence[tuple[str, str]] = ()
+    """Each rule, such as "database 1", with its first home datacenter."""
+    seniors: Sequence[str] = ()
+    """The nodes in the order in which fan-out chose the primary. The first with keys wins a shard's first election,
+    because clients have seen its values."""
+    is_founder: bool = False
+    """This node has switched from fan-out, so its keys are merged even if it misses the first election."""
+
+
+class Records(Protocol):
+    """A numbered sequence of byte strings that outlives the process. Any method may raise OSError."""
+
+    @property
+    def first(self) -> int: ...
+    @property
+    def last(self) -> int:
+        """`first` - 1 when it is empty."""
+
+    def append(self, records: Sequence[bytes]) -> None:
+        """Without records, it only makes sure that the disk has room for the next ones."""
+
+    def read(self, number: int, size_bytes: int) -> list[bytes]:
+        """From that one on: at least one, unless they are damaged, and otherwise about that many bytes."""
+
+    def truncate(self, last: int) -> None: ...
+
+    def reset(self, last: int) -> None:
+        """Removes all; the next one has the number `last` + 1."""
+
+    def trim(self, keep_from: int, least_bytes: int, most_bytes: int) -> None:
+        """Removes old ones that are not wanted beyond `least_bytes`, and any beyond `most_bytes`."""
+
+
+class Disk(Protocol):
+    """The files of one shard."""
+
+    def records(self, name: str) -> Records: ...
+    def load(self, name: str) -> bytes | None: ...
+
+    def save(self, name: str, content: bytes, *, sync: bool) -> None:
+        """Replaces the file atomically. With `sync` it survives a power failure."""
+
+
+class Host(Protocol):
+    @property
+    def commands(self) -> Commands: ...
+    def monotonic_us(self) -> int: ...
+    def wall_us(self) -> int: ...
+
+    def nonce(self) -> int:
+        """A random number from 2**40 to 2**62."""
+
+    def disk(self, shard: Shard) -> Disk: ...
+    def datastore(self, shard: Shard) -> Datastore: ...
+
+    def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:
+        """The test whether a key is of that shard, in any datacenter."""
+
+    def exchange(self, shard: Shard, exchange: Exchange) -> None:
+        """Sends it on the shard's datastore connection. Replica.on_replies gets the replies."""
+
+    def send(self, member: str, frame: bytes) -> None:
+        """Best effort."""
+
+    def reconnect(self, member: str) -> None:
+        """That node is running, so a connection to it that is down must not wait out its backoff."""
+
+    def reply(self, asker: Any, reply: bytes) -> None: ...
+
+    def allow_reads(self, shard: Shard, members: Sequence[str]) -> None:
+        """These replicas have every write that this node has been answered, so it may read from them directly."""
+
+    def serve_reads(self, shard: Shard, is_readable: bool) -> None:
+        """Whether this node's datastore may answer such reads."""
+
+    @property
+    def on_written(self) -> Callable[[Sequence[bytes]], None]:
+        """Hears which keys this node's datastore has written."""
+
+    def publish(self, messages: Sequence[Sequence[bytes]]) -> None: ...
+
+    def on_strays(self, keys: Sequence[bytes]) -> None:
+        """A script has written these keys of other shards to this node's datastore."""
+
+    @property
+    def note_conflict(self) -> Callable[[bytes, str, str], None]:
+        """Hears the key, kind and outcome of each merged write that was concurrent with another."""
+
+    def count(self, name: str, amount: int = 1) -> None: ...

@@ -1,0 +1,541 @@
+"""One replica of a shard: which role it has, and the jobs of that role on its datastore connection.
+
+                  hears an elected leader
+        no role ---------------------------> follower
+          |  ^
+          |  +-- loses its leader, its majority or its datastore, or hears of a higher epoch
+          +----> candidate --> leader        a majority hears no leader, and election.verdict allows it
+          +----> isolated leader             nobody can be elected
+
+Invariants:
+- fencing: a message of another epoch than the ballot's has no effect, and the ballot is on disk before it is told;
+- one job runs at a time. A role that ends lets its job finish, because the datastore executes it anyway;
+- a replica that cannot write its files changes nothing in its datastore, which may hold the last copy of a write.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Sequence
+from typing import Any, Final
+
+from dynomite_mp.datastore.interface import DatastoreTrouble, Job
+from dynomite_mp.protocol.log import messages
+from dynomite_mp.protocol.log.entries import START
+from dynomite_mp.protocol.log.messages import Contents, Status, Vote, VoteRequest, known
+from dynomite_mp.replication.log.election import Verdict, is_new, preference, verdict
+from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
+from dynomite_mp.replication.log.leader import Leader
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+log = logging.getLogger("dynomite_mp.io")
+
+CHECK_MS: Final = 1000
+TOUCHED_MOST: Final = 4096
+FIRST_ELECTION_SILENCES: Final = 4  # so long a new cluster waits for all its racks
+BUSY_SHARE: Final = 0.6  # of a request's timeout: a datastore that is silent for longer is not merely busy
+EXPIRED_EARLY_MS: Final = 60_000  # a clock that was further ahead has expired keys that are still wanted
+IS_NO_MEMBER: Final = (
+    "its data directory is new, so it cannot vote or follow until more of the other replicas are reachable. If they "
+    "are lost for good, request /election/force at every remaining replica"
+)
+
+
+class Replica:
+    def __init__(self, around: Surroundings, shard: Shard, has_crashed: bool) -> None:
+        self._around = around
+        self._host = host = around.host
+        self.shard = shard
+        origins_most = 4 * len(around.peers.all) + 16
+        self.copy = LocalCopy(shard.name, host.datastore(shard), host.disk(shard), origins_most, has_crashed)
+        self.role: Leader | Follower | None = None
+        self.is_leaving = False
+        self.is_resting = False  # by an operator's order
+        self.is_forced = False  # the same: it does without the absent replicas, until it is part of a majority
+        # A log that a move has prepared starts on all replicas at once. Two candidates would prolong the pause.
+        is_prepared = self.copy.ballot.floor == (self.copy.ballot.epoch, 1) and not self.copy.log.last
+        self._yields_ms = around.limits.silence_ms / 2 if is_prepared and shard.members[0] != around.me else 0.0
+        self.is_frozen = False  # see LogNode.freeze; it runs only chores
+        self._is_connected = self._is_open = self._is_readable = self._can_lead = False
+        self._job: Job[None] | None = None
+        self._job_ms = self._open_ms = self._check_ms = 0.0
+        self._trouble = ""
+        self._leader = ""
+        self._leaderless_ms = around.now_ms
+        self._may_stand_ms: float | None = None
+        self._votes: dict[str, Status] | None = None
+        self._campaign_ends_ms = self._leave_ms = self._can_lead_ms = 0.0
+        self._clock_error_us = self._ahead_us = 0
+        self._trusted_ms = 0.0
+        self._has_foreign_log = False
+        self._touched: set[bytes] = set()
+        self._chores: deque[Job[None]] = deque()
+
+    # ---- what others see
+
+    def status(self) -> Status:
+        copy, role = self.copy, self.role
+        ballot = copy.ballot
+        unmerged = copy.log.last + 1 - ballot.unmerged_from if ballot.unmerged_from else 0
+        status = Status(
+            ballot.log_id, ballot.epoch, self._leader, 0, copy.position, copy.acknowledged,
+            copy.log.position_at(copy.commit), copy.contents, bool(copy.dirty), self._is_open and not self.is_resting,
+            self._can_lead, max(unmerged, bool(ballot.unmerged_from)), is_founder=ballot.is_founder,
+        )  # fmt: skip
+        if not isinstance(role, Leader):
+            return status
+        in_sync = role.readable if self._is_readable else role.readable[1:]
+        return status._replace(
+            term=role.term,
+            in_sync=in_sync,
+            has_quorum=role.has_quorum,
+            is_full=copy.datastore.is_full,
+            lags=role.lags(),
+            remote=role.exchange.status() if role.exchange else None,
+        )
+
+    @property
+    def trouble(self) -> str:
+        """Why this replica does not take part as it should; mostly nothing."""
+        if self._has_foreign_log:
+            return HAS_FOREIGN_KEYS
+        if self._clock_error_us:
+            side = "ahead of" if self._clock_error_us > 0 else "behind"
+            return f"this node's clock is {abs(self._clock_error_us) / 1e6:.1f} s {side} the others; set the clock"
+        if not self._is_connected:
+            return "the datastore is not connected"
+        if not self.copy.ballot.is_member and any(status.epoch for status in self.statuses().values()):
+            return IS_NO_MEMBER
+        return self._trouble or (self.role.trouble if isinstance(self.role, Follower) else "")
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it needs ticks every few milliseconds."""
+        return (isinstance(self.role, Leader) and self.role.is_busy) or self.role is None
+
+    @property
+    def has_left(self) -> bool:
+        """Whether a leaving replica may stop. It stays to vote, because two candidates would tie without it."""
+        statuses = self.statuses()
+        if statuses.pop(self._around.me).term:
+            return False
+        return any(one.term for one in statuses.values()) or not any(one.can_lead for one in statuses.values())
+
+    # ---- the datastore connection
+
+    def on_connection(self, is_connected: bool) -> None:
+        self._is_connected, self._open_ms = is_connected, 0.0
+        self._close("")
+        self._set_readable(False)
+
+    def on_replies(self, replies: list[bytes]) -> None:
+        self._step(replies)
+
+    def pump(self) -> None:
+        """Starts the next job, if the connection is free."""
+        while self._job is None and self._is_connected and not self.is_resting:
+            now_ms = self._around.now_ms
+            if self.is_frozen and not (self._is_open and self._chores):
+                return
+            if not self._is_open:
+                self._job = self._open() if now_ms >= self._open_ms else None
+            elif self._chores and self.copy.contents is not Contents.UNKNOWN:
+                self._job = self._chores.popleft()
+            else:
+                self._job = self._guarded(self.role.next_job) if self.role is not None else None
+                if self._job is None and self._is_open and now_ms > self._check_ms + CHECK_MS:
+                    self._check_ms, self._job = now_ms, self._check()
+            if self._job is None:
+                return
+            self._job_ms = now_ms
+            self._step(None)
+
+    def _step(self, replies: Any) -> None:
+        assert self._job is not None
+        try:
+            if replies is None:  # a job begins only if its entries can be logged
+                self.copy.log.check_room()
+            exchange = self._job.send(replies)
+        except StopIteration:
+            self._job = None
+            if self.role is None:
+                self._around.has_news = True
+        except DatastoreTrouble as trouble:
+            self._close(str(trouble))
+        except OSError as failure:
+            self._job = None
+            self._on_disk_failure(failure)
+        except Exception as defect:  # otherwise the replica would wait for this job for ever
+            self._close(f"an internal error has ended a transaction: {defect!r:.200}; report it with this node's log")
+            raise
+        else:
+            self._job_ms = self._around.now_ms
+            self._host.exchange(self.shard, exchange)
+
+    def _guarded(self, action: Any, *arguments: Any) -> Any:
+        """Anything that writes the ballot or the log can meet a full disk."""
+        try:
+            return action(*arguments)
+        except OSError as failure:
+            self._on_disk_failure(failure)
+            self._set_leader("")  # it may have failed to enter the next epoch
+            return None
+
+    def _on_disk_failure(self, failure: OSError) -> None:
+        self._around.has_news |= self._is_open
+        self._is_open, self._votes = False, None
+        self._open_ms = self._around.now_ms + self._around.heartbeat_ms
+        self._set_role(None)
+        self._set_readable(False)
+        self._report(f"its files cannot be written: {failure.strerror}; check the disk of data_dir")
+
+    def _close(self, trouble: str) -> None:
+        """What the datastore holds is read anew before anything else is done."""
+        self._job, self._is_open, self._votes = None, False, None
+        self._set_role(None)
+        self._around.has_news = True
+        if trouble:
+            self._open_ms = self._around.now_ms + (self._around.heartbeat_ms if self._trouble else 0)
+            self._report(trouble)
+
+    def _report(self, trouble: str) -> None:
+        if trouble != self._trouble:
+            log.error("shard %s: %s", self.shard.name, trouble)
+        self._trouble = trouble
+
+    def _open(self) -> Job[None]:
+        copy = self.copy
+        before = copy.position
+        try:
+            yield from copy.open()
+        finally:
+            if copy.position != before or copy.contents is not Contents.EXACT:
+                self._set_readable(False)
+        self._is_open, self._trouble, self._check_ms = True, "", self._around.now_ms
+
+    def _check(self) -> Job[None]:
+        """Notices that an operator has emptied the datastore."""
+        if self.copy.contents is not Contents.UNKNOWN:
+            yield from self.copy.datastore.check()
+        elif not (yield from self.copy.has_keys()):
+            self._is_open = False
+            self._set_role(None)
+
+    def reload(self, keys: Sequence[bytes]) -> None:
+        """Its datastore's values of these keys are in doubt. A follower takes the leader's, and a leader sends its
+        own to the followers."""
+
+        def mark() -> Job[None]:
+            self.copy.mark_dirty(keys, self.copy.log.last + 1)
+            yield from self.copy.save()
+
+        self._chores.append(mark())
+
+    def remove(self, keys: Sequence[bytes]) -> None:
+        """Deletes keys that are of no shard of this node."""
+        self._chores.append(self.copy.save(keys))
+
+    def add_chore(self, job: Job[None]) -> None:
+        """It runs between two transactions. It is dropped if the connection ends meanwhile."""
+        self._chores.append(job)
+
+    @property
+    def has_job(self) -> bool:
+        return self._job is not None
+
+    def has_reloaded(self, keys: Sequence[bytes]) -> bool:
+        return not self._chores and self._is_readable and self.copy.dirty.keys().isdisjoint(keys)
+
+    def _touch(self, keys: Sequence[bytes]) -> None:
+        def touch() -> Job[None]:
+            touched, self._touched = self._touched, set()
+            yield from self.copy.datastore.touch(touched)
+
+        if keys and not self._touched:
+            self._chores.append(touch())
+        self._touched.update(keys[: TOUCHED_MOST - len(self._touched)])
+
+    def _set_readable(self, is_readable: bool) -> None:
+        if is_readable != self._is_readable:
+            self._is_readable, self._around.has_news = is_readable, True
+            self._host.serve_reads(self.shard, is_readable)
+
+    # ---- messages
+
+    def on_message(self, sender: str, message: Any) -> None:
+        self._guarded(self._on_message, sender, message)
+
+    def on_remote_replies(self, sender: str, shard: str, message: messages.Replies) -> None:
+        if isinstance(self.role, Leader):
+            self._guarded(self.role.on_remote_replies, sender, shard, message)
+
+    def _on_message(self, sender: str, message: Any) -> None:
+        role, kind = self.role, type(message)
+        if kind is messages.Requests:
+            if isinstance(role, Leader):
+                role.on_requests(sender, message)
+        elif kind is messages.Touch:
+            self._touch(message.keys)
+        elif sender not in self.shard.members:
+            return
+        elif kind is messages.Replies:
+            if isinstance(role, Follower):
+                role.on_replies(message)
+        elif kind is VoteRequest:
+            self._on_vote_request(sender, message)
+        elif message.epoch != self.copy.ballot.epoch:
+            return
+        elif kind is Vote:
+            if self._votes is not None:
+                self._votes[sender] = known(Status, message.status)
+                self._around.has_news = True
+        elif isinstance(role, Leader) and role.term == message.epoch:
+            if kind is messages.Ack:
+                role.on_ack(sender, message)
+            elif kind is messages.Follow:
+                role.on_follow(sender, message.number)
+            elif kind is messages.Fetch:
+                role.on_fetch(sender, message)
+        elif isinstance(role, Follower) and role.leader == sender:
+            if kind is messages.Append:
+                role.on_append(message)
+            elif kind is messages.Outline:
+                role.on_outline(message)
+            elif kind is messages.Values:
+                role.on_values(message)
+
+    def _on_vote_request(self, sender: str, request: VoteRequest) -> None:
+        ballot, own = self.copy.ballot, self.status()
+        is_first = request.position == START and is_new(own)
+        if not (ballot.is_member or is_first) or self._has_foreign_log or self._is_other_log(sender):
+            return
+        if request.epoch > ballot.epoch or (request.epoch == ballot.epoch and ballot.voted_for in ("", sender)):
+            self._enter(request.epoch, sender, is_member=True, remembers=ballot.remembers or is_first)
+            if request.position == START and self.copy.contents is Contents.UNKNOWN:
+                self.copy.promise(is_founder=True)
+            self._may_stand_ms = self._around.now_ms + self._around.limits.silence_ms / 2
+            self._around.send(sender, self.shard.name, Vote(request.epoch, self.status()))
+
+    def _enter(self, epoch: int, voted_for: str, **changes: Any) -> None:
+        """From now on it ignores all earlier epochs."""
+        if epoch > self.copy.ballot.epoch:
+            if not (isinstance(self.role, Leader) and self.role.term < 0):
+                self._set_role(None)
+            self._votes = None
+        self.copy.promise(epoch=epoch, voted_for=voted_for, **changes)
+        self._around.has_news = True
+
+    # ---- its role
+
+    def statuses(self) -> dict[str, Status]:
+        """Of the replicas of this log that are reachable, this one included."""
+        found = {
+            member: self._around.peers.status_of(member, self.shard.name)
+            for member in self.shard.members
+            if member != self._around.me
+        }
+        others = {member: status for member, status in found.items() if status and not self._is_other_log(member)}
+        return {self._around.me: self.status(), **others}
+
+    def _is_other_log(self, member: str) -> bool:
+        status, own = self._around.peers.all[member].statuses.get(self.shard.name), self.copy.ballot.log_id
+        return status is not None and 0 not in (status.log_id, own) and status.log_id != own
+
+    def tick(self) -> None:
+        if self.role is not None:
+            self._around.has_news |= self.is_leaving and isinstance(self.role, Leader) and self.role.is_sole
+            self._guarded(self.role.tick)
+
+    def reconsider(self) -> None:
+        """Takes the role that the statuses call for."""
+        self._guarded(self._reconsider)
+
+    def _reconsider(self) -> None:
+        self._watch_clock()
+        self._meet_other_log()
+        self._set_can_lead()
+        statuses = self.statuses()
+        self._follow_epochs(statuses)
+        me, role, epoch = self._around.me, self.role, self.copy.ballot.epoch
+        elected = next((one for one, status in statuses.items() if one != me and 0 < epoch == status.term), "")
+        if elected:
+            self._follow(elected, statuses[elected])
+            return
+        if isinstance(role, Follower) or (role is not None and not self._may_go_on(role, statuses)):
+            self._set_role(None)
+        if not isinstance(self.role, Leader) or self.role.term < 0:
+            self._set_leader("")
+            self._seek_leader({**statuses, me: self.status()})
+        if isinstance(self.role, Leader):
+            self.role.note_statuses(statuses)
+            is_whole = self.copy.contents is not Contents.UNKNOWN and bool(self.role.readable)
+            self._set_readable(is_whole and not self._clock_error_us)
+
+    def _set_can_lead(self) -> None:
+        now_ms, limits = self._around.now_ms, self._around.limits
+        is_stalled = self._job is not None and now_ms > self._job_ms + BUSY_SHARE * limits.timeout_ms
+        can_lead = self._is_open and not (self.is_leaving or self.is_resting or is_stalled or self._has_foreign_log)
+        can_lead = can_lead and not self._clock_error_us and now_ms >= self._trusted_ms
+        if can_lead != self._can_lead:
+            self._can_lead, self._can_lead_ms, self._around.has_news = can_lead, now_ms, True
+
+    def _watch_clock(self) -> None:
+        """A datastore expires keys by its machine's clock, so one that was ahead lacks keys for as long again."""
+        error_us = self._around.clock_error_us()
+        if bool(error_us) != bool(self._clock_error_us):
+            self._clock_error_us = error_us
+            (log.error if error_us else log.info)("shard %s: %s", self.shard.name, self.trouble or "the clock is right")
+        self._clock_error_us, self._ahead_us = error_us, max(self._ahead_us, error_us)
+        if error_us or self._around.now_ms < self._trusted_ms:
+            self._set_readable(False)
+        if self._ahead_us and not error_us and self._job is None:
+            if self._ahead_us > EXPIRED_EARLY_MS * 1000 and self.copy.has_position and self._is_open:
+                self._set_role(None)
+                self.copy.mark_lost()
+                self._job = self.copy.save()
+                self._step(None)
+            elif self._ahead_us <= EXPIRED_EARLY_MS * 1000:
+                self._trusted_ms = self._around.now_ms + self._ahead_us / 1000
+            self._ahead_us = 0
+
+    def _meet_other_log(self) -> None:
+        """A majority has started another log for this shard. Only an empty replica can join it."""
+        peers, copy = self._around.peers, self.copy
+        statuses = [
+            peers.status_of(member, self.shard.name) for member in self.shard.members if member != self._around.me
+        ]
+        is_led = any(
+            one and one.term > 0 and 0 not in (one.log_id, copy.ballot.log_id) and one.log_id != copy.ballot.log_id
+            for one in statuses
+        )
+        if is_led and self._is_open and self._job is None and copy.contents is Contents.LOST:
+            self._set_role(None)
+            copy.forget()
+            is_led = False
+        if is_led and not self._has_foreign_log:
+            log.error("shard %s: %s", self.shard.name, HAS_FOREIGN_KEYS)
+            self._set_readable(False)
+        self._has_foreign_log = is_led
+
+    def _follow_epochs(self, statuses: dict[str, Status]) -> None:
+        ballot, shard = self.copy.ballot, self.shard
+        highest = max(status.epoch for status in statuses.values())
+        if not ballot.is_member:
+            # On a new disk it may have voted before. Any majority that it was part of has one of these others.
+            if len(statuses) - 1 > len(shard.members) - shard.majority or self.is_forced:
+                self._enter(highest, "?" if highest else "", is_member=True)
+        elif highest > ballot.epoch:
+            self._enter(highest, "")
+        if not ballot.log_id and (log_id := max(status.log_id for status in statuses.values())):
+            self.copy.promise(log_id=log_id if self.copy.ballot.is_member else 0)
+
+    def _follow(self, leader: str, status: Status) -> None:
+        role = self.role
+        self._set_leader(leader)
+        self._votes, self.is_forced = None, False
+        if not self._is_open or self.is_resting:
+            self._set_role(None)
+        elif not (isinstance(role, Follower) and role.leader == leader):
+            self._set_role(Follower(self._around, self.shard, self.copy, leader, status.term))
+        is_trusted = not self._clock_error_us and self._around.now_ms >= self._trusted_ms
+        is_matched = isinstance(self.role, Follower) and self.role.is_matched
+        is_current = self._around.me in status.in_sync and self.copy.clean >= status.commit[1]
+        self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)
+
+    def _may_go_on(self, role: Leader, statuses: dict[str, Status]) -> bool:
+        me, now_ms = self._around.me, self._around.now_ms
+        if role.term > 0 and len(statuses) >= self.shard.majority:
+            self.is_forced = False
+        elif role.term > 0 and not self.is_forced:
+            log.warning("shard %s: this leader has lost its majority", self.shard.name)
+            return False
+        if role.term < 0 and not statuses[me].unmerged:  # one isolated leader for each side of a partition
+            rivals = (one for one, status in statuses.items() if status.term < 0 or status.leader)
+            if max(rivals, key=lambda one: (bool(statuses[one].leader), self._rank(one, statuses))) != me:
+                return False
+        if self._can_lead:
+            role.is_leaving = False
+            return True
+        if self._job is not None and not self.is_leaving and not any(one.can_lead for one in statuses.values()):
+            return True
+        if self.is_leaving and role.is_sole and now_ms < self._can_lead_ms + self._around.heartbeat_ms / 2:
+            return True  # no other leader could answer the requests that are still on their way
+        if not role.is_leaving:  # it hands over when its followers have all that it has executed
+            role.is_leaving, self._leave_ms = True, now_ms + self._around.heartbeat_ms
+        return now_ms < self._leave_ms and (self._job is not None or not role.is_idle)
+
+    def _rank(self, member: str, statuses: dict[str, Status]) -> tuple[object, ...]:
+        return preference(self.shard, member, statuses[member])
+
+    def _seek_leader(self, statuses: dict[str, Status]) -> None:
+        me, now_ms, limits = self._around.me, self._around.now_ms, self._around.limits
+        if self._votes is not None:
+            self._count_votes(statuses[me])
+            return
+        voters = {member: status for member, status in statuses.items() if not status.leader}
+        able = [member for member in voters if self._verdict(member, voters)]
+        if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
+            better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)
+            self._may_stand_ms = now_ms if self._may_stand_ms is None else self._may_stand_ms
+            if now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * self._around.heartbeat_ms):
+                self._stand(max(status.epoch for status in statuses.values()) + 1)
+            return
+        self._may_stand_ms = None
+        absent = [self._around.peers.all[one] for one in self.shard.members if one not in statuses]
+        is_alone = len(statuses) < self.shard.majority and all(peer.has_ended for peer in absent)
+        if self.role is not None or able or any(status.term or status.leader for status in statuses.values()):
+            return
+        # A replica that is still starting hears nobody, so that time is not the silence of the others.
+        if is_alone or now_ms > max(self._leaderless_ms, self._can_lead_ms) + limits.silence_ms:
+            # Keys without a position may be served by nodes that do not run the log, or belong to another cluster.
+            usable = [
+                one for one, status in statuses.items() if status.can_lead and status.contents != Contents.UNKNOWN
+            ]
+            has_old_keys = any(status.contents == Contents.UNKNOWN for status in statuses.values())
+            if has_old_keys and all(map(is_new, statuses.values())):
+                return  # an empty replica would serve as if those keys did not exist
+            if usable and max(usable, key=lambda one: self._rank(one, statuses)) == me:
+                log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
+                self._set_role(Leader(self._around, self.shard, self.copy, -self._host.nonce()))
+
+    def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
+        has_waited = self._around.now_ms > FIRST_ELECTION_SILENCES * self._around.limits.silence_ms
+        is_forced = self.is_forced and member == self._around.me
+        seniors = self._around.limits.seniors
+        return verdict(self.shard, member, voters, has_waited=has_waited, is_forced=is_forced, seniors=seniors)
+
+    def _stand(self, epoch: int) -> None:
+        own = self.status()
+        self._enter(epoch, self._around.me, is_member=True, remembers=self.copy.ballot.remembers or is_new(own))
+        self._votes, self._may_stand_ms = {}, None
+        self._campaign_ends_ms = self._around.now_ms + self._around.heartbeat_ms * (2 + self._host.nonce() % 100 / 50)
+        for member in self.shard.members:
+            if member != self._around.me:
+                self._around.send(member, self.shard.name, VoteRequest(epoch, own.position))
+
+    def _count_votes(self, own: Status) -> None:
+        assert self._votes is not None
+        me, epoch = self._around.me, self.copy.ballot.epoch
+        if outcome := self._verdict(me, {**self._votes, me: own}):
+            if outcome is Verdict.UNCLEAN:
+                self._host.count("log_unclean_elections")
+                log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
+            log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
+            self._host.count("log_elections")
+            self._votes = None
+            self._set_role(Leader(self._around, self.shard, self.copy, epoch))
+            self._set_leader(me)
+        elif self._around.now_ms > self._campaign_ends_ms:
+            self._votes = None
+
+    def _set_role(self, role: Leader | Follower | None) -> None:
+        if role is not self.role:
+            if isinstance(self.role, Leader) and self.role.term > 0:
+                self._set_leader("")
+            self.role, self._around.has_news = role, True
+
+    def _set_leader(self, leader: str) -> None:
+        if leader != self._leader:
+            self._leader, self._leaderless_ms, self._around.has_news = leader, self._around.now_ms, True
+            self._may_stand_ms = None

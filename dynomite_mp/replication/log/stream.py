@@ -1,0 +1,111 @@
+"""The requests of one origin to a shard's leader: numbered, sent in order, and sent again until they are answered.
+
+A leader executes an origin's requests in the order of their numbers, and its log says how far it got. So a request
+can be sent to one leader after another, and is still executed once.
+"""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from dynomite_mp.protocol.log.messages import Replies, Request, Requests
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+REQUESTS_AT_ONCE: Final = 1024
+
+
+@dataclass(slots=True)
+class Pending:
+    kind: int
+    level: int
+    protocol: int
+    payload: Any
+    askers: list[Any] = field(default_factory=list)
+    """Who waits for its reply. With several, it is a run of commands or of blind overwrites."""
+    tokens: dict[int, Any] | None = None
+    """Of blind overwrites: the writes of the last command of each token."""
+    size_bytes: int = 0
+    deadline_ms: float = float("inf")
+    since: int = 0
+    timestamp: int = 0
+    number: int = 0
+    """Given when it is first sent, unless it has one."""
+    barrier: int = 0
+    """The serial number of the last blind overwrite that its node had acknowledged when it came."""
+    then: Callable[[bytes, Sequence[int]], None] | None = None
+    """Gets the reply and Replies.after, in place of the askers."""
+
+    def request(self) -> Request:
+        return self.number, self.kind, self.level, self.protocol, self.payload, self.since, self.timestamp
+
+
+class Stream:
+    """`done(pending, reply)` is called once for each request that is answered; None: the reply is no longer known."""
+
+    def __init__(
+        self,
+        around: Surroundings,
+        shard: str,
+        origin: int,
+        done: Callable[[Pending, bytes | None], None],
+        patience_ms: float = 0.0,
+    ) -> None:
+        self._around = around
+        self._shard = shard
+        self._done = done
+        self.origin = origin
+        self.unsent: deque[Pending] = deque()
+        self.sent: dict[int, Pending] = {}  # by number, lowest first
+        self.leader = ""
+        self.term = 0
+        self.last_number = 0
+        self._previous = 0
+        self.is_due = False  # everything in `sent` is to be sent again
+        self._resend_ms = 0.0
+        self._patience_ms = 0.0
+        self._first_patience_ms = patience_ms or around.limits.silence_ms / 2
+
+    def __len__(self) -> int:
+        return len(self.unsent) + len(self.sent)
+
+    def aim(self, leader: str, term: int) -> None:
+        if (leader, term) != (self.leader, self.term):
+            self.leader, self.term, self.is_due = leader, term, True
+            self._note_progress()
+
+    def take(self, pending: Pending) -> None:
+        """Takes a request out of `unsent`, or one that was never there, into the numbered sequence."""
+        self.last_number = pending.number = pending.number or self.last_number + 1
+        self.sent[pending.number] = pending
+
+    def send(self, fresh: list[Pending]) -> None:
+        """Sends those, which were just taken, and before them whatever is due again."""
+        if not self.leader or not (fresh or self.is_due):
+            return
+        if self.is_due:
+            fresh, self._previous, self.is_due = list(self.sent.values()), 0, False
+        elif len(fresh) == len(self.sent):
+            self._previous = 0
+            self._note_progress()
+        for at in range(0, len(fresh), REQUESTS_AT_ONCE):
+            requests = [pending.request() for pending in fresh[at : at + REQUESTS_AT_ONCE]]
+            self._around.send(self.leader, self._shard, Requests(self.term, self.origin, self._previous, requests))
+            self._previous = requests[-1][0]
+
+    def on_replies(self, message: Replies) -> None:
+        self._note_progress()
+        for number, reply in message.replies:
+            if pending := self.sent.pop(number, None):
+                self._done(pending, reply)
+
+    def tick(self) -> None:
+        """Frames are lost when a connection ends."""
+        if self.sent and self._around.now_ms > self._resend_ms:
+            self.is_due = True
+            self._patience_ms *= 2
+            self._resend_ms = self._around.now_ms + min(self._patience_ms, self._around.limits.timeout_ms / 2)
+
+    def _note_progress(self) -> None:
+        self._patience_ms = self._first_patience_ms
+        self._resend_ms = self._around.now_ms + self._patience_ms

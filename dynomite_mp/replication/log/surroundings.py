@@ -1,0 +1,62 @@
+"""What the parts of one node's log share: its name, its time, its peers, and the messages of the current turn."""
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from dynomite_mp.protocol.log.messages import Message
+from dynomite_mp.replication.log.peers import Peers
+from dynomite_mp.replication.log.ports import Host, Limits
+from dynomite_mp.replication.log.shards import Shard, datacenter_of
+
+HEARTBEATS: Final = 5  # in `silence_ms`
+
+
+class Surroundings:
+    """`far` has the shards of each other datacenter."""
+
+    def __init__(
+        self, me: str, peers: Peers, host: Host, limits: Limits, remote: Mapping[str, Sequence[Shard]]
+    ) -> None:
+        self.remote = remote
+        self.datacenter = datacenter_of(me)
+        self.me = me
+        self.peers = peers
+        self.host = host
+        self.limits = limits
+        self.heartbeat_ms = limits.silence_ms / HEARTBEATS
+        self.now_ms = 0.0
+        """The time of all timeouts. It nearly stops while this process is paused, because the messages of others
+        are then waiting in its sockets."""
+        self._read_us = host.monotonic_us()
+        self._offset_us = host.wall_us() - self._read_us
+        self.clock_jumps = 0
+        self.outgoing: dict[str, list[tuple[str, Message]]] = {}
+        self.own: deque[tuple[str, Message]] = deque()
+        self.has_news = True
+        """A status has changed in a way that others act on, so a heartbeat is sent at once."""
+
+    def read_clock(self) -> None:
+        now_us = self.host.monotonic_us()
+        self.now_ms += min((now_us - self._read_us) / 1000, 2 * self.heartbeat_ms)
+        self._read_us = now_us
+        offset_us = self.host.wall_us() - now_us
+        if abs(offset_us - self._offset_us) > self.limits.skew_ms * 1000:
+            self.clock_jumps += 1
+            self.has_news = True
+        self._offset_us = offset_us
+
+    def wall_ms(self) -> int:
+        return self.host.wall_us() // 1000
+
+    def clock_error_us(self) -> int:
+        return self.peers.clock_error_us(self._offset_us)
+
+    def clock_skews_us(self) -> dict[str, int]:
+        return self.peers.skews_us(self._offset_us)
+
+    def send(self, member: str, shard: str, message: Message) -> None:
+        if member == self.me:
+            self.own.append((shard, message))
+        else:
+            self.outgoing.setdefault(member, []).append((shard, message))

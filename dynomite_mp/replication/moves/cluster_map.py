@@ -1,0 +1,156 @@
+"""The cluster map: the nodes with their tokens, and the change that is under way.
+
+    no change --apply--> copying <-----------> paused --switch--> no change, in the next generation
+                            |      too slow       |
+                            +--------abort--------+-------------> no change, in the same generation
+
+Each arrow makes a map with the next version, on which the nodes agree (agreement.py). Version 0 is no stored map: it
+stands for the nodes of the configuration or of gossip.
+
+A cluster without replicas runs no log, and a copy needs one. So its first change begins with a switch to the same
+nodes, which starts the log.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from typing import Any, NamedTuple, Self
+
+from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.replication.log.shards import Shard, has_replicas, member_of, shards_of
+from dynomite_mp.replication.moves.ranges import Ranges, union
+
+
+class MapNode(NamedTuple):
+    id: str
+    """It stays when the node's tokens change."""
+    dc: str
+    rack: str
+    host: str
+    port: int
+    tokens: tuple[int, ...]
+
+    @property
+    def address(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    def node(self, generation: int = 0, *, is_local: bool = False) -> Node:
+        return Node(self.dc, self.rack, self.host, self.port, self.tokens, is_local, generation=generation)
+
+
+Nodes = tuple[MapNode, ...]
+
+
+class Layout:
+    """The shards of one generation."""
+
+    def __init__(self, nodes: Nodes, generation: int) -> None:
+        self._generation = generation
+        self.nodes = {node.id: node for node in nodes}
+        self.members = {node.id: member_of(node.node(generation)) for node in nodes}
+        self.ids = {member: one for one, member in self.members.items()}
+        topology = self.topology(nodes[0].id)
+        self.has_log = has_replicas(topology)
+        self.shards = {dc.name: shards_of(dc) for dc in topology.datacenters}
+
+    def topology(self, local: str, version: int = 1) -> Topology:
+        nodes = (node.node(self._generation, is_local=node.id == local) for node in self.nodes.values())
+        return Topology.build(nodes, version)
+
+    def shards_at(self, one: str) -> list[Shard]:
+        node = self.nodes.get(one)
+        return [shard for shard in self.shards[node.dc] if self.members[one] in shard.members] if node else []
+
+    def ranges_of(self, one: str) -> Ranges:
+        return union(*(shard.ranges for shard in self.shards_at(one)))
+
+
+layout_of = lru_cache(maxsize=8)(Layout)
+
+
+class ClusterMap(NamedTuple):
+    cluster: int
+    """A random number that tells the maps of two clusters apart."""
+    version: int
+    generation: int
+    nodes: Nodes
+    target: Nodes = ()
+    """The nodes after the change; empty: there is no change."""
+    lost: tuple[str, ...] = ()
+    """The nodes that the operator has declared dead. The change does not wait for them."""
+    rate: int = 0
+    """The bytes per second that a node copies; 0: no limit."""
+    next_generation: int = 0
+    """It is never used for two different sets of nodes, also not after an abort."""
+    is_paused: bool = False
+    pauses: int = 0
+    """Those of this change that have ended without a switch."""
+
+    @classmethod
+    def of_topology(cls, topology: Topology) -> Self:
+        nodes = (MapNode(member_of(one), one.dc, one.rack, one.host, one.port, one.tokens) for one in topology.nodes())
+        return cls(0, 0, 0, tuple(sorted(nodes)))
+
+    @classmethod
+    def from_plain(cls, plain: Sequence[Any]) -> Self:
+        """Takes the fields as msgpack or JSON gives them."""
+        cluster, version, generation, nodes, target, lost, *rest = plain[: len(cls._fields)]
+        return cls(cluster, version, generation, nodes_of(nodes), nodes_of(target), tuple(lost), *rest)
+
+    @property
+    def layout(self) -> Layout:
+        return layout_of(self.nodes, self.generation)
+
+    @property
+    def next_layout(self) -> Layout:
+        return layout_of(self.target if self.layout.has_log else self.nodes, self.next_generation)
+
+    @property
+    def voters(self) -> list[str]:
+        return sorted(node.id for node in self.nodes if node.id not in self.lost)
+
+    @property
+    def participants(self) -> dict[str, MapNode]:
+        """The nodes that a switch waits for."""
+        return {node.id: node for node in (*self.target, *self.nodes) if node.id not in self.lost}
+
+    @property
+    def ids(self) -> Mapping[str, str]:
+        """By address."""
+        return _ids_of(self.nodes + self.target)
+
+    def next_peers(self, one: str) -> list[MapNode]:
+        """The other live nodes of that node's datacenter after the next switch. Empty if it is not a member then."""
+        nodes = self.next_layout.nodes if self.target else {}
+        own = nodes.get(one)
+        return [node for node in nodes.values() if own and node.dc == own.dc and node.id not in (one, *self.lost)]
+
+    # ---- the next version
+
+    def begun(self, target: Nodes, lost: Sequence[str], rate: int, nonce: int) -> "ClusterMap":
+        version = self.version + 1
+        return ClusterMap(
+            self.cluster or nonce, version, self.generation, self.nodes, target, tuple(lost), rate, version
+        )
+
+    def paused(self) -> "ClusterMap":
+        return self._replace(version=self.version + 1, is_paused=True)
+
+    def resumed(self) -> "ClusterMap":
+        return self._replace(version=self.version + 1, is_paused=False, pauses=self.pauses + 1)
+
+    def aborted(self) -> "ClusterMap":
+        return ClusterMap(self.cluster, self.version + 1, self.generation, self.nodes, rate=self.rate)
+
+    def switched(self) -> "ClusterMap":
+        if self.layout.has_log:
+            return ClusterMap(self.cluster, self.version + 1, self.next_generation, self.target, rate=self.rate)
+        return self._replace(generation=self.next_generation).begun(self.target, self.lost, self.rate, 0)
+
+
+@lru_cache(maxsize=8)
+def _ids_of(nodes: Nodes) -> Mapping[str, str]:
+    return {node.address: node.id for node in nodes}
+
+
+def nodes_of(rows: Sequence[Sequence[Any]]) -> Nodes:
+    return tuple(MapNode(one, dc, rack, host, port, tuple(tokens)) for one, dc, rack, host, port, tokens, *_ in rows)

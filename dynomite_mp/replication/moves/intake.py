@@ -1,0 +1,223 @@
+"""One node's copies for the next generation: which ranges it needs, where they come from, and how fast.
+
+    delete leftovers of those ranges --> transfer.Transfer for each shard --> store the first records of the new logs
+
+An Intake lives as long as its datastore connection and its change. Whatever interrupts it, the next one starts over.
+"""
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from dynomite_mp.datastore.interface import Datastore, Job
+from dynomite_mp.protocol.log.entries import Position
+from dynomite_mp.protocol.log.moves import Pull, Pulled
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.moves import next_logs
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
+from dynomite_mp.replication.moves.ports import MoveHost
+from dynomite_mp.replication.moves.ranges import Ranges, common, without
+from dynomite_mp.replication.moves.transfer import RECORD, Interrupted, Transfer
+
+NAME: Final = "move"  # of the record of the move's own connection
+FOLLOW_MS: Final = 20  # between two pulls that ask only for entries
+AGAIN_MS: Final = 200  # until a pull is repeated
+KEY_BYTES: Final = 256  # each key counts so much more against the rate, for the CPU time that it takes
+DELETED_KEYS: Final = 500
+SCANNED_BYTES: Final = 64  # so much counts each key that a deletion scans
+FULL: Final = "its datastore is out of memory; raise maxmemory, or abort the change"
+
+
+def delete_keys(store: Datastore, cursor: int) -> Job[int]:
+    """One page of the keys of its ranges. Returns the next cursor, or 0."""
+    cursor, keys = yield from store.scan(cursor, DELETED_KEYS)
+    if keys:
+        yield from store.save(RECORD, keys)
+    return cursor
+
+
+def deletion_ms(rate: int) -> float:
+    """The time that the rate demands between two pages of a deletion."""
+    return 1000 * DELETED_KEYS * SCANNED_BYTES / rate if rate else 0.0
+
+
+@dataclass(slots=True)
+class Source:
+    transfer: Transfer
+    nodes: Sequence[MapNode]
+    """The shard's replicas. The first one is asked."""
+    pull: Pull | None = None
+    pulled: Pulled | None = None
+    """The answer to `pull`, until it is being taken."""
+    is_taking: bool = False
+    sent_ms: float = 0.0
+    answered_ms: float = 0.0
+
+
+class Intake:
+    """`send(node, pull)` asks a replica. `failures` of earlier copies decide which one, so that all get a turn."""
+
+    def __init__(
+        self,
+        host: MoveHost,
+        limits: Limits,
+        cluster_map: ClusterMap,
+        me: str,
+        send: Callable[[MapNode, Pull], None],
+        failures: int,
+    ) -> None:
+        self._host = host
+        self._limits = limits
+        self._map = cluster_map
+        self._send = send
+        self._node = cluster_map.participants[me]
+        self._shards = cluster_map.next_layout.shards_at(me)
+        self.ranges: Ranges = without(cluster_map.next_layout.ranges_of(me), cluster_map.layout.ranges_of(me))
+        self._store = host.datastore(NAME, self.ranges)
+        self._sources = self._find_sources(failures)
+        self._has_begun = False
+        self._leftovers = 0  # the cursor of their deletion
+        self._patience_ms = max(limits.timeout_ms, 4 * limits.silence_ms) * (1 + failures)  # a value may be huge
+        self._scanning_ms = -math.inf  # when it last had pages to copy
+        self._page_ms = 0.0  # when the rate allows the next page
+        self.prepared: tuple[int, dict[int, int]] | None = None
+        """The map's version and the homes in the first records. None: the copy has changed since they were stored."""
+
+    def _find_sources(self, failures: int) -> list[Source]:
+        layout, own, sources = self._map.layout, self._node, []
+        voters = self._map.voters
+        datacenter = own.dc if own.dc in layout.shards else min(layout.nodes[one].dc for one in voters)
+        for shard in layout.shards[datacenter]:
+            if ranges := common(shard.ranges, self.ranges):
+                nodes = [layout.nodes[layout.ids[member]] for member in shard.members if layout.ids[member] in voters]
+                nodes.sort(key=lambda node: node.rack != own.rack)
+                transfer = Transfer(
+                    f"{datacenter}/{shard.name}", shard.name, ranges, self._host.keys_in(ranges),
+                    is_limited=self._map.rate > 0,
+                )  # fmt: skip
+                turn = failures % len(nodes)
+                sources.append(Source(transfer, nodes[turn:] + nodes[:turn]))
+        return sources
+
+    @property
+    def copied(self) -> tuple[int, int]:
+        """Keys and bytes."""
+        transfers = [source.transfer for source in self._sources]
+        return sum(one.copied_keys for one in transfers), sum(one.copied_bytes for one in transfers)
+
+    @property
+    def _is_full(self) -> bool:
+        return self._store.is_full and not self._store.evicts
+
+    def waits_for(self, now_ms: float) -> str:
+        """The copied keys must be on disk before the switch, because they may have been there for years."""
+        if self._is_full and self._sources:
+            return FULL
+        transfers = [source.transfer for source in self._sources]
+        is_ready = self._has_begun and all(one.is_nearly_exact for one in transfers)
+        if is_ready and now_ms < self._scanning_ms + self._host.sync_ms:
+            return "its datastore is writing the keys to disk"
+        return "" if is_ready else next((one.trouble for one in transfers if one.trouble), "it is copying keys")
+
+    def positions(self) -> list[tuple[str, Position]] | None:
+        """None unless each copy is exact."""
+        found = []
+        for source in self._sources:
+            transfer = source.transfer
+            if transfer.position is None or transfer.is_scanning or transfer.dirty or source.pulled or source.is_taking:
+                return None
+            found.append((transfer.key, transfer.position))
+        return found if self._has_begun else None
+
+    def on_pulled(self, pulled: Pulled) -> None:
+        for source in self._sources:
+            if source.pull is not None and source.pull.number == pulled.number and source.pulled is None:
+                source.pulled = pulled
+
+    def ask(self, now_ms: float, ends: Mapping[str, Position] | None) -> None:
+        """Sends the pulls that are due. In a pause, `ends` has the positions that replicas have reported."""
+        for source in self._sources if self._has_begun else ():
+            transfer, node = source.transfer, source.nodes[0]
+            if source.is_taking:
+                continue
+            source.answered_ms = source.answered_ms or now_ms
+            if source.pull is not None:
+                if now_ms > source.answered_ms + self._patience_ms:
+                    raise Interrupted(f"its source {node.address} does not answer")
+                # The first one is lost if its source has not started the log yet. A late page is more likely slow than
+                # lost, and a repeated pull makes the source read it twice. The waits double.
+                is_page = transfer.position is not None and source.pull.cursor is not None
+                again_ms = max(AGAIN_MS, self._limits.silence_ms) if is_page else AGAIN_MS
+                if source.pulled is None and now_ms > 2 * source.sent_ms - source.answered_ms + again_ms:
+                    source.sent_ms = now_ms
+                    self._send(node, source.pull)
+                continue
+            wants_page = transfer.is_scanning and now_ms >= self._page_ms and not self._is_full
+            is_due = now_ms >= source.sent_ms + (self._limits.silence_ms if transfer.trouble else FOLLOW_MS)
+            if ends is not None:
+                is_due = ends.get(transfer.key, transfer.position) != transfer.position or bool(transfer.dirty)
+            if is_due or transfer.is_behind or (wants_page and not transfer.trouble):
+                source.pull = transfer.pull(self._host.nonce(), wants_page=wants_page)
+                source.sent_ms = source.answered_ms = now_ms
+                self._send(node, source.pull)
+
+    def next_job(self, now_ms: float) -> Job[None] | None:
+        if not self._has_begun:
+            return self._begin(now_ms) if now_ms >= self._page_ms else None
+        source = min((one for one in self._sources if one.pulled), key=lambda one: one.sent_ms, default=None)
+        return self._take(source, now_ms) if source is not None else None
+
+    def _begin(self, now_ms: float) -> Job[None]:
+        """Deletes one page of leftovers. Before the first page, it stores the records."""
+        if not self._leftovers:
+            for shard in self._shards:
+                self._host.disk(shard.name)  # its directory tells the cleanup which record to delete
+            yield from self._store_records({shard.name: next_logs.empty_record(self._map) for shard in self._shards})
+            yield from self._store.save(RECORD)
+        self._leftovers = (yield from delete_keys(self._store, self._leftovers)) if self.ranges else 0
+        if self._leftovers:
+            self._page_ms = now_ms + deletion_ms(self._map.rate)
+        else:
+            self._has_begun = True
+
+    def _take(self, source: Source, now_ms: float) -> Job[None]:
+        pull, pulled = source.pull, source.pulled
+        assert pull is not None and pulled is not None
+        source.pull, source.pulled, source.is_taking = None, None, True
+        if pulled.entries or pulled.writes:
+            self.prepared = None
+        if pulled.writes and self._map.rate:
+            cost_bytes = sum(len(write[3]) + KEY_BYTES for write in pulled.writes)
+            self._page_ms = max(self._page_ms, now_ms - FOLLOW_MS) + 1000 * cost_bytes / self._map.rate
+        if now_ms >= self._page_ms and not self._is_full:
+            source.pull = source.transfer.pull_after(pull, pulled, self._host.nonce())
+        if source.pull is not None:
+            self._send(source.nodes[0], source.pull)
+        yield from source.transfer.take(self._store, pull, pulled)
+        if self._is_full:  # a write shows whether that still holds
+            yield from self._store.save(RECORD)
+        taken_ms = self._host.monotonic_us() / 1000
+        if pull.cursor is not None:
+            self._scanning_ms = taken_ms
+        if source.pull is not None:
+            source.sent_ms = source.answered_ms = taken_ms
+        source.is_taking = False
+
+    def prepare(self, paused: ClusterMap, homes: dict[int, int]) -> Job[None]:
+        """Stores the first state of each new log. Raises Interrupted."""
+        self.prepared = None
+        records = {shard.name: next_logs.first_record(paused, self._node.dc, shard, homes) for shard in self._shards}
+        if (yield from self._store_records(records)) is None and not self._store.evicts:
+            raise Interrupted("its datastore has been flushed")
+        for shard in self._shards:
+            self._host.disk(shard.name).save("ballot", next_logs.first_ballot(paused), sync=True)
+        self.prepared = paused.version, homes
+
+    def _store_records(self, records: Mapping[str, bytes]) -> Job[bytes | None]:
+        """Returns the move's own record. The connection watches one record at a time, and that one in the end."""
+        for name, record in records.items():
+            store = self._host.datastore(name, ())
+            yield from store.open()
+            yield from store.save(record)
+        return (yield from self._store.open())

@@ -1,0 +1,284 @@
+"""What one node does about the map that it knows, with its datastore and its log.
+
+    copying      it copies the ranges that it gains (intake.py)
+    paused       it holds requests --> drained --> all are drained: it reports its positions
+                 --> all positions agree: it freezes its replicas --> stores the first records --> prepared
+    no change    it deletes the keys and logs that it no longer needs
+
+Invariants:
+- from its report "prepared" until it knows the next map, a node changes no key. That also holds after a restart;
+- it deletes keys that it has served only after every member has reported that its new replicas are in sync.
+"""
+
+import logging
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Any, Final
+
+from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
+from dynomite_mp.protocol.log.entries import Position
+from dynomite_mp.protocol.log.moves import Pull, Pulled, Report
+from dynomite_mp.replication.log.leader import Leader
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.replica import Replica
+from dynomite_mp.replication.moves import next_logs
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
+from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms
+from dynomite_mp.replication.moves.ports import MapStore, MoveHost
+from dynomite_mp.replication.moves.ranges import union, without
+from dynomite_mp.replication.moves.transfer import Interrupted, is_exact
+
+log = logging.getLogger("dynomite_mp.io")
+
+NO_LEADER: Final = "shard %s has no elected leader; if most of its replicas are lost, request /election/force"
+
+
+def agreed_positions(reports: Mapping[str, Report | None]) -> dict[str, Position] | None:
+    """The position of each shard, if all nodes have reported theirs and no two differ."""
+    found: dict[str, Position] = {}
+    for report in reports.values():
+        if report is None or report.positions is None:
+            return None
+        if any(found.setdefault(key, position) != position for key, position in report.positions):
+            return None
+    return found
+
+
+class LocalSteps:
+    def __init__(self, host: MoveHost, limits: Limits, store: MapStore, send: Callable[[MapNode, Pull], None]) -> None:
+        self._host = host
+        self._limits = limits
+        self._store = store
+        self._send = send
+        self._is_connected = False
+        self._job: Job[None] | None = None
+        self._intake: Intake | None = None
+        self._failures = 0
+        self._trouble = ""
+        self._now_ms = self._next_ms = 0.0
+        self._cleaning: tuple[Datastore, int] | None = None  # with the cursor
+        self._is_drained = False
+        self._unchecked: set[str] = set()  # replicas whose connections have not answered since the first records
+        # It may have reported that it is prepared before it was restarted.
+        self._is_frozen = store.stored.map is not None and store.stored.map.is_paused
+
+    @property
+    def _takes_part(self) -> bool:
+        stored = self._store.stored
+        return stored.map is not None and bool(stored.map.target) and stored.id in stored.map.participants
+
+    @property
+    def is_active(self) -> bool:
+        return self._takes_part or self._store.stored.has_leftovers
+
+    @property
+    def is_working(self) -> bool:
+        """Whether it is copying or deleting keys."""
+        return self._cleaning is not None or (self._intake is not None and bool(self._intake.ranges))
+
+    @property
+    def _lacks_log(self) -> bool:
+        stored = self._store.stored
+        has_replicas = stored.map is not None and stored.id in stored.map.voters and stored.map.layout.has_log
+        return has_replicas and self._host.log is None
+
+    @property
+    def _replicas(self) -> list[Replica]:
+        return list(self._host.log.replicas.values()) if self._host.log is not None else []
+
+    # ---- events
+
+    def on_map(self, before: ClusterMap, after: ClusterMap) -> None:
+        self._is_drained = self._is_frozen = False
+        self._cleaning = None
+        if not self._takes_part or before.next_generation != after.next_generation:
+            self._intake, self._failures, self._trouble, self._next_ms = None, 0, "", 0.0
+            self._job, self._is_connected = None, False
+            self._host.connect(False)
+
+    def on_datastore(self, is_connected: bool) -> None:
+        if self._intake is not None:
+            self._give_up("its datastore was disconnected")
+        self._is_connected, self._job, self._cleaning = is_connected, None, None
+
+    def on_replies(self, replies: Any) -> None:
+        """None starts the job."""
+        if self._job is None:
+            return
+        try:
+            self._host.exchange(self._job.send(replies))
+        except StopIteration:
+            self._job = None
+        except (Interrupted, DatastoreTrouble, OSError) as problem:
+            self._job = None
+            self._give_up(str(problem))
+
+    def on_pulled(self, pulled: Pulled) -> None:
+        if self._intake is not None:
+            self._intake.on_pulled(pulled)
+
+    def _give_up(self, why: str) -> None:
+        log.warning("this node starts its part of the topology change again: %s", why)
+        self._intake = self._cleaning = None
+        self._failures, self._trouble = self._failures + 1, why
+        self._next_ms = self._now_ms + self._limits.silence_ms
+
+    # ---- acting
+
+    def act(self, now_ms: float, reports: Mapping[str, Report | None]) -> None:
+        """`reports` are those of the participants, this node included, on the present map."""
+        self._now_ms, cluster_map = now_ms, self._store.stored.map
+        if cluster_map is None:
+            return
+        self._host.connect(self.is_active)
+        self.restrain()
+        job = None
+        if self._takes_part:
+            job = self._pause(cluster_map, reports) if cluster_map.is_paused else self._copy(cluster_map)
+        elif self.is_active:
+            job = self._clean(cluster_map, reports)
+        self.restrain()
+        if job is not None:
+            self._job = job
+            self.on_replies(None)
+
+    def restrain(self) -> None:
+        """Holds requests and freezes replicas as the map demands. A new log needs this before its first turn."""
+        self._host.hold(self._store.stored.map is not None and self._store.stored.map.is_paused)
+        if self._host.log is not None:
+            self._host.log.freeze(self._is_frozen)
+
+    @property
+    def has_job(self) -> bool:
+        return self._job is not None
+
+    @property
+    def _is_free(self) -> bool:
+        return self._is_connected and self._job is None and self._now_ms >= self._next_ms
+
+    def _copy(self, cluster_map: ClusterMap) -> Job[None] | None:
+        stored = self._store.stored
+        if self._intake is None and self._is_free:
+            intake = Intake(self._host, self._limits, cluster_map, stored.id, self._send, self._failures)
+            if self._store.save(replace(stored, held=union(stored.held, intake.ranges), has_leftovers=True)):
+                self._intake = intake
+        return self._transfer(None)
+
+    def _transfer(self, ends: Mapping[str, Position] | None) -> Job[None] | None:
+        if self._intake is None:
+            return None
+        try:
+            self._intake.ask(self._now_ms, ends)
+        except Interrupted as problem:
+            self._give_up(str(problem))
+            return None
+        return self._intake.next_job(self._now_ms) if self._is_free else None
+
+    def _pause(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
+        node, stored = self._host.log, self._store.stored
+        is_idle = not self._host.has_requests() and (node is None or node.is_drained)
+        self._is_drained |= is_idle or stored.id not in cluster_map.voters
+        ends: dict[str, Position] = {}
+        for key, position in (one for report in reports.values() if report for one in report.positions or ()):
+            ends[key] = max(position, ends.get(key, position))
+        job, intake = self._transfer(ends), self._intake
+        own = self.report(reports)
+        if job is not None or intake is None or agreed_positions({**reports, stored.id: own}) is None:
+            return job
+        self._is_frozen |= not any(replica.has_job for replica in self._replicas)
+        homes = next_logs.latest_homes(report.homes for report in reports.values() if report)
+        if self._is_frozen and self._is_free and intake.prepared != (cluster_map.version, homes):
+            return self._prepare(intake, cluster_map, homes)
+        return None
+
+    def _prepare(self, intake: Intake, cluster_map: ClusterMap, homes: dict[int, int]) -> Job[None]:
+        """A replica's connection that answers afterwards shows that the records are in the datastore that it wrote."""
+
+        def check(replica: Replica, unchecked: set[str]) -> Job[None]:
+            yield from replica.copy.datastore.pause()
+            unchecked.discard(replica.shard.name)
+
+        self._unchecked = {replica.shard.name for replica in self._replicas}
+        yield from intake.prepare(cluster_map, homes)
+        for replica in self._replicas:
+            replica.add_chore(check(replica, self._unchecked))
+
+    def _clean(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
+        stored = self._store.stored
+        if stored.awaits_others:
+            if all((report := reports.get(one)) and report.is_serving for one in cluster_map.voters):
+                self._store.save(replace(stored, awaits_others=False))
+            return None
+        return self._clean_page(cluster_map) if self._is_free else None
+
+    def _clean_page(self, cluster_map: ClusterMap) -> Job[None]:
+        layout, me = cluster_map.layout, self._store.stored.id
+        ranges = without(self._store.stored.held, layout.ranges_of(me))
+        if ranges:
+            if self._cleaning is None:
+                self._cleaning = self._host.datastore(NAME, ranges), 0
+                yield from self._cleaning[0].open()
+            store, cursor = self._cleaning
+            cursor = yield from delete_keys(store, cursor)
+            self._cleaning, self._next_ms = (store, cursor), self._now_ms + deletion_ms(cluster_map.rate)
+            if cursor:
+                return
+        former = self.former_shards(cluster_map, me)
+        yield self._host.forget([*former, NAME])
+        self._host.remove_files(former)
+        self._cleaning = None
+        if self._store.save(replace(self._store.stored, held=(), has_leftovers=False)):
+            log.info("this node has deleted the keys and logs that it no longer needs")
+
+    def former_shards(self, cluster_map: ClusterMap, me: str) -> list[str]:
+        """Those that have files at this node and are not in that map."""
+        layout = cluster_map.layout
+        current = {shard.name for shard in layout.shards[layout.nodes[me].dc]} if me in layout.nodes else set()
+        return [name for name in self._host.shards_on_disk() if name not in current]
+
+    # ---- what the others are told
+
+    def report(self, reports: Mapping[str, Report | None]) -> Report:
+        stored, replicas, intake = self._store.stored, self._replicas, self._intake
+        if self._lacks_log:
+            return Report(waits_for="it does not run the replication log", has_failed=True)
+        report = Report(is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
+        if stored.map is None or not self._takes_part:
+            return report._replace(waits_for=self._trouble if stored.has_leftovers else "")
+        keys, size_bytes = intake.copied if intake is not None else (0, 0)
+        report = report._replace(is_cleaning=False, copied_keys=keys, copied_bytes=size_bytes)
+        if not stored.map.is_paused:
+            return report._replace(waits_for=self._waits_for(stored.map))
+        fields: dict[str, Any] = {"is_drained": self._is_drained, "has_failed": intake is None}
+        others = (one for name, one in reports.items() if name != stored.id)
+        if intake is not None and self._is_drained and all(one and one.is_drained for one in others):
+            fields |= {"positions": self._positions(stored.map, intake), "homes": next_logs.homes_of(replicas)}
+            if self._is_frozen and not self._unchecked and intake.prepared and intake.prepared[0] == stored.map.version:
+                fields |= {"is_prepared": True, "prepared_homes": intake.prepared[1]}
+        return report._replace(**fields)
+
+    def _positions(self, cluster_map: ClusterMap, intake: Intake) -> list[tuple[str, Position]] | None:
+        lost = [cluster_map.layout.members[one] for one in cluster_map.lost]
+        copies, datacenter = intake.positions(), cluster_map.participants[self._store.stored.id].dc
+        if copies is None or not all(next_logs.is_settled(replica, lost) for replica in self._replicas):
+            return None
+        own = [(f"{datacenter}/{one.shard.name}", (one.copy.log.term, one.copy.log.last)) for one in self._replicas]
+        return [*own, *copies]
+
+    def _waits_for(self, cluster_map: ClusterMap) -> str:
+        """A pause is short only if every log is nearly up to date, and the future peers are connected."""
+        if self._intake is None:
+            return self._trouble or "its datastore is not connected"
+        lost = [cluster_map.layout.members[one] for one in cluster_map.lost]
+        for replica in self._replicas:
+            name, role = replica.shard.name, replica.role
+            if not replica.status().leader:
+                return NO_LEADER % name
+            if not is_exact(replica) or replica.is_resting:
+                return replica.trouble or f"its replica of shard {name} is not in sync"
+            if isinstance(role, Leader) and (behind := next_logs.lagging(role, lost, self._limits.silence_ms)):
+                return f"{behind} is behind in shard {name}"
+        if waits_for := self._intake.waits_for(self._now_ms):
+            return waits_for
+        address = self._host.unconnected()
+        return f"it is not connected to {address} yet" if address else ""

@@ -1,0 +1,381 @@
+"""One node's part in the cluster map and its changes, as a state machine without I/O.
+
+    on_frame, on_link, order, LocalSteps.on_*     take note
+    act                                           acts; after every event, and every `tick_ms`
+
+Nodes tell each other in reports what they have done about their version of the map. A node with a later version
+answers with that map. The first voter that can be heard is the driver: it proposes the next version when the reports
+allow it. The driver has no state of its own, so any other voter can take over, and two drivers do no harm.
+"""
+
+import logging
+import math
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.membership.gossip.record import is_wildcard
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.protocol.log.moves import (
+    Accept,
+    Decided,
+    Envelope,
+    Prepare,
+    Promise,
+    Pull,
+    Pulled,
+    Report,
+    frame_of,
+    opened,
+)
+from dynomite_mp.replication.log.peers import REMOTE_SILENCES
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.shards import member_of
+from dynomite_mp.replication.moves.agreement import Proposal, accepting
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
+from dynomite_mp.replication.moves.local_steps import LocalSteps, agreed_positions
+from dynomite_mp.replication.moves.next_logs import latest_homes
+from dynomite_mp.replication.moves.pinning import differing, rings_of
+from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored
+from dynomite_mp.replication.moves.ranges import union
+from dynomite_mp.replication.moves.transfer import serve
+
+log = logging.getLogger("dynomite_mp.io")
+
+PAUSED_TICK_MS, WORKING_TICK_MS, WAITING_TICK_MS, IDLE_TICK_MS = 2, 10, 50, 1000
+IDLE_REPORT_MS: Final = 5000
+OUTSIDER_MS: Final = 4 * IDLE_TICK_MS  # so long a node that is no member is listed after its last report
+PAUSE_SILENCES: Final = 2  # the longest pause, and the time after which a node counts as absent
+AGAIN_MS, AGAIN_MOST_MS = 1000, 30_000  # between two pauses; it doubles
+
+
+class Mover:
+    """`configured` are the nodes that count until there is a map. `contacts` are the addresses of the setting `join`.
+
+    `on_other` gets the messages that are not for the state machine.
+    """
+
+    def __init__(
+        self, host: MoveHost, limits: Limits, store: MapStore, configured: Topology, contacts: Sequence[str] = ()
+    ) -> None:
+        self._host = host
+        self._limits = limits
+        self.store = store
+        self._contacts = contacts
+        self.steps = LocalSteps(host, limits, store, self._send_to)
+        self.reports: dict[str, Report] = {}  # on the present map, by id
+        self._outsiders: dict[str, tuple[Report, float]] = {}  # by address
+        self._heard_ms: dict[str, float] = {}
+        self._own: deque[Any] = deque()
+        self._sent: Report | None = None
+        self._proposal: Proposal | None = None
+        self._ordered: ClusterMap | None = None
+        self._now_ms = self._since_ms = host.monotonic_us() / 1000
+        self._reported_ms = self._proposed_ms = self._propose_ms = -math.inf
+        self._highest = 0  # of the epochs of proposals
+        self._unmapped: dict[str, Report] = {}  # while there is no map, by address
+        self.was_removed = False
+        self.on_other: Callable[[Envelope, Any], None] = lambda _envelope, _message: None
+        self.configure(configured)
+
+    def configure(self, topology: Topology) -> None:
+        self._local = topology.local
+        self._configured = ClusterMap.of_topology(topology)
+        self._rings = rings_of(self._configured.layout) if not self._contacts else {}
+
+    # ---- who it is
+
+    @property
+    def map(self) -> ClusterMap:
+        return self.store.stored.map or self._configured
+
+    @property
+    def id(self) -> str:
+        if self.store.stored.map is not None:
+            return self.store.stored.id
+        return member_of(self._local) if self.is_member else ""
+
+    @property
+    def is_member(self) -> bool:
+        stored = self.store.stored
+        if stored.map is not None:
+            return stored.id in stored.map.voters
+        if self._contacts:
+            return False
+        # A node gives way to a majority, and without keys also to one node that has some.
+        contradicting, peers = self.contradicting, len(self._peers_reports())
+        pinned = sum(self._unmapped[address].is_pinned for address in contradicting)
+        return 2 * pinned <= peers + 1 if stored.pinned else not pinned and 2 * len(contradicting) <= peers
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Without a map: whether it has peers, and all of them route by the same tokens."""
+        return 0 < len(self._peers_reports()) == len(self._configured.nodes) - 1 and not self.contradicting
+
+    def _peers_reports(self) -> dict[str, Report]:
+        return {address: report for address, report in self._unmapped.items() if address in self._configured.ids}
+
+    @property
+    def contradicting(self) -> list[str]:
+        """Without a map: the addresses of the peers that route by other tokens."""
+        return [address for address, report in self._peers_reports().items() if differing(self._rings, report.rings)]
+
+    @property
+    def is_map_fresh(self) -> bool:
+        """Whether reports on the present map may still be on their way."""
+        return bool(self.map.version) and self._now_ms < self._since_ms + self._patience_ms
+
+    @property
+    def outsiders(self) -> dict[str, Report]:
+        """The nodes that wait to be added, or that have been removed, by address."""
+        return {one: report for one, (report, at_ms) in self._outsiders.items() if self._now_ms < at_ms + OUTSIDER_MS}
+
+    @property
+    def tick_ms(self) -> int:
+        if self.map.is_paused:
+            return PAUSED_TICK_MS
+        return WORKING_TICK_MS if self.steps.is_working else WAITING_TICK_MS if self.steps.is_active else IDLE_TICK_MS
+
+    def hears(self, one: str) -> bool:
+        """During a change."""
+        return one == self.id or self._now_ms < self._heard_ms.get(one, -math.inf) + self._patience_ms
+
+    @property
+    def _patience_ms(self) -> float:
+        has_remote = len({node.dc for node in (*self.map.nodes, *self.map.target)}) > 1
+        return self._limits.silence_ms * (REMOTE_SILENCES if has_remote else PAUSE_SILENCES)
+
+    # ---- sending
+
+    def send(self, address: str, message: Any) -> None:
+        self._send(address, self.map.ids.get(address, ""), message)
+
+    def _send(self, address: str, target: str, message: Any) -> None:
+        own = self.map.participants.get(self.id) if self.map.version else None
+        reply_to = own.address if own else "" if is_wildcard(self._local.host) else self._local.address
+        envelope = Envelope(self.map.cluster, self.map.version, self.id, reply_to, target)
+        self._host.send(address, frame_of(envelope, message))
+
+    def _send_to(self, node: MapNode, message: Any) -> None:
+        if node.id == self.id:
+            self._own.append(message)
+        else:
+            self._send(node.address, node.id, message)
+
+    def answer(self, envelope: Envelope, message: Any) -> None:
+        if address := self._address_of(envelope):
+            self.send(address, message)
+
+    def _address_of(self, envelope: Envelope) -> str:
+        """Without a map, two nodes may know a third by different addresses, and that one only as a wildcard."""
+        known = self.map.layout.nodes.get(envelope.sender) if self.map.version or not self._contacts else None
+        return known.address if known and not (envelope.address and self.map.version) else envelope.address
+
+    # ---- events
+
+    def on_link(self, address: str) -> None:
+        """A connection to that node is up."""
+        self.send(address, self._report()._replace(wants_answer=True))
+
+    def order(self, wanted: ClusterMap | None) -> None:
+        """It proposes this map until its version is decided, in whichever way. None ends that."""
+        self._ordered = wanted
+
+    def on_frame(self, frame: bytes) -> None:
+        self._now_ms = self._host.monotonic_us() / 1000
+        envelope, message = opened(frame)
+        kind, own = type(message), self.map
+        if kind not in (Report, Decided, Prepare, Promise, Accept, Pull, Pulled):
+            self.on_other(envelope, message)
+            return
+        if envelope.cluster and own.cluster and envelope.cluster != own.cluster:
+            return
+        self._heard_ms[envelope.sender] = self._now_ms
+        if kind is Pull:
+            self._serve(envelope, message)
+        elif kind is Pulled:
+            self.steps.on_pulled(message)
+        elif kind is Decided:
+            self._learn(ClusterMap.from_plain(message.map), envelope.target)
+        elif envelope.version != own.version:
+            self.answer(envelope, Decided(own) if envelope.version < own.version else self._report())
+        elif kind is Report:
+            self._learn(own, envelope.target)
+            self._on_report(envelope, message)
+        elif envelope.sender in own.layout.nodes and (reply := self._on_vote(envelope.sender, message)):
+            self.answer(envelope, reply)
+
+    def _on_report(self, envelope: Envelope, report: Report) -> None:
+        address = self._address_of(envelope)
+        if envelope.sender in self.map.participants:
+            self.reports[envelope.sender] = report
+            self._outsiders.pop(address, None)
+        elif address:
+            self._outsiders[address] = report, self._now_ms
+        if not self.map.version:
+            self._unmapped[address] = report
+        if report.wants_answer:
+            self.answer(envelope, self._report())
+
+    def _on_vote(self, sender: str, message: Prepare | Accept | Promise) -> Promise | None:
+        if isinstance(message, Promise):
+            if self._proposal is not None:
+                self._proposal.on_promise(sender, message)
+            return None
+        store = self.store
+        if not self.is_member or store.stored.abstains or not store.save(accepting(store.stored, message)):
+            return None
+        return Promise(store.stored.promised, store.stored.accepted, store.stored.proposal)
+
+    def _serve(self, envelope: Envelope, pull: Pull) -> None:
+        node = self._host.log
+        if node is None or (replica := node.replicas.get(pull.shard)) is None or not replica.status().is_open:
+            return
+
+        def job() -> Job[None]:
+            owns = self._host.keys_in(union(pull.ranges))
+            if pulled := (yield from serve(replica, pull, owns, lambda: node.connection, self._host.wall_us() // 1000)):
+                self.answer(envelope, pulled)
+
+        replica.add_chore(job())
+
+    def _learn(self, told: ClusterMap, target: str) -> None:
+        """Takes a later map, and the id that the map has for this node's address."""
+        before, stored, was_member = self.map, self.store.stored, self.is_member
+        if not told.version or told.version < before.version:
+            return
+        after, me = told if told.version > before.version else before, stored.id
+        claimed = after.participants.get(target)
+        if claimed is not None and me not in after.layout.nodes and me not in after.participants:
+            is_free = (target in after.layout.nodes and not stored.pinned) or not was_member
+            me = target if is_free and (claimed.dc, claimed.rack) == (self._local.dc, self._local.rack) else me
+            if not is_free:
+                return  # it is a cluster of its own, which another one has been told to add
+        if (after, me) == (before, stored.id):
+            return
+        kept = Stored(after, me, held=stored.held, has_leftovers=stored.has_leftovers, hashing=stored.hashing)
+        kept = replace(kept, awaits_others=stored.awaits_others, abstains=after.is_paused and me != stored.id)
+        if before.is_paused and after.generation == before.next_generation:
+            kept = replace(kept, held=union(stored.held, before.layout.ranges_of(me)), awaits_others=True)
+        has_left = before.is_paused and me in before.participants and me not in before.lost
+        if after.generation != before.generation and (me in after.layout.nodes or has_left) and not after.target:
+            # On a new disk it has started with the shards of its file, which a change may have replaced since.
+            kept = replace(kept, has_leftovers=kept.has_leftovers or bool(self.steps.former_shards(after, me)))
+        if not self.store.save(kept):
+            return
+        log.info("cluster map %d: %s", after.version, described(after))
+        self.reports, self._sent, self._proposal, self._ordered = {}, None, None, None
+        self._own.clear()
+        self._unmapped.clear()
+        for node in (one for name, one in before.participants.items() if name not in after.participants and name != me):
+            if node.id not in after.lost and before.version:  # until it reports for itself
+                self._outsiders[node.address] = Report(was_removed=True, is_cleaning=True), self._now_ms
+        self.was_removed = (self.was_removed or (was_member and before.version > 0)) and not self.is_member
+        self._since_ms, self._propose_ms = self._now_ms, -math.inf
+        self.steps.on_map(before, after)
+        if (before.nodes, before.generation, was_member) != (after.nodes, after.generation, self.is_member) or (
+            not before.version
+        ):
+            self._host.follow()
+
+    # ---- acting
+
+    def act(self) -> None:
+        self._now_ms = self._host.monotonic_us() / 1000
+        self._drive()
+        self.steps.act(self._now_ms, self._participants_reports())
+        report = self._report()
+        is_due = self._now_ms >= self._reported_ms + self._report_ms
+        if is_due or report._replace(copied_keys=0, copied_bytes=0) != self._sent:
+            self._reported_ms, self._sent = self._now_ms, report._replace(copied_keys=0, copied_bytes=0)
+            self._tell(report._replace(wants_answer=(is_due or not self.is_member) and not self.map.target))
+            self._drive()
+
+    @property
+    def _report_ms(self) -> float:
+        if self.map.target or self.steps.is_active:
+            return min(self._limits.silence_ms / 2, IDLE_TICK_MS)
+        if not self.is_member:
+            return IDLE_TICK_MS * 0.9
+        return IDLE_REPORT_MS if self.map.version else math.inf
+
+    def _tell(self, report: Report) -> None:
+        if not self.is_member:
+            for address in set(self._contacts) - self.map.ids.keys():
+                self.send(address, report)
+        for address in (one for one, theirs in self.outsiders.items() if theirs.is_cleaning):
+            self.send(address, report._replace(wants_answer=False))
+        for node in self.map.participants.values():
+            if node.id != (self.id if self.map.version else member_of(self._local)):
+                self._send_to(node, report)
+
+    def _participants_reports(self) -> dict[str, Report | None]:
+        return {one: self.reports.get(one) for one in self.map.participants}
+
+    def _report(self) -> Report:
+        report = self.steps.report(self._participants_reports())._replace(was_removed=self.was_removed)
+        if not self.map.version:  # the state of its replicas would cause reports that nobody needs
+            report = Report(rings=self._rings, is_pinned=bool(self.store.stored.pinned))
+        if self.id in self.map.participants:
+            self.reports[self.id] = report
+        return report
+
+    def _drive(self) -> None:
+        proposal, now_ms = self._proposal, self._now_ms
+        if proposal is not None and (proposal.highest > proposal.epoch or self._wanted() is None):
+            self._highest, self._proposal = proposal.highest[0], None
+            self._propose_ms = now_ms + self._host.nonce() % self._limits.silence_ms  # two proposers take turns
+        elif proposal is not None and now_ms > self._proposed_ms + self._limits.silence_ms / 2:
+            self._proposed_ms = now_ms
+            proposal.send()
+        elif proposal is None and now_ms >= self._propose_ms and (wanted := self._wanted()) is not None:
+            self._highest = max(self._highest, self.store.stored.promised[0]) + 1
+            epoch = self._highest, f"{self.id} {self._host.nonce()}"  # a restarted proposer has another one
+            self._proposal, self._proposed_ms = Proposal(self.map, wanted, epoch, self._send_to_voters), now_ms
+            self._proposal.send()
+        while self._own:
+            if reply := self._on_vote(self.id, self._own.popleft()):
+                self._on_vote(self.id, reply)
+        if self._proposal is not None and self._proposal.is_decided:
+            decided = self._proposal.map
+            for node in {**self.map.participants, **decided.participants}.values():
+                if node.id != self.id:
+                    self._send_to(node, Decided(decided))
+            self._learn(decided, self.id)
+
+    def _send_to_voters(self, message: Prepare | Accept) -> None:
+        for one in self.map.voters:
+            self._send_to(self.map.layout.nodes[one], message)
+
+    def _wanted(self) -> ClusterMap | None:
+        current = self.map
+        if self._ordered is not None or not current.target or not self.is_member:
+            return self._ordered
+        is_driver = next(filter(self.hears, current.voters)) == self.id
+        reports, waited_ms = self._participants_reports(), self._now_ms - self._since_ms
+        are_heard = all(map(self.hears, reports))
+        if not current.is_paused:
+            is_due = not current.pauses or waited_ms > min(AGAIN_MS << min(current.pauses - 1, 8), AGAIN_MOST_MS)
+            is_ready = are_heard and all(one and not one.waits_for for one in reports.values())
+            return current.paused() if is_driver and is_due and is_ready else None
+        if is_driver and _are_prepared(reports):
+            return current.switched()
+        has_failed = not are_heard or any(one and one.has_failed for one in reports.values())
+        is_over = (is_driver and has_failed) or waited_ms > self._patience_ms * (1 if is_driver else 1.5)
+        return current.resumed() if is_over else None
+
+
+def _are_prepared(reports: dict[str, Report | None]) -> bool:
+    prepared = [one for one in reports.values() if one is not None and one.is_prepared]
+    if len(prepared) < len(reports) or agreed_positions(reports) is None:
+        return False
+    homes = latest_homes(one.homes for one in prepared)
+    return all(one.prepared_homes == homes for one in prepared)
+
+
+def described(cluster_map: ClusterMap) -> str:
+    if cluster_map.target:
+        return "requests are paused for the switch" if cluster_map.is_paused else "keys are being copied"
+    return f"{len(cluster_map.nodes)} nodes, no change is under way"

@@ -1,0 +1,90 @@
+"""The first state of the logs of the next generation, and the state of the old logs that allows a switch.
+
+Every new log starts from the keys that its replicas hold. Its first position is that of an entry 1, whose term is the
+version of the paused map. So a record from an earlier pause, in a datastore that has lost writes since, is behind and
+causes a full sync. Each log has merged entry 1 of the other datacenters' logs, so they send no keys again.
+"""
+
+import zlib
+from collections.abc import Collection, Iterable
+from dataclasses import astuple
+from typing import Final
+
+from dynomite_mp.protocol.log.entries import HOME, pack
+from dynomite_mp.protocol.log.messages import Contents
+from dynomite_mp.replication.datacenters.homes import moves_in
+from dynomite_mp.replication.datacenters.origins import LOG_BITS, SEQ_BITS, RemoteShard, origin_of, overlaps
+from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.log.leader import Leader
+from dynomite_mp.replication.log.local_copy import FORMAT, Ballot, Record
+from dynomite_mp.replication.log.replica import Replica
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.moves.cluster_map import ClusterMap
+from dynomite_mp.replication.moves.transfer import is_exact
+
+REMOTE_LAGS: Final = 2  # another datacenter may lag so many times longer than a follower
+
+
+def is_settled(replica: Replica, lost: Collection[str]) -> bool:
+    """Whether the other datacenters have all its entries, if it leads. `lost` are members."""
+    if not is_exact(replica) or replica.status().leader in lost:
+        return False
+    shippers = _shippers(replica.role, lost) if isinstance(replica.role, Leader) else ()
+    return all(_is_current(one) and one.confirmed >= replica.copy.log.last for one in shippers)
+
+
+def lagging(leader: Leader, lost: Collection[str], most_ms: float) -> str:
+    """A follower or a datacenter that would need long to catch up, or nothing."""
+    followers = (member for member, _, lag_ms in leader.lags() if member not in lost and lag_ms > most_ms)
+    remote = (one for one in _shippers(leader, lost) if not _is_current(one) or one.lag()[2] > REMOTE_LAGS * most_ms)
+    return next(followers, "") or next((f"datacenter {one.remote.datacenter}" for one in remote), "")
+
+
+def _shippers(leader: Leader, lost: Collection[str]) -> list[Shipper]:
+    shippers = leader.exchange.shippers if leader.exchange is not None else ()
+    return [one for one in shippers if any(member not in lost for member in one.remote.shard.members)]
+
+
+def _is_current(shipper: Shipper) -> bool:
+    return shipper.status is not None and not shipper.is_syncing(1 << 64)
+
+
+def latest_homes(origins: Iterable[dict[int, int]]) -> dict[int, int]:
+    """The latest move of each rule's home, whichever shard has made it. The keys are the checksums of the rules."""
+    found: dict[int, int] = {}
+    for origin, move in (item for one in origins for item in one.items()):
+        rule = origin % (1 << LOG_BITS)
+        found[rule] = max(move, found.get(rule, 0))
+    return found
+
+
+def homes_of(replicas: Iterable[Replica]) -> dict[int, int]:
+    return latest_homes(moves_in(replica.copy.origins) for replica in replicas)
+
+
+def _log_id(cluster_map: ClusterMap) -> int:
+    return 1 << 40 | zlib.crc32(b"%d/%d" % (cluster_map.cluster, cluster_map.next_generation))
+
+
+def empty_record(cluster_map: ClusterMap) -> bytes:
+    """Stored before the copy. If the datastore loses the first record, its keys are then not of unknown origin."""
+    return pack(Record(FORMAT, _log_id(cluster_map), 0, 0, 0, (), Contents.LOST, {}, {}))
+
+
+def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: dict[int, int]) -> bytes:
+    term, log_id = cluster_map.version, _log_id(cluster_map)
+    origins = {
+        origin_of(RemoteShard(name, other).place, log_id, {}): term << SEQ_BITS | 1
+        for name, shards in cluster_map.next_layout.shards.items()
+        for other in shards
+        if name != datacenter and overlaps(shard, other)
+    }
+    place = RemoteShard(datacenter, shard).place
+    origins |= {HOME | place << LOG_BITS | rule: move for rule, move in sorted(homes.items())}
+    return pack(Record(FORMAT, log_id, term, 1, 1, (), Contents.EXACT, {}, origins))
+
+
+def first_ballot(cluster_map: ClusterMap) -> bytes:
+    term = cluster_map.version
+    ballot = Ballot(_log_id(cluster_map), term, is_member=True, remembers=True, floor=(term, 1))
+    return pack((FORMAT, *astuple(ballot)))

@@ -1,0 +1,31 @@
+"""Keeps a cluster without a map from following seeds or gossip into a topology that would hide its keys.
+
+A node pins its nodes when it has stored a key. From then on it follows only changes that leave every key where it is:
+another address, another datacenter, or another rack with the same shards.
+"""
+
+import zlib
+from collections.abc import Mapping
+
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.replication.log.shards import member_of
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, Nodes, layout_of
+
+
+def rings_of(layout: Layout) -> dict[str, int]:
+    """Checksums of how each datacenter is divided into shards, and each rack among its nodes."""
+    parts: dict[str, list[object]] = {name: [one.ranges for one in own] for name, own in layout.shards.items()}
+    for node in sorted(layout.nodes.values(), key=lambda one: layout.ranges_of(one.id)):
+        parts.setdefault(f"{node.dc}/{node.rack}", []).append(layout.ranges_of(node.id))
+    return {name: zlib.crc32(repr(own).encode()) for name, own in parts.items()}
+
+
+def differing(own: Mapping[str, int], theirs: Mapping[str, int]) -> list[str]:
+    """The datacenters and racks that both know, and divide differently."""
+    return [name for name, ring in theirs.items() if own.get(name, ring) != ring]
+
+
+def would_hide_keys(pinned: Nodes, me: str, topology: Topology) -> bool:
+    before, after = layout_of(pinned, 0), ClusterMap.of_topology(topology).layout
+    has_moved = before.ranges_of(me) != after.ranges_of(member_of(topology.local))
+    return has_moved or bool(differing(rings_of(before), rings_of(after)))

@@ -1,0 +1,129 @@
+"""What a move needs from its surroundings. The first io worker provides it, and so does the simulator."""
+
+import json
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass
+from typing import Final, Protocol, Self
+
+from dynomite_mp.datastore.interface import Datastore, Exchange
+from dynomite_mp.protocol.log.moves import Epoch
+from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.log.ports import Disk
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, Nodes, nodes_of
+from dynomite_mp.replication.moves.ranges import Ranges, union
+
+log = logging.getLogger("dynomite_mp.io")
+
+FORMAT: Final = 1
+NO_EPOCH: Final[Epoch] = (0, "")
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """What a node keeps on its disk. It is synced before another node hears of it."""
+
+    map: ClusterMap | None = None
+    id: str = ""
+    """Of this node in the map."""
+    promised: Epoch = NO_EPOCH
+    accepted: Epoch = NO_EPOCH
+    proposal: ClusterMap | None = None
+    """The next map that it has accepted."""
+    abstains: bool = False
+    """It has got the map on a new disk, so it may have voted on the next one before."""
+    held: Ranges = ()
+    """A change has put keys of these tokens into its datastore, or may take them away."""
+    has_leftovers: bool = False
+    """It has taken part in a change, and has not yet deleted the keys and logs that it no longer needs."""
+    awaits_others: bool = False
+    """It has switched, and deletes nothing before all members serve from the new logs."""
+    pinned: Nodes = ()
+    """Without a map: the nodes by which its keys are stored. See pinning.py."""
+    hashing: str = ""
+    """The settings by which its keys got their tokens."""
+
+    def encode(self) -> bytes:
+        return json.dumps({"format": FORMAT, **asdict(self)}).encode()
+
+    @classmethod
+    def decode(cls, content: bytes) -> Self:
+        """Raises ValueError."""
+        try:
+            fields = json.loads(content)
+            if fields["format"] != FORMAT:
+                raise ValueError("it is of a later release")
+            current, proposal = (fields[name] and ClusterMap.from_plain(fields[name]) for name in ("map", "proposal"))
+            promised, accepted = ((int(fields[name][0]), str(fields[name][1])) for name in ("promised", "accepted"))
+            return cls(
+                current, fields["id"], promised, accepted, proposal, fields["abstains"],
+                union((first, last) for first, last in fields["held"]), fields["has_leftovers"],
+                fields["awaits_others"], nodes_of(fields["pinned"]), fields["hashing"],
+            )  # fmt: skip
+        except (KeyError, TypeError, IndexError) as problem:
+            raise ValueError(f"a field is missing or of a wrong type: {problem}") from None
+
+
+class MapStore:
+    """Holds what is stored. `write` syncs it to disk, or raises OSError."""
+
+    def __init__(self, stored: Stored, write: Callable[[Stored], None]) -> None:
+        self.stored = stored
+        self._write = write
+        self._has_failed = False
+
+    def save(self, stored: Stored) -> bool:
+        """Returns whether it is in force now."""
+        try:
+            if stored != self.stored:
+                self._write(stored)
+        except OSError as failure:
+            if not self._has_failed:
+                log.error("the cluster map cannot be written: %s; check the disk of data_dir", failure.strerror)
+            self._has_failed = True
+            return False
+        self.stored, self._has_failed = stored, False
+        return True
+
+
+class MoveHost(Protocol):
+    sync_ms: int
+    """After so long, the datastore has a write on disk."""
+
+    @property
+    def log(self) -> LogNode | None: ...
+    def monotonic_us(self) -> int: ...
+    def wall_us(self) -> int: ...
+    def nonce(self) -> int: ...
+
+    def send(self, address: str, frame: bytes) -> None:
+        """Best effort."""
+
+    def unconnected(self) -> str:
+        """The address of one of ClusterMap.next_peers that the node has yet to connect to, or an empty string."""
+
+    def follow(self) -> None:
+        """The node's role, its nodes or their generation have changed. Routes by the map, and starts its logs."""
+
+    def hold(self, is_held: bool) -> None:
+        """While it is held, the node passes on no request with a key."""
+
+    def has_requests(self) -> bool:
+        """Whether a request that was passed on is still outside the log: on its way there, or without it unanswered."""
+
+    def keys_in(self, ranges: Ranges) -> Callable[[bytes], bool]: ...
+
+    def datastore(self, name: str, ranges: Ranges) -> Datastore:
+        """It stores its record under that name, and uses the connection of `exchange`."""
+
+    def connect(self, is_wanted: bool) -> None:
+        """Keeps one more connection to the datastore open. Mover.on_datastore hears of it."""
+
+    def exchange(self, exchange: Exchange) -> None: ...
+    def disk(self, shard: str) -> Disk: ...
+    def shards_on_disk(self) -> Sequence[str]: ...
+
+    def forget(self, shards: Sequence[str]) -> Exchange:
+        """The requests that delete the records of these shards."""
+
+    def remove_files(self, shards: Sequence[str]) -> None: ...

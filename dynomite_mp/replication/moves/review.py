@@ -1,0 +1,128 @@
+"""Checks a change against the facts that the nodes have reported, and describes what it would move."""
+
+import zlib
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+
+from dynomite_mp.config.values import read_peer_address
+from dynomite_mp.errors import TopologyError
+from dynomite_mp.membership.gossip.record import is_wildcard
+from dynomite_mp.protocol.log.moves import Facts
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, MapNode, layout_of
+from dynomite_mp.replication.moves.intake import KEY_BYTES
+from dynomite_mp.replication.moves.planner import Changes, check_copies, selected, share_of, target_of
+from dynomite_mp.replication.moves.ranges import common, without
+
+SEPARATES_KEYS: Final = (
+    "keys that share a shard now will be in different shards; a command, transaction or script that names such keys "
+    "will be refused, unless they have the same hash tag or are in a database from 1 up"
+)
+STARTS_LOG: Final = "the cluster will run the replication log from now on, which costs more CPU time for each write"
+LOSES_WRITES: Final = "writes that only the lost nodes have are lost; never start these nodes again with their data"
+
+
+def places_of(cluster_map: ClusterMap) -> int:
+    return zlib.crc32(repr(sorted((node.dc, node.rack, node.tokens) for node in cluster_map.nodes)).encode())
+
+
+def reviewed(
+    current: ClusterMap, changes: Changes, facts: Mapping[str, Facts], homes: Collection[str], space: int, nonce: int
+) -> ClusterMap | None:
+    """The map that begins the change; None: nothing would change. Raises TopologyError.
+
+    `facts` are by address, of all nodes that have answered. `homes` are the datacenters that are a home.
+    """
+    lost = selected(current.nodes, changes.lost)
+    removed = {*selected(current.nodes, changes.remove), *lost}
+    added = []
+    for address in changes.add:
+        where, own = read_peer_address(address), facts[address]
+        added.append(MapNode(f"{address}#{current.version + 1}", own.dc, own.rack, where.host, where.port, ()))
+    target = target_of(current.nodes, added, removed, space, rebalance=changes.rebalance)
+    if set(target) == set(current.nodes):
+        return None
+    for node in (*current.nodes, *added):
+        _check_node(current, node, facts, is_new=node in added, lost=lost)
+    if removed.issuperset(current.nodes):  # new nodes learn functions and users from the others, after the switch
+        raise TopologyError("the change would remove every node", "add new nodes first, in a change of its own")
+    for name in sorted(set(homes) - {node.dc for node in target}):
+        raise TopologyError(f"datacenter {name} is a home", "move the home first, with dynomite-mp home")
+    check_copies(current, lost, target)
+    return current.begun(target, [node.id for node in lost], changes.rate, nonce)
+
+
+def _check_node(
+    current: ClusterMap, node: MapNode, facts: Mapping[str, Facts], *, is_new: bool, lost: Collection[MapNode]
+) -> None:
+    own, model = facts.get(node.address), next(iter(facts.values()))
+    if own is None:
+        return
+    problem = None
+    if node in lost:
+        problem = "is running, so it is not lost", "use --remove, which keeps its last writes"
+    elif is_wildcard(node.host):
+        problem = "has no address that other nodes can use", "set `advertise` there"
+    elif own.objection:
+        problem = f"cannot take part: {own.objection}", ""
+    elif is_new and own.is_member:
+        problem = "does not wait to be added", "start it with `join`, and without `tokens` and `dyn_seeds`"
+    elif own.has_leftovers and (is_new or not lost):
+        problem = "is still deleting keys of the last change", "see dynomite-mp topology status"
+    elif is_new and own.keys:
+        problem = "has keys in its datastore", "empty it; to keep those keys, copy them with dynomite-mp import"
+    elif not is_new and (not own.is_member or own.places != places_of(current)):
+        problem = "has other racks or tokens than this node", "correct `tokens` and `dyn_seeds`, and restart it"
+    elif differing := [name for name, value in model.settings.items() if own.settings.get(name, value) != value]:
+        problem = f"has another {differing[0]} than this node", "give all nodes the same"
+    if problem is not None:
+        raise TopologyError(f"{node.address} {problem[0]}", problem[1])
+
+
+def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str, Facts], space: int) -> dict[str, Any]:
+    """The sizes are estimates, which assume that the keys are spread evenly over the tokens."""
+    before, after = current.layout, layout_of(wanted.target, 0) if wanted else current.layout
+    racks: dict[tuple[str, str], list[Facts]] = {}
+    for node in (one for one in current.nodes if one.address in facts):
+        racks.setdefault((node.dc, node.rack), []).append(facts[node.address])
+    keys, size_bytes = max((sum(one.keys for one in own), sum(one.size_bytes for one in own)) for own in racks.values())
+    rows = []
+    for node in sorted({**before.nodes, **after.nodes}.values(), key=lambda one: (one.dc, one.rack)):
+        old, new = before.ranges_of(node.id), after.ranges_of(node.id)
+        gained = share_of(without(new, old), space)
+        rows.append({
+            "address": node.address, "datacenter": node.dc, "rack": node.rack,
+            "action": action_of(wanted or current, node.id), "tokens": list(node.tokens) if new else [],
+            "share_before": round(share_of(old, space), 4), "share_after": round(share_of(new, space), 4),
+            "copies_keys": round(gained * keys), "copies_bytes": round(gained * size_bytes),
+        })  # fmt: skip
+    cost_bytes = max(share_of(without(after.ranges_of(one), before.ranges_of(one)), space) for one in after.nodes)
+    cost_bytes *= size_bytes + keys * KEY_BYTES
+    return {
+        "changes": wanted is not None,
+        "nodes": rows,
+        "seconds": round(cost_bytes / wanted.rate, 1) if wanted and wanted.rate else None,
+        "warnings": _warnings(wanted, before, after) if wanted else [],
+    }
+
+
+def action_of(cluster_map: ClusterMap, one: str) -> str:
+    if one in cluster_map.lost:
+        return "lost"
+    if one not in cluster_map.layout.nodes:
+        return "joins"
+    return "leaves" if cluster_map.target and all(node.id != one for node in cluster_map.target) else "stays"
+
+
+def _warnings(wanted: ClusterMap, before: Layout, after: Layout) -> list[str]:
+    is_split = any(
+        () != common(old.ranges, new.ranges) != old.ranges
+        for name, shards in after.shards.items()
+        for old in before.shards.get(name) or next(iter(before.shards.values()))
+        for new in shards
+    )
+    warnings = [SEPARATES_KEYS] * is_split + [STARTS_LOG] * (not before.has_log) + [LOSES_WRITES] * bool(wanted.lost)
+    for name, shards in sorted(after.shards.items()):
+        racks = len(shards[0].members)
+        if racks < min(3, len(before.shards[name][0].members) if name in before.shards else 0):
+            warnings.append(f"with fewer than three racks, quorum requests in {name} fail while one node is down")
+    return warnings

@@ -1,0 +1,64 @@
+"""What an operator is shown of the cluster map and of a change: `/topology`, and alerts in `status`."""
+
+from typing import Any
+
+from dynomite_mp.protocol.log.moves import Report
+from dynomite_mp.replication.moves.mover import Mover
+from dynomite_mp.replication.moves.review import action_of
+
+
+def state_of(mover: Mover) -> str:
+    current = mover.map
+    if current.target:
+        return "switching" if current.is_paused else "copying"
+    reports = [mover.reports.get(one) for one in current.voters]
+    is_unknown = mover.is_map_fresh and None in reports
+    others = (*reports, *mover.outsiders.values())
+    is_cleaning = mover.store.stored.has_leftovers or any(one and one.is_cleaning for one in others)
+    return "cleaning" if is_unknown or is_cleaning else "stable"
+
+
+def status_of(mover: Mover) -> dict[str, Any]:
+    current, rows = mover.map, []
+    for node in {node.id: node for node in (*current.target, *current.nodes)}.values():
+        report = mover.reports.get(node.id, Report())
+        rows.append({
+            "address": node.address, "datacenter": node.dc, "rack": node.rack, "action": action_of(current, node.id),
+            "tokens": list(node.tokens), "copied_keys": report.copied_keys, "copied_bytes": report.copied_bytes,
+            "waits_for": _waits_for(mover, node.id),
+        })  # fmt: skip
+    outsiders = [
+        {"address": address, "state": "cleaning" if one.is_cleaning else "removed" if one.was_removed else "waiting"}
+        for address, one in sorted(mover.outsiders.items())
+    ]
+    return {
+        "version": current.version, "generation": current.generation, "state": state_of(mover),
+        "is_member": mover.is_member, "failed_switches": current.pauses,
+        "nodes": sorted(rows, key=lambda row: (row["datacenter"], row["rack"], row["action"] == "joins")),
+        "others": outsiders, "alerts": alerts_of(mover),
+    }  # fmt: skip
+
+
+def _waits_for(mover: Mover, one: str) -> str:
+    current, report = mover.map, mover.reports.get(one)
+    if one in current.lost or not current.version:
+        return ""
+    if report is None or (current.target and not mover.hears(one)):
+        return "" if mover.is_map_fresh else "it does not answer"
+    if report.is_cleaning:
+        return report.waits_for or ("it is deleting keys" if report.is_serving else "its replicas are not in sync")
+    return report.waits_for
+
+
+def alerts_of(mover: Mover) -> list[str]:
+    if contradicting := mover.contradicting:
+        outcome = "" if mover.is_member else ", so this node serves no keys"
+        return [
+            f"{', '.join(contradicting[:3])} and this node disagree about the tokens{outcome}; correct `tokens` and "
+            "`dyn_seeds`. To add a node, use dynomite-mp topology apply"
+        ]
+    if mover.was_removed:
+        return ["this node has been removed from the cluster and serves no keys; stop it"]
+    if not mover.is_member and mover.id not in mover.map.participants:
+        return ["this node is not a member of the cluster and serves no keys; add it with dynomite-mp topology apply"]
+    return ["the topology is changing; see dynomite-mp topology status"] if mover.map.target else []

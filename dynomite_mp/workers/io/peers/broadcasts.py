@@ -1,0 +1,115 @@
+"""Broadcasts between io workers, within a node or across nodes: Pub/Sub messages, key changes and queries.
+
+    ask(whom, verb, args) --> handlers[verb] in this worker, at once
+                          --> one batch for all calls of one event loop iteration: replication.relay
+
+This module also carries the worker's calls to its own replication process. The handler of a verb defines its meaning.
+
+Invariants: broadcasts to the same `whom` keep their order. An unreachable worker misses them and gives no answer.
+"""
+
+import asyncio
+import io
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.protocol.dnode.questions import OWN_NODE, WITH_OWN_NODE, answer_of
+from dynomite_mp.workers.io.path.request_path import RequestPath
+
+NEWS_S: Final = 2.0  # longer than the relay waits, so it expires only if the replication process has exited
+
+Answered = Callable[[bytes], object]
+Asked = tuple[tuple[Any, ...], list[Any], asyncio.Future[list[Any]]]
+
+
+class Broadcasts:
+    """Sends broadcasts. `peer_call(id, address, payload)` calls the replication process; `answered` gets the reply."""
+
+    def __init__(self, path: RequestPath, peer_call: Callable[[int, str, bytes], bool], workers: int) -> None:
+        self._path = path
+        self._peer_call = peer_call
+        self._workers = workers
+        self._loop = asyncio.get_running_loop()
+        self._calls: dict[int, tuple[Answered, float]] = {}
+        self._unsent: dict[str, list[Asked]] = {}
+        self.handlers: dict[str, Callable[..., Any]] = {}
+        self.place = ""
+        self.is_alone = True
+        path.questions.on_hear = self._from_node
+
+    def call(self, question: tuple[Any, ...], wait_s: float, answered: Answered) -> None:
+        """Call the replication process. `answered` gets empty bytes if no answer comes."""
+        call_id = self._path.questions.take_id()
+        if self._peer_call(call_id, "", msgpack.packb(question)):
+            self._calls[call_id] = answered, self._loop.time() + wait_s
+        else:
+            answered(b"")
+
+    def answered(self, call_id: int, answer: bytes) -> None:
+        if call_id in self._calls:
+            self._path.conversations.make_way()
+            self._calls.pop(call_id)[0](answer)
+        else:
+            self._path.questions.answer(call_id, answer)
+
+    def expire(self) -> None:
+        now_s = self._loop.time()
+        for call_id in [call_id for call_id, (_, end_s) in self._calls.items() if end_s < now_s]:
+            self.answered(call_id, b"")
+
+    def ask(self, whom: str, verb: str, *args: Any) -> asyncio.Future[list[Any]]:
+        """Broadcast `verb` to a scope (such as those in WITH_OWN_NODE) or to the place of one node.
+
+        The future gets the answer of each io worker that has one. The caller need not await it.
+        """
+        future: asyncio.Future[list[Any]] = self._loop.create_future()
+        if whom == self.place or self.is_alone:
+            whom = OWN_NODE
+        own = self.handlers[verb](*args) if whom in WITH_OWN_NODE else None
+        answers = [] if own is None else [own]
+        if whom == OWN_NODE and self._workers == 1:
+            future.set_result(answers)
+            return future
+        if not self._unsent:
+            self._loop.call_soon(self._send)
+            self._path.conversations.make_way()
+        self._unsent.setdefault(whom, []).append(((verb, *args), answers, future))
+        return future
+
+    def _send(self) -> None:
+        unsent, self._unsent = self._unsent, {}
+        for whom, asked in unsent.items():
+            self.call(("tell", whom, msgpack.packb([one[0] for one in asked])), NEWS_S, partial(_share_out, asked))
+
+    def from_worker(self, number: int, news: bytes) -> None:
+        self._peer_call(0, "", msgpack.packb(("heard", number, self._hear(news))))
+
+    def _from_node(self, call_id: int, _address: str, news: bytes) -> bool:
+        own = self._hear(news)
+
+        def answer(others: bytes) -> None:
+            self._path.questions.answer(call_id, answer_of(own + others))
+
+        if self._workers == 1:
+            answer(b"")
+        else:
+            self.call(("tell", OWN_NODE, news), NEWS_S, answer)
+        return True
+
+    def _hear(self, news: bytes) -> bytes:
+        """Run the handlers for a batch of broadcasts. An unknown verb, as from a newer release, gets no answer."""
+        asked = msgpack.unpackb(news)
+        packed: bytes = msgpack.packb(
+            [self.handlers[verb](*args) if verb in self.handlers else None for verb, *args in asked]
+        )
+        return packed
+
+
+def _share_out(asked: list[Asked], packed: bytes) -> None:
+    workers = list(msgpack.Unpacker(io.BytesIO(packed), read_size=len(packed) + 1, max_buffer_size=0))
+    for place, (_, own, future) in enumerate(asked):
+        if not future.done():
+            future.set_result(own + [answers[place] for answers in workers if answers[place] is not None])

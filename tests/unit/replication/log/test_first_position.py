@@ -1,0 +1,93 @@
+"""The log starts from datastores that already have keys, as after an upgrade, while clients write."""
+
+import pytest
+
+from dynomite_mp.replication.log import hand_over
+from dynomite_mp.replication.log.ports import Limits
+from tests.sim.log.datacenters import remote_differences, settle_all
+from tests.sim.log.runs import FAULTS, ask, differences, settle
+from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.world import UNIX_START_US, World
+
+KEYS = 300
+
+
+def store(machine, *words):
+    machine.store.execute([str(word).encode() for word in words], UNIX_START_US // 1000)
+
+
+def filled(world):
+    for machine in world.machines.values():
+        for number in range(KEYS):
+            store(machine, "SET", f"k{number}", 5)
+    return list(world.machines.values())
+
+
+@pytest.fixture(autouse=True)
+def small_pages(monkeypatch):
+    monkeypatch.setattr(hand_over, "KEYS_AT_ONCE", 5)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_quorum_writes_go_on_while_the_replicas_merge_their_keys(seed):
+    world = World(seed, 3)
+    first, second, third = filled(world)
+    store(second, "SET", "k0", "other")
+    store(third, "SET", "only here", "kept")
+    world.limits = Limits(seniors=[second.member, first.member])
+    world.start()
+    assert ask(first, "INCR", "k1", level="DC_QUORUM") == 6
+    assert leader_first(world)[0] is second and replica_of(first).status().is_founder
+    assert ask(first, "GET", "k0") == b"other"
+    deleted = 0
+    while replica_of(first).status().is_founder or replica_of(third).status().is_founder:
+        deleted += ask(third, "DEL", f"k{KEYS - 1 - deleted}", level="DC_QUORUM")
+    settle(world)
+    assert deleted > 1 and differences(world) == [] and not world.counts["log_full_syncs"]
+    assert [stored(third, key) for key in ("k0", "k1", "only here")] == [b"other", b"6", b"kept"]
+    assert len(world.contents(world.shards[0])[first.member]) == KEYS + 1 - deleted
+
+
+@pytest.mark.parametrize("place", range(2), ids=["leader", "follower"])
+@pytest.mark.parametrize("seed", range(2))
+def test_no_key_is_lost_when_a_replica_is_killed_before_the_keys_are_merged(seed, place):
+    world = World(seed, 3)
+    for machine in filled(world):
+        store(machine, "SET", machine.member, "own")
+    world.start()
+    assert ask(leader_first_soon(world)[2], "INCR", "k1", level="DC_QUORUM") == 6
+    machines = leader_first(world)
+    end = FAULTS["kill"](world, machines[place])
+    assert ask(machines[2], "INCR", "k1", level="DC_QUORUM") == 7
+    end()
+    settle(world)
+    assert differences(world) == [] and stored(machines[place], "k1") == b"7"
+    assert [stored(machines[2], member) for member in world.machines] == [b"own"] * 3
+
+
+def leader_first_soon(world):
+    assert world.run(5, lambda: world.leader_of(world.shards[0]) is not None)
+    return leader_first(world)
+
+
+def test_an_empty_replica_does_not_serve_while_another_waits_with_its_keys():
+    world = World(0, 3)
+    first, second, third = world.machines.values()
+    store(first, "SET", "k", "v")
+    first.start()
+    second.start()
+    world.run(3)
+    assert "nothing was executed" in ask(second, "GET", "k").text
+    third.start()
+    settle(world)
+    assert ask(second, "GET", "k") == b"v"
+
+
+def test_writes_from_before_two_datacenters_meet_reach_keys_that_both_have():
+    world = World(0, 1, remote=[(1, 1)])
+    one, other = filled(world)
+    world.start()
+    assert (ask(one, "INCR", "k1"), ask(other, "INCR", "k2"), ask(one, "DEL", "k3")) == (6, 6, 1)
+    settle_all(world)
+    assert remote_differences(world) == []
+    assert [stored(other, key) for key in ("k1", "k2", "k3")] == [b"6", b"6", None]

@@ -1,0 +1,113 @@
+"""The merge rules: both sides of a partition write one key at DC_ONE, and afterwards all replicas hold the result.
+
+Each case runs with either side as the isolated one, and with the leader on either side, because the result must
+depend only on the order in time.
+"""
+
+import pytest
+
+from dynomite_mp.protocol.log.entries import pack
+from dynomite_mp.protocol.log.messages import MERGE
+from dynomite_mp.replication.log.stream import Stream
+from tests.kit.operations import Error
+from tests.sim.log.runs import ask, differences, partition, settle, started
+from tests.sim.log.scripts import leader_first, stored
+
+CASES = {
+    # name: (before the partition; the writes of the sides A and B, in the order of time; the value of k)
+    "the later overwrite wins": ("SET k 0", "A SET k a, B SET k b", b"b"),
+    "a later deletion wins": ("SET k 0", "A SET k a, B DEL k", None),
+    "a later overwrite wins over a deletion": ("SET k 0", "A DEL k, B SET k b", b"b"),
+    "an overwrite drops earlier writes": ("SET k 5", "A INCR k, B SET k 20", b"20"),
+    "later writes are applied on top of an overwrite": ("SET k 5", "A INCR k, B SET k 20, A INCRBY k 3", b"23"),
+    "all increments are added": ("SET k 5", "A INCR k, B INCRBY k 10, A INCR k", b"17"),
+    "the earliest SET NX creates the value": ("", "A SET k a NX, B SET k b NX", b"a"),
+    "increments survive SET NX on both sides": ("", "A SET k 0 NX, B SET k 0 NX, A INCR k, B INCR k", b"2"),
+    "the last write of each field wins": (
+        "HSET k same 0 gone 0",
+        "A HSET k same a own a gone a, B HSET k same b other b, B HDEL k gone",
+        {b"same": b"b", b"own": b"a", b"other": b"b"},
+    ),
+    "the last write of each member wins": (
+        "SADD k x y", "A SREM k x, A SADD k a, B SREM k x y, B SADD k x b", frozenset({b"x", b"a", b"b"}),
+    ),
+    "a job that both sides pop is removed once": ("RPUSH k 1 2 3", "A LPOP k, B LPOP k", [b"2", b"3"]),
+    "pops of different jobs remove both": ("RPUSH k 1 2 3", "A LPOP k, B RPOP k", [b"2"]),
+    "equal jobs are removed once for each pop of a side": ("RPUSH k x x x", "A LPOP k, B LPOP k, B LPOP k", [b"x"]),
+    "all pushes are kept": ("RPUSH k 1", "A LPUSH k a, B RPUSH k b, B LPOP k", [b"a", b"b"]),
+    "without a rule the later side's value wins": ("SET k 0", "A APPEND k a, B APPEND k b", b"0b"),
+    "of different types the later one wins": ("", "A RPUSH k a, B HSET k f b", {b"f": b"b"}),
+    "a copy survives an overwrite of its source": ("SET o 1", "A COPY o k, B SET o 2", b"1"),
+    "a copy does not undo writes of its source": ("SET k 1", "A INCR k, B COPY k o", b"2"),
+    "a copy that does nothing undoes nothing": ("SET k 1, SET o 5", "A INCR k, B COPY o k", b"2"),
+    "MSETNX keeps the last value of a repeated key": ("", "A MSETNX k 1 k 2", b"2"),
+    "a later PERSIST wins": ("SET k v", "A PEXPIRE k 20000, B PEXPIRE k 9000, B PERSIST k", b"v"),
+    "a later expiry wins": ("SET k v PX 600000", "A PERSIST k, B PEXPIRE k 9000", None),
+    "a renewal brings back a key that has expired on the other side": (
+        "HSET k f 1, PEXPIRE k 2800", "A PEXPIRE k 600000", {b"f": b"1"},
+    ),
+    "a late write does not bring back a key that has expired": ("SET k 1 PX 2800", "A INCR k", None),
+}  # fmt: skip
+
+
+def run(machine, text):
+    reply = ask(machine, *text.split())
+    assert not isinstance(reply, Error), (text, reply)
+    machine.world.run(0.05)
+
+
+@pytest.mark.parametrize("isolated", "AB")
+@pytest.mark.parametrize("place", range(2), ids=["leader", "follower"])
+@pytest.mark.parametrize("name", CASES)
+def test_both_sides_end_with_the_merged_value(name, place, isolated):
+    before, writes, merged = CASES[name]
+    world = started()
+    minority, majority = leader_first(world)[place], leader_first(world)[2]
+    for text in filter(None, before.split(", ")):
+        run(majority, text)
+    heal = partition(world, [minority.member])
+    world.run(2)
+    for text in writes.split(", "):
+        run(minority if text[0] == isolated else majority, text[2:])
+    world.run(1)
+    heal()
+    settle(world)
+    world.now_us += 30_000_000  # past the short deadlines
+    assert differences(world) == []
+    assert stored(minority, "k") == merged
+
+
+@pytest.mark.parametrize("racks", [2, 3])
+def test_racks_that_were_all_isolated_are_all_merged(racks):
+    world = started(racks=racks)
+    heals = [partition(world, [member]) for member in world.machines]
+    world.run(2)
+    for machine in world.machines.values():
+        assert (ask(machine, "INCR", "n"), ask(machine, "SADD", "set", machine.member)) == (1, 1)
+    for heal in heals:
+        heal()
+        world.run(0.3)
+    settle(world)
+    assert differences(world) == []
+    assert (stored(machine, "n"), len(stored(machine, "set"))) == (b"%d" % racks, racks)
+
+
+def test_a_long_partition_is_merged_in_parts_of_bounded_size(monkeypatch):
+    flying, send = [], Stream.send
+
+    def noting(stream, fresh):
+        flying.append(sum(len(pack(one.payload)) for one in stream.sent.values() if one.kind == MERGE))
+        send(stream, fresh)
+
+    monkeypatch.setattr(Stream, "send", noting)
+    world = started()
+    minority = leader_first(world)[1]
+    heal = partition(world, [minority.member])
+    world.run(2)
+    for at in range(300):
+        assert ask(minority, "RPUSH", "k", f"{at:10000}") == at + 1
+    heal()
+    settle(world)
+    assert differences(world) == []
+    assert [int(element) for element in stored(leader_first(world)[0], "k")] == list(range(300))
+    assert 0 < max(flying) < 500_000
