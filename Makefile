@@ -104,15 +104,40 @@ image: ## the container image IMAGE, built by docker, podman or buildah (BUILDER
 
 # ---- tests -----------------------------------------------------------------------------------------------------------
 
+TEST_TOOLS := build $(VENV)/.test-installed $(VENV)/.servers
+NOT_E2E = $(wildcard tests/test_*.py tests/unit tests/property tests/sim tests/kit/tests tests/stress)
+
+.PHONY: tools
+tools: $(TEST_TOOLS) $(OLDEST_REDIS_PY)/.installed $(VENV)/.lint-installed $(VENV)/.docs-installed ## install all that CI needs
+	.ci/servers spin gcc
+
+# End-to-end tests wait more than they work, so more of them run at once than there are cores.
 .PHONY: test
-test: build $(VENV)/.test-installed $(OLDEST_REDIS_PY)/.installed $(VENV)/.servers ## all tests; installs redis-server, memcached and nftables when root
+test: $(TEST_TOOLS) $(OLDEST_REDIS_PY)/.installed ## all tests but the slow ones; installs redis-server, memcached and nftables when root
 	@$(PY) -m compileall -q -x '/test_|programs_as_written' tests
-	$(PYTEST) -q -n 2 --dist worksteal tests/test_*.py $(wildcard tests/unit tests/property tests/kit/tests tests/stress)
+	$(PYTEST) -q -n 2 --dist worksteal -m "not slow" $(NOT_E2E)
 	PYTHONPATH=$(OLDEST_REDIS_PY) $(PYTEST) -q -n 2 --dist worksteal tests/unit/client
-	$(PYTEST) -q -n 4 --dist loadfile -m "not slow" tests/e2e  # they wait more than they work; a file's tests share a cluster, in order
+	$(PYTEST) -q -n 4 --dist loadfile -m "not slow" tests/e2e
+
+.PHONY: slow
+slow: $(TEST_TOOLS) ## the slow end-to-end tests, except the upgrades; ARGS go to pytest
+	$(PYTEST) -q -n 4 --dist worksteal -m slow --ignore tests/e2e/upgrades tests/e2e $(ARGS)
+
+.PHONY: releases
+releases: $(TEST_TOOLS) ## build the earlier releases from the git history, into a cache outside the tree
+	$(PY) -m tests.kit.releases
+
+.PHONY: upgrades
+upgrades: releases ## rolling upgrades under writes from those releases; ARGS go to pytest
+	$(PYTEST) -q -n 2 --dist worksteal tests/e2e/upgrades $(ARGS)
+
+.PHONY: mutants
+mutants: $(TEST_TOOLS) ## the slow tests of the simulators, which must catch every deliberate bug
+	$(PYTEST) -q -n 2 --dist worksteal --timeout 1800 -m slow $(NOT_E2E)
+	$(PY) -m tests.accept log_seeds -- --only mutants
 
 .PHONY: accept
-accept: build $(VENV)/.test-installed $(VENV)/.servers ## measure what is promised; TOPIC="a b" picks some, ARGS are passed on
+accept: $(TEST_TOOLS) ## measure what is promised; TOPIC="a b" picks some, ARGS are passed on
 	$(PY) -m tests.accept $(TOPIC) $(if $(ARGS),-- $(ARGS))
 
 .PHONY: model
@@ -132,11 +157,11 @@ endif
 	$(PYTEST) -q tests/test_tidy.py tests/test_architecture.py
 
 .PHONY: bench
-bench: build $(VENV)/.test-installed $(VENV)/.servers ## speed and CPU per request, beside the datastore itself; ARGS are passed on
+bench: $(TEST_TOOLS) ## speed and CPU per request, beside the datastore itself; ARGS are passed on
 	$(PY) -m tests.bench $(ARGS)
 
 .PHONY: asan
-asan: build $(VENV)/.test-installed $(VENV)/.servers ## unit, property and io tests with the address sanitizer; TESTS="..." picks others
+asan: $(TEST_TOOLS) ## unit, property and io tests with the address sanitizer; TESTS="..." picks others
 	PYTHON=$(PY) JOBS=$(JOBS) .ci/asan $(TESTS) tests/e2e/node/test_io.py
 
 .PHONY: fuzz

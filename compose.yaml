@@ -10,7 +10,7 @@ x-settings: &settings
   DYNOMITE_MP_WRITE_CONSISTENCY: DC_QUORUM
 
 x-node: &node
-  image: dynomite-mp:0.3.0
+  image: dynomite-mp:0.4.0
   pull_policy: never
   read_only: true
   tmpfs: [/tmp]

@@ -21,7 +21,7 @@ from tests.kit.c_node import CNode, c_binary
 from tests.kit.cluster import LAYOUTS, Cluster, contents, is_in_sync, many, running_cluster
 from tests.kit.nodes import STORE_PORT, Node, Resp, wait_for
 from tests.kit.one_node import SKIPPED, Findings
-from tests.kit.scenarios.rolling_upgrade import is_ready
+from tests.kit.releases import is_ready
 
 TOPIC = "cluster"
 TITLE = "9: after the last node of Netflix Dynomite is replaced, the cluster switches to the log and keeps all keys"

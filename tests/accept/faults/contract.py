@@ -2,7 +2,7 @@
 
     make accept TOPIC=contract ARGS="--seconds 600 --level DC_QUORUM --seed 7"
     make accept TOPIC=contract ARGS="--layout 1x3 --faults kill-node,partition --set io_workers=2"
-    make accept TOPIC=contract ARGS="--short --release /path/to/earlier/.venv/bin/dynomite-mp"
+    make accept TOPIC=contract ARGS="--short --release 9a0b631"
 
 It fails if the history breaks the contract, if a node does not recover, or if the replicas differ at the end. Errors
 and pauses are reported and not judged. The seed fixes the faults and their victims, but not the timing of processes.
@@ -16,11 +16,11 @@ import contextlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 
-from tests.accept.log.earlier_release import earlier_cluster
 from tests.kit.cluster import LAYOUTS, LEVELS
 from tests.kit.faults import FAULTS, Cuts, HintDisks, Stage, running_stage
 from tests.kit.one_node import SKIPPED, Findings
 from tests.kit.operations import UNKNOWN_TEXT, Outcome
+from tests.kit.releases import earlier_cluster
 from tests.kit.scenarios.contract import SETTINGS, Plan, Report, run
 from tests.kit.workloads import KINDS
 
@@ -66,7 +66,7 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     add("--patience", type=float, default=30.0, help="seconds for nodes to recover, and for replicas to be equal")
     add("--clock-jump-ms", type=int, default=1000, help="twice this is added to the tolerance for expiry")
     add("--unknown", action="append", default=[], metavar="TEXT", help="errors with this text are not refusals")
-    add("--release", metavar="PROGRAM", help="check this dynomite-mp of an earlier release instead")
+    add("--release", metavar="COMMIT", help="check this earlier release instead")
     add("--history", type=argparse.FileType("w"), metavar="FILE", help="write all operations there, one on each line")
     return parser.parse_args(list(argv))
 

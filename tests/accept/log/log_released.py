@@ -1,6 +1,6 @@
 """Opens the data directories that earlier releases have left, with the default configuration.
 
-    make accept TOPIC=log_released ARGS="--samples DIRECTORY --earlier /path/to/earlier/.venv/bin/dynomite-mp"
+    make accept TOPIC=log_released ARGS="--samples DIRECTORY"
 
 Each RELEASE[-ENGINE]-data.tar.gz in the directory holds d1, d2 and d3: the data directories of racks r1 to r3 of dc1,
 at 127.0.90.1 to 127.0.90.3. The third node was stopped early, so the others have hints for it.
@@ -21,10 +21,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from tests.accept.log.earlier_release import add_earlier_option, earlier_cluster
 from tests.kit.cluster import LAYOUTS, Cluster, contents, is_in_sync, running_cluster
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import SKIPPED, Findings
+from tests.kit.releases import LAST_WITH_FANOUT, RELEASES, earlier_cluster
 
 TOPIC = "log"
 TITLE = "data directories of earlier releases open whole, and the cluster switches to the log"
@@ -80,9 +80,10 @@ def compare(cluster: Cluster, reference: Keys, name: str, findings: Findings) ->
     findings.check(not problems, f"{name}: {len(problems)} keys differ between the datastores {problems[:3]}")
 
 
-def run(sample: Path, earlier: str, findings: Findings) -> None:
+def run(sample: Path, findings: Findings) -> None:
     prepare = functools.partial(unpack, sample)
-    with earlier_cluster(earlier, LAYOUTS["1x3"], prepare=prepare) as cluster:
+    release = next((commit for commit in RELEASES if sample.name.startswith(commit)), LAST_WITH_FANOUT)
+    with earlier_cluster(release, LAYOUTS["1x3"], prepare=prepare) as cluster:
         reference = served(cluster.nodes[0])
     with running_cluster(LAYOUTS["1x3"], prepare=prepare) as cluster:
         compare(cluster, reference, sample.name, findings)
@@ -96,14 +97,13 @@ def run(sample: Path, earlier: str, findings: Findings) -> None:
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="log_released", description=TITLE)
     parser.add_argument("--samples", type=Path, metavar="DIRECTORY", help=f"holds the *{SUFFIX} files")
-    add_earlier_option(parser)
     options, findings = parser.parse_args(list(argv)), Findings()
-    if not (options.samples and options.earlier):
-        print("give --samples, and --earlier or DYNOMITE_MP_EARLIER")
+    if not options.samples:
+        print("give --samples")
         return SKIPPED
     samples = sorted(options.samples.glob(f"*{SUFFIX}"))
     if not samples:
         parser.error(f"{options.samples} has no *{SUFFIX} file")
     for sample in samples:
-        run(sample, options.earlier, findings)
+        run(sample, findings)
     return findings.code

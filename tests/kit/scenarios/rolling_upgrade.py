@@ -16,10 +16,11 @@ from typing import Any
 
 import hiredis
 
-from tests.kit.admin_port import get
 from tests.kit.cluster import Cluster, is_in_sync
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import Node, Resp, wait_for
+from tests.kit.releases import is_ready
+from tests.kit.scenarios import every_write
 from tests.kit.scenarios.memcached_commands import store_of
 
 SETTINGS = {"hash_tag": '"{}"', "datastore_persistence": "aof_everysec"}
@@ -200,16 +201,16 @@ class MemcachedLedger(Ledger):
         return self._lost_or_repeated(("incr", "cas"), read, read("list").split())
 
 
-def is_ready(node: Node) -> bool:
-    try:
-        return get(node, "/health/ready")[0] == 200 and "NORMAL" in get(node, "/state/get_state")[1]
-    except OSError:
-        return False
+def upgrade(
+    cluster: Cluster, replace: Callable[[Node], None], rounds: int, *, sends_every_write: bool = False
+) -> tuple[Ledger, list[str]]:
+    """`replace` prepares a stopped node for its next start. The clients do `rounds` between any two steps.
 
-
-def upgrade(cluster: Cluster, replace: Callable[[Node], None], rounds: int) -> tuple[Ledger, list[str]]:
-    """`replace` prepares a stopped node for its next start. The clients do `rounds` between any two steps."""
+    With `sends_every_write`, each replaced node also coordinates every write command, while the cluster is mixed.
+    """
     kind = MemcachedLedger if cluster.nodes[0].conf.get("data_store") == "memcache" else Ledger
+    writes = every_write.effective_writes(cluster.nodes[0]) if sends_every_write else []
+    problems: list[str] = []
     with kind([node for node in cluster.nodes if node.conf["datacenter"] == "dc1"]) as ledger:
         for node in cluster.nodes:
             ledger.wait_for_more(rounds)
@@ -218,8 +219,12 @@ def upgrade(cluster: Cluster, replace: Callable[[Node], None], rounds: int) -> t
             replace(node)
             node.start()
             wait_for(lambda node=node: is_ready(node), 60, f"{node} to catch up")
+            if writes and node is not cluster.nodes[-1]:
+                problems += every_write.problems(cluster, node, writes)
         wait_for(lambda: all(map(is_in_sync, cluster.nodes)), 60, "the switch to the log")
         ledger.wait_for_more(rounds)
+    if problems:
+        return ledger, problems
     ledger.wait_equal(cluster)
     with ledger.connect(cluster.nodes[0]) as client:
         return ledger, list(ledger.problems(client))

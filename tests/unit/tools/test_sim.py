@@ -7,10 +7,10 @@ from tests.sim.mutants import MUTANTS
 from tests.sim.scenarios import SCENARIOS
 
 GOSSIP_SEEDS = 3
-MUTANT_SEEDS = 60
+MUTANT_SEEDS = 200
 OF_GOSSIP = [name for name in SCENARIOS if name != "large"]
 QUICK_MUTANTS = ("no_refute", "place_by_force", "silent_leave")
-"""Some seconds of processor time; tests.accept.models.sim_seeds looks for all of them, with more seeds."""
+"""These take a few seconds. `make mutants` runs the others."""
 
 
 @pytest.mark.parametrize("scenario", OF_GOSSIP)
@@ -28,7 +28,9 @@ def test_a_seed_is_a_run():
     assert other.datagrams != first.datagrams
 
 
-@pytest.mark.parametrize("name", QUICK_MUTANTS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=() if name in QUICK_MUTANTS else pytest.mark.slow) for name in MUTANTS]
+)
 def test_mutant_is_caught(name):
     mutant = MUTANTS[name]
     with mutant.applied():

@@ -1,0 +1,28 @@
+"""Rolling upgrades under writes, from real nodes of earlier releases."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from dynomite_mp.datastore import managed
+from tests.kit.cluster import LAYOUTS
+from tests.kit.releases import RELEASES, earlier_cluster, install_current
+from tests.kit.scenarios.rolling_upgrade import MEMCACHED_SETTINGS, SETTINGS, upgrade
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_every_write_command_is_replicated_and_no_acknowledged_write_is_lost(release, monkeypatch):
+    """While the last rack of two nodes is upgraded, one shard has only new nodes, and one of them executes."""
+    if newest := managed.bundled_binary():  # it knows the most commands
+        monkeypatch.setenv("PATH", f"{Path(newest).parent}:{os.environ['PATH']}")
+    with earlier_cluster(release, LAYOUTS["3x2"], **SETTINGS) as cluster:
+        assert upgrade(cluster, install_current, 20, sends_every_write=True)[1] == []
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_no_acknowledged_write_to_memcached_is_lost(release):
+    with earlier_cluster(release, LAYOUTS["1x3"], **MEMCACHED_SETTINGS) as cluster:
+        assert upgrade(cluster, install_current, 20)[1] == []
