@@ -123,7 +123,8 @@ def earlier_cluster(
                 wait_for(functools.partial(has_leaders, node), 60, f"the leaders of {commit}", poll_s=0.2)
             yield Cluster(made)
         except AssertionError as error:
-            error.add_note(nodes.tails())
+            for node in nodes.made:
+                error.add_note(node.tail(12))
             raise
         finally:
             nodes.destroy()

@@ -79,9 +79,12 @@ def _library(name: str) -> bytes:
 def _setups(kind: str) -> list[list[Words]]:
     lines = FILLS["string" if kind == "any" else kind].encode().split(b"; ")
     key, other = ([tuple(line.replace(b"key", name).split()) for line in lines] for name in (KEY, OTHER))
-    expiries = [(b"EXPIRE", KEY, b"5000"), (b"HEXPIRE", KEY, b"4000", b"FIELDS", b"2", b"f0", b"f1")]
-    more = {"hash": [key + expiries[1:]], "string": [[(b"SET", KEY, b"1")]]}.get(kind, [])
-    return [key + other, key, other, [], key + expiries[:1], *more]
+    more = {
+        "string": [(b"SET", KEY, b"1")],
+        "hash": [(b"HEXPIRE", KEY, b"4000", b"FIELDS", b"2", b"f0", b"f1")],
+        "stream": [(b"XGROUP", b"CREATE", KEY, b"g2", b"0")],
+    }
+    return [key + other, key, other, [], [*key, (b"EXPIRE", KEY, b"5000")], key + more.get(kind, [])]
 
 
 def _search(store: Resp, maker: RequestMaker, way: Way) -> Write:
