@@ -10,6 +10,16 @@ groups:
     annotations:
       summary: "Node {{ $labels.instance }} does not answer scrapes"
       manual: docs/alerts.md#dynomitenodedown
+  - alert: DynomiteClusterAbsent
+    # Service discovery drops the targets of deleted pods, so there may be no series `up`.
+    expr: |-
+      count by (job) (max_over_time(dynomite_mp_node[1d])) unless count by (job) (dynomite_mp_node)
+      or absent(max_over_time(dynomite_mp_node[1d]))
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: "No node of the cluster answers scrapes"
+      manual: docs/alerts.md#dynomiteclusterabsent
   - alert: DynomitePeerUnreachable
     expr: count by (job, peer) (dynomite_mp_peer_up == 0 or dynomite_mp_peer_silent == 1)
     for: 2m
@@ -103,6 +113,7 @@ groups:
     expr: |-
       dynomite_mp_datastore_used_memory_bytes / (dynomite_mp_datastore_max_memory_bytes > 0) > 0.9
       and dynomite_mp_datastore_evicts == 0
+      or dynomite_mp_datastore_used_memory_bytes / (dynomite_mp_datastore_machine_memory_bytes > 0) > 0.8
     for: 5m
     labels: {severity: warning}
     annotations:

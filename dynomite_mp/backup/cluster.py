@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from dynomite_mp.backup.connection import Connection, Unavailable, is_error, open_socket
+from dynomite_mp.config.credentials import trusting
 from dynomite_mp.config.values import Address
 from dynomite_mp.errors import BackupError
 from dynomite_mp.node.connections import Destination
@@ -145,7 +146,7 @@ class Cluster:
         if admin.path is None and (host in ("0.0.0.0", "::", "") or host == report["stats_host"]):
             host = admin.host  # the name under which this machine reaches the node
         address = Address("", 0, path) if path else Address(host, port).from_here
-        context = (self._access.context or ssl.create_default_context()) if uses_tls else None
+        context = (self._access.context or trusting(None)) if uses_tls else None
         return Destination(address, context, address.host)
 
     def _admin(self, member: Member) -> Destination:

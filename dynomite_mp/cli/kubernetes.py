@@ -2,13 +2,13 @@
 
 import contextlib
 import signal
-import ssl
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
 
 from dynomite_mp.cli.console import fail
+from dynomite_mp.config.credentials import trusting
 from dynomite_mp.deploy.pods import Pods
 from dynomite_mp.deploy.release import Release
 from dynomite_mp.deploy.rollout import Rollout
@@ -66,7 +66,7 @@ def rollout(release: str, token_file: Path, cacert: Path | None) -> None:
 
 def rollout_of(release: Release, token_file: Path, cacert: Path | None) -> Rollout:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # process 1 ignores a signal that has no handler
-    pods = Pods(release, token_file.read_text().strip(), ssl.create_default_context(cafile=cacert))
+    pods = Pods(release, token_file.read_text().strip(), trusting(cacert))
     return Rollout(release, pods, click.echo)
 
 

@@ -22,7 +22,7 @@ from dynomite_mp.backup.checkpoint import default_work_dir
 from dynomite_mp.backup.cluster import Access
 from dynomite_mp.backup.progress import Progress
 from dynomite_mp.cli.console import FILE, complain, fail, load, together
-from dynomite_mp.config.credentials import node_files
+from dynomite_mp.config.credentials import node_files, trusting
 from dynomite_mp.config.values import Address, ClientAuth
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import BackupError, DynomiteError
@@ -72,7 +72,7 @@ def secret_in(path: str | None) -> str | None:
 
 def tls_context(cacert: str | None, cert: str | None, key: str | None) -> ssl.SSLContext:
     try:
-        context = ssl.create_default_context(cafile=cacert)
+        context = trusting(cacert)
         if cert:
             context.load_cert_chain(cert, key)
     except ssl.SSLError as error:

@@ -2,15 +2,16 @@
 
     Config --read_credentials--> Credentials (plain data) --TlsFiles.context--> ssl.SSLContext
 
-Invariants: credentials that were read without an error make working contexts. A context is never changed after it is
+Invariants: credentials that were read without an error have passed a handshake. A context is never changed after it is
 built, because loading a certificate into a context that is in use can leave it without a matching key.
 `cryptography` is imported only by a node that uses TLS: it takes several MB.
 """
 
+import contextlib
 import os
 import ssl
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
 STRONG_KEY_CHARACTERS: Final = 32  # a certificate lets anybody test guesses of the cluster key offline
 FILE_LIMIT_BYTES: Final = 4 << 20
+HANDSHAKE_ROUNDS: Final = 4
 MAKE_KEY: Final = "`dynomite-mp secret` makes one"
 
 NamedFile = tuple[str, Path]  # a setting and its value
@@ -50,6 +52,8 @@ class TlsFiles:
     expiries: tuple[Expiry, ...] = ()
     issuers: bytes = b""
     """The known CAs that have signed the certificate."""
+    is_vouched_for: bool = False
+    """The chain leads to a CA of `ca`."""
 
     @property
     def trust(self) -> tuple[bytes, bytes, str]:
@@ -65,6 +69,7 @@ class TlsFiles:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = max(context.minimum_version, ssl.TLSVersion.TLSv1_2)
         context.options |= ssl.OP_NO_RENEGOTIATION  # so a write never has to wait for a read
+        context.check_hostname &= verify is not ssl.CERT_NONE
         context.verify_mode = verify
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate CA may be the one that is trusted
         if self.ca:
@@ -108,7 +113,7 @@ def read_credentials(config: Config) -> Credentials:
         _server_files(config) if config.tls_listen or config.stats_tls else None,
         config.tls_client_auth,
         config.tls_client_user,
-        datastore_files(config) if config.datastore_tls and config.datastore else None,
+        _tried(datastore_files(config), is_server=False) if config.datastore_tls and config.datastore else None,
         _peer_files(config) if config.peer_tls is not PeerTls.OFF else None,
         config.peer_tls,
         config.cluster_names,
@@ -122,6 +127,26 @@ def read_credentials(config: Config) -> Credentials:
             MAKE_KEY,
         )
     return credentials
+
+
+def check_renewal(old: Credentials, new: Credentials) -> None:
+    """Raise ConfigError if those who trusted a certificate through the CA file would refuse its successor."""
+    for before, after in (old.server, new.server), (old.datastore, new.datastore), (old.peers, new.peers):
+        if before and after and before.is_vouched_for and after.chain and after.ca and not after.is_vouched_for:
+            if after is not new.peers and not _handshake_error(after, b"", is_server=True):
+                continue
+            raise ConfigError(
+                f"{after.expiries[0].setting}: the certificate does not lead to a CA in {after.expiries[-1].setting}",
+                "append its intermediate certificates to its file, or first add its CA to the CA file of every node",
+            )
+
+
+def trusting(ca_file: str | Path | None) -> ssl.SSLContext:
+    """Return a client's context that trusts these CAs, or the system's. It accepts the same certificates as a node."""
+    context = ssl.create_default_context(cafile=ca_file)
+    # From Python 3.13 on, the default refuses a CA without a key usage, such as one from a plain `openssl req -x509`.
+    context.verify_flags = (context.verify_flags & ~ssl.VERIFY_X509_STRICT) | ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
 
 
 def datastore_files(config: Config) -> TlsFiles:
@@ -152,7 +177,7 @@ def _server_files(config: Config) -> TlsFiles:
         raise ConfigError(f"{asking} needs a certificate", "set tls_cert_file and tls_key_file")
     if config.tls_client_auth is not ClientAuth.NO and not files.ca:
         raise ConfigError("tls_client_auth needs the CA that signs client certificates", "set tls_ca_file")
-    return files
+    return _tried(files, is_server=True)
 
 
 def _peer_files(config: Config) -> TlsFiles:
@@ -181,7 +206,7 @@ def _peer_files(config: Config) -> TlsFiles:
             f"{setting}: a node both accepts and opens connections, but the certificate allows only one of these",
             "issue one with the extended key usages serverAuth and clientAuth",
         )
-    return files
+    return _tried(files, is_server=True)
 
 
 def _derived_files(config: Config) -> TlsFiles:
@@ -232,6 +257,46 @@ def _read_files(config: Config, prefix: str, name: str, *, with_key: bool = True
         except ssl.SSLError as failure:  # for example a key that is too short for the system's policy
             raise _unusable(cert_file, f"OpenSSL refuses it ({failure.reason})", "issue another certificate") from None
     return files
+
+
+def _tried(files: TlsFiles, *, is_server: bool) -> TlsFiles:
+    """Raise ConfigError unless the chain passes a handshake with someone who trusts its CA.
+
+    The CA file need not have that CA, since it may be for the other side's certificates only.
+    """
+    if not files.chain:
+        return files
+    # A datastore may never ask for the node's certificate, so one that is only for servers passes too.
+    sides = (True,) if is_server else (False, True)
+    if files.ca and any(not _handshake_error(files, files.ca, is_server=side) for side in sides):
+        return replace(files, is_vouched_for=True)
+    last = files.chain[files.chain.rindex(b"-----BEGIN") :]
+    errors = []
+    for trusted in (files.ca + last, b""):
+        for side in sides:
+            errors.append(_handshake_error(files, trusted, is_server=side))
+            if not errors[-1]:
+                return files
+    raise ConfigError(
+        f"{files.expiries[0].setting}: a TLS handshake with this chain fails ({errors[0]})",
+        "check the dates and the key usages of the certificate, of its intermediate certificates and of its CA",
+    )
+
+
+def _handshake_error(files: TlsFiles, trusted: bytes, *, is_server: bool) -> str:
+    """Present the chain, in memory, to a side that trusts these CAs or else the system's. Return its error, or ""."""
+    own = replace(files, ca=b"" if is_server else files.chain).context(is_server=is_server, verify=ssl.CERT_NONE)
+    other = replace(files, ca=trusted).context(is_server=not is_server)
+    other.check_hostname = False
+    one_way, other_way = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = own.wrap_bio(one_way, other_way, is_server), other.wrap_bio(other_way, one_way, not is_server)
+    try:
+        for end in ends * HANDSHAKE_ROUNDS:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLError as failure:
+        return str(getattr(failure, "verify_message", None) or failure.reason)
+    return ""
 
 
 def _has_signed(issuer: "x509.Certificate", certificate: "x509.Certificate") -> bool:

@@ -39,6 +39,7 @@ RECOMMENDED: Final = {
     "read_consistency": "DC_QUORUM",
     "write_consistency": "DC_QUORUM",
     "peer_tls": "require",
+    "admin_trusts_loopback": "false",
 }
 
 Settings = dict[str, str | Sequence[str]]
@@ -157,6 +158,8 @@ def _shared_settings(hosts: Sequence[Host], name: str, given: Mapping[str, str],
     shared |= {key: str(secrets_dir / file_name) for key, file_name in SECRET_NAMES.items()}
     if given.get("data_store") in ("1", "memcache"):
         del shared["requirepass_file"]  # memcached has no login
+    if given.get("admin_token_file") == "":
+        del shared["admin_trusts_loopback"]  # the commands of dynomite-mp would have no credentials
     if len({host.datacenter for host in hosts}) > 1:
         shared["homes"] = [f"{hosts[0].datacenter} database 1"]
     return shared | {key: entries_of(key, value) or value for key, value in given.items()}

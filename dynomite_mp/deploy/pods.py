@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode
 
+from dynomite_mp.config.credentials import trusting
 from dynomite_mp.deploy.release import Release
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.local_cluster.addresses import STATS_PORT
@@ -47,9 +48,7 @@ class Pods:
         if "KUBERNETES_SERVICE_HOST" not in os.environ:
             raise Refused("this is not a Kubernetes pod", "the jobs of the Helm chart run this command")
         self._api = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
-        self._api_context = ssl.create_default_context(cafile=SERVICE_ACCOUNT / "ca.crt")
-        # Python 3.13 demands key identifiers that the CAs of older Kubernetes clusters do not have.
-        self._api_context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        self._api_context = trusting(SERVICE_ACCOUNT / "ca.crt")
 
     def list(self) -> dict[str, Pod]:
         """Return the pods of the nodes by name. Raise Unreachable while a StatefulSet's revision is not known."""

@@ -195,14 +195,15 @@ def _datastore(survey: Survey, name: str, report: NodeReport) -> Iterator[Findin
     if usage.refusal:
         text = f"the datastore refuses writes: {usage.refusal}"
         yield Finding(WARNING, "datastore", text, "Read the datastore's log, and remove that cause.")
-    limit_bytes = usage.max_bytes or usage.machine_bytes
+    has_limit = usage.max_bytes > 0 and not 0 < usage.machine_bytes <= usage.max_bytes
+    limit_bytes = usage.max_bytes if has_limit else usage.machine_bytes
     amounts = f"{usage.used_bytes / MIB:.0f} of {limit_bytes / MIB:.0f} MiB"
     advice = "Delete keys, raise its memory limit (datastore_maxmemory_bytes), or add nodes."
-    if usage.evicts or not limit_bytes:
+    if (usage.evicts and has_limit) or not limit_bytes:
         return
-    if not usage.max_bytes:
+    if not has_limit:
         if usage.used_bytes > MACHINE_SHARE * limit_bytes:
-            text = f"the datastore has no memory limit, and uses {amounts} of the machine"
+            text = f"the datastore uses {amounts} of its machine or container, and has no memory limit below that"
             yield Finding(WARNING, "memory", text, "Set datastore_maxmemory_bytes. Delete keys, or add nodes.")
     elif usage.used_bytes >= FULL * limit_bytes:
         leads = not survey.has_log or any(row.address == name and row.role == "leader" for row in report.replicas)

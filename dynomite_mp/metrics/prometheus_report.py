@@ -16,6 +16,7 @@ PREFIX: Final = "dynomite_mp_"
 USAGE_METRICS: Final = (
     (GaugeMetricFamily, "used_bytes", "used_memory_bytes", "memory that counts towards the datastore's limit"),
     (GaugeMetricFamily, "max_bytes", "max_memory_bytes", "the datastore's memory limit; 0 if it has none"),
+    (GaugeMetricFamily, "machine_bytes", "machine_memory_bytes", "memory of its machine or container; 0 if unknown"),
     (GaugeMetricFamily, "evicts", "evicts", "1 if the datastore evicts keys at its memory limit"),
     (GaugeMetricFamily, "keys", "keys", "keys in all databases of the datastore"),
     (CounterMetricFamily, "evicted_keys", "evicted_keys", "keys that the datastore has evicted"),

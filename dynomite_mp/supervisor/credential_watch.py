@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp import log
-from dynomite_mp.config.credentials import FILE_LIMIT_BYTES, Credentials, read_credentials
+from dynomite_mp.config.credentials import FILE_LIMIT_BYTES, Credentials, check_renewal, read_credentials
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS
 from dynomite_mp.errors import ConfigError
@@ -46,6 +46,7 @@ class CredentialWatch:
         old, digests = self.credentials, _digests(config)
         try:
             new = replace(read_credentials(config), failed_reloads=old.failed_reloads)
+            check_renewal(old, new)
             self._seen = digests
         except ConfigError as problem:
             new = replace(old, reload_error=str(problem), failed_reloads=old.failed_reloads + 1)

@@ -20,7 +20,7 @@ CHROMIUM = shutil.which("chromium")
 FLAGS = (
     "--headless", "--remote-debugging-pipe", "--disable-gpu", "--hide-scrollbars", "--no-first-run",
     "--no-proxy-server", "--disable-background-networking", "--disable-component-update",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE *::ffff:7f*",
 )  # fmt: skip
 
 

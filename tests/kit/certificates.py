@@ -16,16 +16,18 @@ PEM = serialization.Encoding.PEM
 class Authority:
     """Writes its own certificate to `folder/NAME.crt`, and issues others beside it."""
 
-    def __init__(self, folder: Path, name="ca"):
+    def __init__(self, folder: Path, name="ca", parent=None, seconds=3650 * 86400):
+        """With a `parent`, it is an intermediate CA: its certificate follows each one that it issues."""
         self.folder = folder
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = _name(name)
-        builder = self._builder(self._name, self._key, 3650 * 86400)
+        builder = (parent or self)._builder(self._name, self._key, seconds)
         certificate = builder.add_extension(x509.BasicConstraints(True, None), True).add_extension(
             x509.KeyUsage(False, False, False, False, False, True, True, False, False), True
         )
         self.file = folder / f"{name}.crt"
-        self.file.write_bytes(certificate.sign(self._key, hashes.SHA256()).public_bytes(PEM))
+        self.file.write_bytes(certificate.sign((parent or self)._key, hashes.SHA256()).public_bytes(PEM))
+        self._chain = self.file.read_bytes() + parent._chain if parent else b""
 
     def issue(self, stem, *names, common_name=None, seconds=30 * 86400, password=None, usages=()):
         """Write STEM.crt and STEM.key, and return their paths. `names` are DNS names, addresses or URIs."""
@@ -37,7 +39,7 @@ class Authority:
             builder = builder.add_extension(x509.ExtendedKeyUsage(usages), False)
         locked = serialization.BestAvailableEncryption(password) if password else serialization.NoEncryption()
         contents = {
-            self.folder / f"{stem}.crt": builder.sign(self._key, hashes.SHA256()).public_bytes(PEM),
+            self.folder / f"{stem}.crt": builder.sign(self._key, hashes.SHA256()).public_bytes(PEM) + self._chain,
             self.folder / f"{stem}.key": key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, locked),
         }
         for path, content in contents.items():

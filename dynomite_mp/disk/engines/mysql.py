@@ -13,7 +13,6 @@ has lost the lease cannot write.
 import contextlib
 import hashlib
 import logging
-import ssl
 import threading
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,6 +20,7 @@ from typing import Any, Final
 
 import pymysql
 
+from dynomite_mp.config.credentials import trusting
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
@@ -102,7 +102,7 @@ class Opened:
         if not options.server.startswith("/"):
             where = {"host": host.strip("[]"), "port": int(port)}
         if options.tls is not None:
-            where["ssl"] = context = ssl.create_default_context(cafile=options.tls["ca"])
+            where["ssl"] = context = trusting(options.tls["ca"])
             if options.tls["cert"]:
                 context.load_cert_chain(options.tls["cert"], options.tls["key"], options.tls["password"] or "")
         # The server's defaults for the last three could hide rows or refuse our statements.

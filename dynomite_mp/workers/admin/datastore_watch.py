@@ -9,6 +9,7 @@ import contextlib
 import heapq
 import time
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from typing import Any, Final, Generic, TypeVar
 
 from dynomite_mp.datastore import inspection
@@ -17,6 +18,7 @@ from dynomite_mp.datastore.question import DatastoreUnreachable, Question, Reque
 from dynomite_mp.enums import DataStore
 from dynomite_mp.metrics.report import BigKey, SlowCommand
 from dynomite_mp.metrics.samples import key_text
+from dynomite_mp.node.memory_limit import memory_limit_bytes
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.links.store_stream import replies_to
 
@@ -63,9 +65,13 @@ class DatastoreWatch:
     async def _usage(self) -> tuple[Usage | None, str]:
         """Return the usage, or else the error."""
         try:
-            return await self._ask(inspection.USAGE[self._context.config.data_store]()), ""
+            usage = await self._ask(inspection.USAGE[self._context.config.data_store]())
         except DatastoreUnreachable as failure:
             return None, failure.detail
+        if self._context.config.datastore is None:  # a managed datastore shares this process's container
+            limits = filter(None, (usage.machine_bytes, memory_limit_bytes()))
+            usage = replace(usage, machine_bytes=min(limits, default=0))
+        return usage, ""
 
     async def slow_commands(self) -> tuple[tuple[SlowCommand, ...], str]:
         """Return the newest slow commands, and a note if there is no list."""

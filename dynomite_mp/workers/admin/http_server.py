@@ -13,8 +13,9 @@ Invariants:
   a slow or idle client costs one descriptor for that long and delays nobody else. Netflix Dynomite closes after each
   answer too, so no tool can count on more.
 - A verb that changes anything runs only for a caller on the same machine, with the admin token or with a user's
-  password. A web page open in a browser on that machine is not such a caller: a request that carries the marks of
-  another site needs the token, and one through a proxy counts as remote.
+  password. A request through a proxy counts as remote.
+- No request that another site can cause changes anything. A browser adds its address and its saved password to such a
+  request, so it needs the token unless the browser says that the node's own page sent it.
 - No answer says OK for something that was not done.
 """
 
@@ -23,6 +24,7 @@ import base64
 import hmac
 import ipaddress
 import logging
+import re
 import socket
 import time
 from collections.abc import Callable, Mapping
@@ -53,6 +55,12 @@ KEY_NAMES_REFUSED: Final = (
     " clients need no password, use the node's IP address, from a machine that reaches its client port\n"
 )
 PROXY_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
+BROWSER_HEADERS: Final = ("sec-fetch-site", "origin", "referer", "upgrade-insecure-requests")
+BROWSER_ENGINE: Final = re.compile(r"AppleWebKit/|Gecko/|Trident/")
+BROWSER_REFUSED: Final = (
+    "a web browser cannot change this node, because any page could have sent it here; use curl or the dynomite-mp"
+    " command, or send 'Authorization: Bearer <admin_token>'\n"
+)
 
 
 # ---------------------------------------------------------------- who may change anything (headers by lower-case name)
@@ -80,11 +88,31 @@ def is_loopback(peername: object) -> bool:
     return (mapped or address).is_loopback
 
 
-def is_foreign_page(headers: Mapping[str, str]) -> bool:
-    """Whether a browser says that a page of another site made this request.
+def is_browser(headers: Mapping[str, str]) -> bool:
+    """Return whether a web browser sent the request.
 
-    Such a page reaches loopback through the operator's own browser. With a name of its own that resolves to loopback
-    it even looks same-origin, so a browser's request must also have come to an address or to `localhost`.
+    A browser sends Sec-Fetch-* only to HTTPS and to some spellings of loopback, and a page can suppress Referer. A page
+    cannot remove Accept-Language or add Sec-*. The fetch of Node.js sends Accept-Language with Sec-Fetch-Mode.
+    """
+    has_language = "accept-language" in headers and "sec-fetch-mode" not in headers
+    has_engine = BROWSER_ENGINE.search(headers.get("user-agent", "")) is not None
+    return has_language or has_engine or any(name in headers for name in BROWSER_HEADERS)
+
+
+def may_be_forged(headers: Mapping[str, str]) -> bool:
+    """Return whether another site can have caused the request.
+
+    That includes `Sec-Fetch-Site: none`: a browser keeps that value when a typed address redirects to this node.
+    """
+    names_its_page = headers.get("sec-fetch-site") == "same-origin" or "origin" in headers
+    return is_browser(headers) and (not names_its_page or is_foreign_page(headers))
+
+
+def is_foreign_page(headers: Mapping[str, str]) -> bool:
+    """Return whether a browser's request is known to come from a page of another site.
+
+    With a name of its own that resolves to this node, such a page looks same-origin and can read the answer. So a
+    browser's request must have come to an address or to `localhost`.
     """
     site = headers.get("sec-fetch-site")
     if site is not None and site not in ("same-origin", "none"):
@@ -93,9 +121,7 @@ def is_foreign_page(headers: Mapping[str, str]) -> bool:
     origin = headers.get("origin")
     if origin is not None and urlsplit(origin).netloc != host:
         return True
-    # A same-origin GET over plain HTTP has neither header. Its script cannot remove Accept-Language or add Sec-*.
-    is_plain_get = "accept-language" in headers and "sec-fetch-mode" not in headers
-    return (site is not None or origin is not None or is_plain_get) and is_domain_name(host)
+    return is_browser(headers) and is_domain_name(host)
 
 
 def is_domain_name(host: str) -> bool:
@@ -160,10 +186,12 @@ def refusal_of(
     A caller that may make changes may also read. Other callers are checked against the users of the client port.
     """
     why = refusal_of_mutation(local, headers, admin_token)
+    has_token = refusal_of_mutation(False, headers, admin_token) is None
+    if (route.mutating or route.is_for_backups) and not has_token and may_be_forged(headers):
+        return Answer.text(BROWSER_REFUSED, HTTPStatus.FORBIDDEN)
     if route.is_for_backups:  # being on this machine gives no access to the keys
-        has_token = refusal_of_mutation(False, headers, admin_token) is None
         is_client = not why and has_open_client_port  # the caller could read the keys at that port too
-        if has_token or (not is_foreign_page(headers) and may_back_up(users(), *login_of(headers), is_local=is_client)):
+        if has_token or may_back_up(users(), *login_of(headers), is_local=is_client):
             return None
         sentence = "send the admin_token, or name and password of a user who may run PSYNC and read all keys\n"
         return Answer.text(sentence, HTTPStatus.FORBIDDEN)
@@ -171,13 +199,12 @@ def refusal_of(
         is_client = has_public_client_port or (not why and has_open_client_port)
         is_client = is_client and not is_domain_name(headers.get("host", ""))
         is_allowed = may_read_all(users(), *login_of(headers), "slowlog|get", is_client=is_client)
-        if is_allowed or refusal_of_mutation(False, headers, admin_token) is None:
+        if is_allowed or has_token:
             return None
         return Answer.text(KEY_NAMES_REFUSED, HTTPStatus.UNAUTHORIZED, ASK_FOR_LOGIN)
     if why is None or route.path in OPEN_PATHS:
         return None
-    is_lured = route.mutating and is_foreign_page(headers)  # a browser sends a saved password automatically
-    if not is_lured and may_administer(users(), *login_of(headers), changes=route.mutating):
+    if may_administer(users(), *login_of(headers), changes=route.mutating):
         return None
     if route.mutating:
         return Answer.text(why + "\n", HTTPStatus.FORBIDDEN)
@@ -196,7 +223,7 @@ def find(method: str, target: str) -> tuple[Route, dict[str, str]] | Answer:
         words = matched(route.path.split("/"), segments)
         if words is None:
             continue
-        methods = {*route.methods, "HEAD"} if "GET" in route.methods else set(route.methods)
+        methods = {*route.methods, "HEAD"} if "GET" in route.methods and not route.mutating else set(route.methods)
         if method in methods:
             return route, words
         allowed |= methods

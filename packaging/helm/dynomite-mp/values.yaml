@@ -48,7 +48,8 @@ persistence:
   size: 16Gi
   storageClass: ""
 
-# A memory limit needs room for the datastore's fork: see "Sizing" in docs/deployment.md.
+# With limits.memory, a managed Valkey or Redis refuses writes at three quarters of that limit, less 128 MiB. The rest is for
+# the node and for the datastore's fork. settings.datastore_maxmemory_bytes overrides that.
 resources:
   requests:
     cpu: 500m

@@ -278,3 +278,41 @@ tests:
       exp_annotations:
         summary: "a keeps refusing connections: expired"
         manual: docs/alerts.md#dynomiteconnectionsrefused
+- interval: 1m
+  input_series:
+  - {series: 'dynomite_mp_node{job="j",instance="a"}', values: 1x9 stale}
+  - {series: 'dynomite_mp_node{job="j",instance="b"}', values: 1x19 stale}
+  - {series: 'dynomite_mp_node{job="other",instance="c"}', values: 1x70}
+  alert_rule_test:
+  - {alertname: DynomiteClusterAbsent, eval_time: 19m, exp_alerts: []}
+  - alertname: DynomiteClusterAbsent
+    eval_time: 30m
+    exp_alerts:
+    - exp_labels: {job: j, severity: critical}
+      exp_annotations:
+        summary: "No node of the cluster answers scrapes"
+        manual: docs/alerts.md#dynomiteclusterabsent
+- interval: 1m
+  input_series: []
+  alert_rule_test:
+  - alertname: DynomiteClusterAbsent
+    eval_time: 5m
+    exp_alerts:
+    - exp_labels: {severity: critical}
+      exp_annotations:
+        summary: "No node of the cluster answers scrapes"
+        manual: docs/alerts.md#dynomiteclusterabsent
+- interval: 1m
+  input_series:
+  - {series: 'dynomite_mp_datastore_used_memory_bytes{job="j",instance="a"}', values: 70x9 85x60}
+  - {series: 'dynomite_mp_datastore_max_memory_bytes{job="j",instance="a"}', values: 0x70}
+  - {series: 'dynomite_mp_datastore_machine_memory_bytes{job="j",instance="a"}', values: 100x70}
+  alert_rule_test:
+  - {alertname: DynomiteDatastoreNearlyFull, eval_time: 9m, exp_alerts: []}
+  - alertname: DynomiteDatastoreNearlyFull
+    eval_time: 30m
+    exp_alerts:
+    - exp_labels: {job: j, instance: a, severity: warning}
+      exp_annotations:
+        summary: "The datastore of a is near its memory limit"
+        manual: docs/alerts.md#dynomitedatastorenearlyfull

@@ -42,6 +42,7 @@ def test_six_hosts_become_three_racks_with_the_same_tokens(init, directory):
         seeds = {seed.address.host: (seed.rack, seed.tokens) for seed in config.dyn_seeds}
         assert seeds == {other: (its.rack, its.tokens) for other, its in found.items() if other != name}
         assert config.peer_tls is PeerTls.REQUIRE and not config.warnings
+        assert not config.admin_trusts_loopback
         read_credentials(config)
     assert "ExecStart=" in (directory / "dynomite-mp.service").read_text()
 

@@ -6,7 +6,7 @@ import ssl
 import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from dynomite_mp.config.credentials import read_credentials
+from dynomite_mp.config.credentials import read_credentials, trusting
 from dynomite_mp.config.reading import Address, build
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.node import connections
@@ -82,3 +82,17 @@ async def test_commands_connect_with_the_configured_tls(ca):
         reader, writer = await connections.datastore(build(BASE | files | store)).open()
         assert await reader.readline() == b"hello\n"
         writer.close()
+
+
+def test_a_certificate_that_is_only_for_clients_cannot_serve_them(ca):
+    with pytest.raises(ConfigError, match="a TLS handshake with this chain fails"):
+        read(CLIENTS | ca.settings("node", usages=[ExtendedKeyUsageOID.CLIENT_AUTH]))
+
+
+def test_the_ca_file_may_be_for_the_clients_only(ca, tmp_path):
+    assert read(CLIENTS | ca.settings("node") | {"tls_ca_file": str(Authority(tmp_path, "clients").file)}).server
+
+
+def test_a_command_accepts_the_same_cas_as_a_node_with_every_python(ca):
+    flags = read(CLIENTS | ca.settings("node")).server.context(is_server=False).verify_flags
+    assert trusting(ca.file).verify_flags == flags and not flags & ssl.VERIFY_X509_STRICT

@@ -1,12 +1,15 @@
 """The supervisor notices new TLS files, and keeps the old credentials if the new files cannot be used."""
 
 import os
+from dataclasses import replace
+
+import pytest
 
 from dynomite_mp.config.credentials import read_credentials
 from dynomite_mp.config.reading import build
 from dynomite_mp.node import credential_memory
 from dynomite_mp.supervisor.credential_watch import LOOK_MS, CredentialWatch
-from tests.kit.certificates import Authority
+from tests.kit.certificates import PEER_NAME, Authority
 
 
 def test_files_that_change_one_after_the_other_take_effect_together(tmp_path):
@@ -25,5 +28,44 @@ def test_files_that_change_one_after_the_other_take_effect_together(tmp_path):
         watch.look(config, 3 * LOOK_MS)
         assert told[-1].server == read_credentials(config).server != first.server
         assert (len(told), told[-1].reload_error, told[-1].failed_reloads) == (2, "", 1)
+    finally:
+        os.close(watch.fd)
+
+
+def without_intermediates(cert_file, key_file):
+    cert_file.write_bytes(b"-----BEGIN" + cert_file.read_bytes().split(b"-----BEGIN")[1])
+    return cert_file, key_file
+
+
+RENEWALS = {
+    "certificate has expired": lambda root: Authority(root.folder, "old", root, seconds=-60).issue("next", PEER_NAME),
+    "append its intermediate": lambda root: without_intermediates(
+        *Authority(root.folder, "new", root).issue("next", PEER_NAME)
+    ),
+    "does not lead to a CA": lambda root: Authority(root.folder, "other").issue("next", PEER_NAME),
+}
+USES = [
+    {"tls_listen": "127.0.0.1:8103"},
+    {"peer_tls": "require", "peer_tls_name": PEER_NAME},
+    {"datastore_tls": "true", "servers": ["127.0.0.1:6379:1"]},
+]
+
+
+@pytest.mark.parametrize("use", USES, ids=lambda use: next(iter(use)))
+@pytest.mark.parametrize("reason", RENEWALS)
+def test_a_renewed_chain_that_others_would_refuse_is_not_used(tmp_path, reason, use):
+    root = Authority(tmp_path)
+    issuer = Authority(tmp_path, "intermediate", root)
+    files = issuer.settings("node", PEER_NAME) | {"tls_ca_file": str(root.file)}
+    config = build({"listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101", **files, **use})
+    first = read_credentials(config)
+    watch = CredentialWatch(first, lambda: None, now_ms=0)
+    try:
+        for new, path in zip(RENEWALS[reason](root), (config.tls_cert_file, config.tls_key_file), strict=True):
+            new.replace(path)
+        assert reason in watch.read(config)
+        assert replace(watch.credentials, reload_error="", failed_reloads=0) == first
+        issuer.issue("node", PEER_NAME)
+        assert not watch.read(config)
     finally:
         os.close(watch.fd)

@@ -19,10 +19,28 @@
   "tls_key_file" "/run/dynomite-mp/tls/tls.key"
   "tls_ca_file" "/run/dynomite-mp/tls/ca.crt") }}
 {{- end }}
+{{- $limit := dig "limits" "memory" "" (.Values.resources | default dict) }}
+{{- $settings := .Values.settings | default dict }}
+{{- $isRedis := has (toString ($settings.data_store | default 0)) (list "0" "redis") }}
+{{- if and $limit $isRedis (not $settings.servers) (eq ($settings.datastore_engine | default "valkey") "valkey") }}
+{{- /* The rest is for the node's own processes and for the datastore's fork. */}}
+{{- $bytes := include "dynomite-mp.bytes" $limit | int64 }}
+{{- $_ := set $own "datastore_maxmemory_bytes" (max (sub (div (mul $bytes 3) 4) 134217728) (div $bytes 4) | toString) }}
+{{- end }}
 {{- range $key, $value := .Values.settings }}
 {{- $_ := set $own $key $value }}
 {{- end }}
 {{- toJson $own }}
+{{- end }}
+
+{{/* A Kubernetes quantity, such as 1.5Gi, in bytes. */}}
+{{- define "dynomite-mp.bytes" -}}
+{{- $units := dict "" 1 "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- $unit := regexFind "[a-zA-Z]*$" (toString .) -}}
+{{- if not (hasKey $units $unit) }}
+{{- fail (printf "resources.limits.memory is %v; write it in Mi or Gi" .) }}
+{{- end }}
+{{- mulf (trimSuffix $unit (toString .) | float64) (get $units $unit) | int64 }}
 {{- end }}
 
 {{/* The document that dynomite_mp/deploy/release.py reads. */}}

@@ -38,6 +38,11 @@ def test_a_wrong_token_is_refused_even_on_loopback(admin: Admin) -> None:
         {"Via": "1.1 proxy"},
         {"Origin": "http://evil.example"},
         {"Sec_Fetch_Site": "cross-site"},
+        {"Sec_Fetch_Site": "none", "Host": "localhost:22222"},
+        {"Accept_Language": "en", "Host": "[::ffff:7f00:1]:22222"},
+        {"User_Agent": "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0"},
+        {"Referer": "http://shop.example/"},
+        {"Origin": "null"},
         {"Sec_Fetch_Site": "same-origin", "Host": "rebound.example:22222"},
     ],
 )
@@ -54,12 +59,36 @@ def test_pages_and_proxies_need_the_token(admin: Admin, headers: dict[str, str])
     [
         {"Sec_Fetch_Site": "same-origin", "Host": "127.0.0.1:22222"},
         {"Sec_Fetch_Site": "same-origin", "Host": "[::1]:22222"},
-        {"Sec_Fetch_Site": "none", "Host": "localhost:22222"},
         {"Origin": "http://localhost:22222", "Host": "localhost:22222"},
     ],
 )
 def test_pages_of_the_node_itself_need_no_token(admin: Admin, headers: dict[str, str]) -> None:
     assert one(admin, "/setloglevel/8", **headers).status == 200
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"User_Agent": "curl/7.88.1", "Accept": "*/*"},
+        {"User_Agent": "node", "Accept_Language": "*", "Sec_Fetch_Mode": "cors"},
+        {"User_Agent": "Mozilla/5.0 (Windows NT 10.0; Microsoft Windows 10.0.19045; en-US) PowerShell/7.4.6"},
+    ],
+)
+def test_programs_on_this_machine_need_no_token(admin: Admin, headers: dict[str, str]) -> None:
+    assert one(admin, "/setloglevel/8", **headers).status == 200
+
+
+def test_a_saved_password_lets_a_browser_read_and_change_nothing() -> None:
+    link = {"host": "10.0.0.1:22222", "accept-language": "en", "authorization": "Basic OnB3"}  # :pw
+    users = {b"default": default_user("pw")}.copy
+    for route in ROUTES:
+        refusal = admin_http.refusal_of(route, True, link, TOKEN, users, True)
+        assert (refusal is not None) == (route.mutating or route.is_for_backups), route.path
+
+
+def test_a_head_request_changes_nothing(admin: Admin) -> None:
+    assert one(admin, "/setloglevel/8", "HEAD").status == 405
+    assert admin.link.asked == []
 
 
 @pytest.mark.parametrize("path", ["/info", "/metrics", "/ping", "/health/live"])
@@ -125,7 +154,8 @@ def test_reading_the_datastore_needs_the_right_to_read_all_keys() -> None:
     assert not is_allowed(True, {}, guarded) and not is_allowed(False, {}, unguarded)
     assert not is_allowed(True, {}, unguarded, is_open=False)
     by_name, browser = {"host": "page.example:22222"}, {"accept-language": "en"}
-    assert is_allowed(True, by_name, unguarded) and is_allowed(True, {"host": "localhost:22222"} | browser, unguarded)
+    assert is_allowed(True, by_name, unguarded)
+    assert not is_allowed(True, {"host": "localhost:22222"} | browser, unguarded)
     assert not is_allowed(True, by_name | browser, unguarded), "the name may have been pointed at this machine"
     assert not is_allowed(True, {"x-forwarded-for": "10.0.0.9"}, unguarded)
     assert not is_allowed(True, login, replace(guarded, commands=guarded.commands - {"psync"}))
