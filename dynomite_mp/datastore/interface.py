@@ -38,6 +38,17 @@ class InterruptedRecord(bytes):
     """A record whose writes may have been executed only in part, by a datastore without transactions."""
 
 
+class JournalledRecord(bytes):
+    """A record whose transaction has written no other keys than those that it lists, and `other_keys`."""
+
+    other_keys: Sequence[bytes]
+
+    def __new__(cls, record: bytes, other_keys: Sequence[bytes]) -> "JournalledRecord":
+        made = super().__new__(cls, record)
+        made.other_keys = other_keys
+        return made
+
+
 class DatastoreTrouble(StoreError):
     """The datastore refuses the log's writes, or the stored position is not what this replica wrote last."""
 

@@ -5,7 +5,9 @@ cimport cython
 from dynomite_mp.protocol.buffer cimport ByteBuffer
 from dynomite_mp.datastore.redis.plans cimport Plan, Script
 
+from dynomite_mp.protocol.log.entries import MODIFY
 from dynomite_mp.protocol.redis import script_notes
+from dynomite_mp.protocol.redis import script_probes
 from dynomite_mp.protocol.redis import script_rights
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.datastore.redis.per_write import EntryKeys, add_simple
@@ -17,7 +19,7 @@ PAUSE_EVERY = 4096                  # commands
 
 
 cdef class Calls:
-    """`note_other` is writes.note_call."""
+    """`note_other` is writes.Effects.note_call."""
 
     def __init__(self, Plan plan, list replies, EntryKeys entry, ByteBuffer room, note_other):
         if plan.rules and any(plan.rules):
@@ -36,10 +38,10 @@ cdef class Calls:
         for at in range(first, self.noted):
             reply = self.replies[at]
             if plan.scripts is not None and at in plan.scripts:
-                self.replies[at] = self.note_script(plan.scripts[at], reply)
+                if (<Script>plan.scripts[at]).name:
+                    self.replies[at] = self.note_script(plan.scripts[at], reply)
             elif not add_simple(self.writes, self.database, None, plan.asked[at], reply, self.now_ms, self.room):
-                rules = plan.rules[at] if plan.rules else b""
-                self.note_other(self, words_in(plan.asked[at]), reply, plan.probed, rules)
+                self.note_other(self, words_in(plan.asked[at]), reply, plan.probed, script_probes.KEYS_KNOWN)
         return self.noted == len(plan.asked)
 
     @cython.boundscheck(True)       # a script can forge its notes
@@ -50,14 +52,19 @@ cdef class Calls:
         cdef list notes, words
         cdef bytes said
         cdef Py_ssize_t at
-        notes, reply = script_notes.notes_and_reply(script.text, reply, self.plan.protocol)
+        written = (), script_probes.KEYS_UNKNOWN
+        notes, reply = script_notes.notes_and_reply(script.words[1], script.name, reply, self.plan.protocol)
         for at in range(0, len(notes) - 1, 2):
             words, value = notes[at], notes[at + 1]
-            if words[0] == script_notes.PROBE:
+            if words[0] == script_probes.PROBE:
                 entry.before.setdefault(named(self.database, words[1]), value)
-                continue
-            said = b":%d\r\n" % value if type(value) is int else script_notes.reply_of(value)
-            if not add_simple(self.writes, self.database, None, request_of(words), said, self.now_ms, self.room):
-                self.note_other(self, words, said, (), b"")
+            elif words[0] == script_probes.WRITTEN:
+                written = [named(self.database, key) for key in words[1:]], value
+            elif words[0] == script_probes.FORGET:
+                self.writes.append((MODIFY, 0, (), request_of([b"UNLINK", words[1]]), b"", 0))
+            else:
+                said = b":%d\r\n" % value if type(value) is int else script_notes.reply_of(value)
+                if not add_simple(self.writes, self.database, None, request_of(words), said, self.now_ms, self.room):
+                    self.note_other(self, words, said, *written)
         self.database = selected
         return reply

@@ -37,7 +37,7 @@ from dynomite_mp.datastore.redis.asking import (
     told_of,
     within,
 )
-from dynomite_mp.datastore.redis.hidden import RANDOM_TRIES, visible
+from dynomite_mp.datastore.redis.hidden import visible
 from dynomite_mp.datastore.redis.joined_values import JOINED, joined
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.redis.databases import named
@@ -45,6 +45,7 @@ from dynomite_mp.protocol.redis.element_cursors import MARK_BITS, RESTART, mark_
 from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import Error, encode_reply
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_guard import RANDOM_TRIES
 from dynomite_mp.protocol.redis.value_digest import value_digest
 
 OLDEST: Final = (6, 2)

@@ -2,7 +2,9 @@ from collections.abc import Callable, Sequence
 from typing import final
 
 from dynomite_mp.datastore.interface import Executed, Job, Work
+from dynomite_mp.datastore.redis.unknown_effects import Values
 from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.protocol.redis.script_probes import Position
 from dynomite_mp.protocol.redis.script_rights import Rights
 
 @final
@@ -10,7 +12,14 @@ class RedisExecutor:
     """See datastore.interface.Executor."""
 
     def __init__(
-        self, connection: object, owns: Callable[[bytes], bool], rights: Rights, watches: object, effects: object
+        self,
+        connection: object,
+        owns: Callable[[bytes], bool],
+        rights: Rights,
+        watches: object,
+        effects: object,
+        position: Position,
+        values: Values,
     ) -> None: ...
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work: ...
     def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work: ...

@@ -2,10 +2,11 @@
 
     MULTI
       PTTL k          once for each key that a write builds on: the entry tells followers what to expect
-      INCR k          a client's command, a script with its notes (script_notes), or the commands of a transaction
+      INCR k          a client's command, a script with its notes (script_probes), or the commands of a transaction
       ..
-      SET record
+      SET record      with scripts it also comes first (script_journal)
     EXEC
+    DUMP k            only if the effect of a write is unknown (unknown_effects)
 
 The datastore hashes the text of every EVAL. So a script is sent as text once in each transaction, and then by its name.
 """
@@ -14,13 +15,16 @@ cimport cython
 
 from dynomite_mp.protocol.buffer cimport ByteBuffer
 from dynomite_mp.datastore.redis.calls cimport Calls
-from dynomite_mp.datastore.redis.plans cimport Plan, Script, new_plan, plan_of
+from dynomite_mp.datastore.redis.plans cimport Plan, Script, new_plan, plan_of, wrap_scripts
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.datastore.interface import Work
 from dynomite_mp.protocol.log.entries import CANCELLED, NEW_KEY, OVERWRITE, RELOAD, REPLAY, pack
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.per_write import EntryKeys, Run, about_each, are_plain, is_simple, steps_of, survey
+from dynomite_mp.datastore.redis.script_journal import with_journal
+from dynomite_mp.datastore.redis.unknown_effects import with_values
+from dynomite_mp.protocol.redis.function_scripts import functions_in
 from dynomite_mp.protocol.redis.refusals import BECAUSE, fate
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, error_line, no_array
 from dynomite_mp.protocol.redis.request_writer import request_of
@@ -31,17 +35,19 @@ cdef enum:
 
 @cython.final
 cdef class RedisExecutor:
-    """See datastore.interface.Executor. `effects` is a writes.Effects."""
+    """See datastore.interface.Executor. `effects` is a writes.Effects, and `values` is Datastore.values."""
 
-    cdef object connection, owns, rights, watches, effects
+    cdef object connection, owns, rights, watches, effects, position, values
+    cdef dict functions             # the datastore's, when they were last listed
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
-    def __init__(self, connection, owns, rights, watches, effects):
+    def __init__(self, connection, owns, rights, watches, effects, position, values):
         self.connection, self.owns, self.rights, self.watches, self.effects = connection, owns, rights, watches, effects
-        self.uses_names = True
+        self.position, self.values, self.functions, self.uses_names = position, values, {}, True
 
     def forget_old(self, now_ms):
         self.watches.forget_old(now_ms)
+        self.functions = {}
 
     # ---- before the transaction
 
@@ -88,6 +94,9 @@ cdef class RedisExecutor:
         cdef ByteBuffer room = ByteBuffer()
         cdef EntryKeys entry
         cdef Py_ssize_t at
+        if self.calls_unknown_function(plans):
+            listed, = yield from self.connection.one_by_one([(0, request_of([b"FUNCTION", b"LIST", b"WITHCODE"]))], 2)
+            self.functions = {} if listed[0] == c'-' else functions_in(listed)
         started_ms = clock_ms()
         probed = self.make_steps(plans, started_ms)
         protocol = max([work.protocol for work in works], default=0)
@@ -107,9 +116,26 @@ cdef class RedisExecutor:
                 self.finish(plan, own, entry)
             if plan.writes and self.watches.by_key:
                 self.watches.note_writes(plan.writes)
+        if entry.has_unknown:
+            operations, are_merged = [plan.writes for plan in plans], [bool(plan.given) for plan in plans]
+            for plan, writes in zip(plans, (yield from with_values(operations, are_merged, self.values, clock_ms()))):
+                plan.writes = writes
         for work in works:
             take_results(work)
         return entry.executed
+
+    cdef bint calls_unknown_function(self, list plans) except -1:
+        """Coordinators turn a function that writes into a script, unless they do not know it yet. So only the listing
+        of one with the flag no-writes is used again, which the datastore enforces."""
+        cdef Plan plan
+        cdef Script script
+        for plan in plans:
+            for script in plan.scripts.values() if plan.scripts is not None else ():
+                if script.words[0].lower() == b"fcall":
+                    function = self.functions.get(script.words[1].lower())
+                    if function is None or b"no-writes" not in function[2]:
+                        return True
+        return False
 
     cdef list make_steps(self, list plans, now_ms):
         """Returns the keys to probe."""
@@ -124,11 +150,15 @@ cdef class RedisExecutor:
             elif plan.watch and plan.how != transactions.WATCH and not (
                     self.watches.end(plan.watch, now_ms) and plan.is_write):
                 plan.reply = no_array(plan.protocol or 2)
+            elif plan.watched:
+                plan.steps = about_each(b"PTTL", plan.watched)
             elif plan.given:
                 plan.steps = steps_of(plan.given)
                 if len(plan.steps) < len(plan.given):
                     plan.writes = [write for write in plan.given if write[0] == CANCELLED]
             elif plan.commands:
+                if plan.scripts is not None:
+                    wrap_scripts(plan, self.position, self.functions)
                 commands = self.rights.around(plan.rules, plan.commands) if plan.rules else plan.commands
                 plan.steps = [(plan.database, command) for command in commands]
             else:
@@ -139,21 +169,26 @@ cdef class RedisExecutor:
         """Returns a reply for each probe, and for each step that the plans have afterwards."""
         cdef list steps
         cdef dict firsts
+        cdef list head = []
+        if record and self.connection.may_journal and can_journal(plans):
+            head.append((0, request_of([b"SET", self.position.key, with_journal(record)])))
         while True:
-            steps, firsts = list(probes), {}
+            steps, firsts = head + probes, {}
             add_steps(steps, plans, firsts, self.uses_names)
-            replies, refusals = yield from self.connection.attempt(steps, record, protocol)
+            replies, refusals = yield from self.connection.attempt(steps, record, protocol, bool(head))
             if replies is not None:
                 for at, first in firsts.items():
                     if replies[at].startswith(b"-NOSCRIPT") and replies[first][0] == c'-':  # it does not compile
                         replies[at] = replies[first]
-                return replies
+                if head and replies[0][0] == c'-':
+                    raise self.connection.trouble(replies[0])
+                return replies[1:] if head else replies
             if not refusals:
                 return (yield from self._execute_while_full(plans, probes, record, protocol))
-            if min(refusals) < len(probes):
+            if min(refusals) < len(head) + len(probes):
                 raise self.connection.trouble(refusals[min(refusals)])
             if firsts.keys().isdisjoint(refusals):
-                take_out_refused(plans, len(probes), refusals)
+                take_out_refused(plans, len(head) + len(probes), refusals)
             else:
                 self.uses_names = False
 
@@ -173,6 +208,8 @@ cdef class RedisExecutor:
             else:
                 steps += plan.steps
         said = yield from self.connection.one_by_one(steps, protocol)
+        if record and any([plan.has_other_keys for plan in plans]):    # a flush has deleted it
+            yield from self.connection.forced((), record)
         replies = said[:at]
         for plan in plans:
             count = len(plan.steps) + 2 * is_atomic(plan)
@@ -196,7 +233,7 @@ cdef class RedisExecutor:
         elif plan.given:
             self.finish_given(plan, replies, entry)
         elif plan.how == transactions.WATCH:
-            self.watches.begin(plan.watch, plan.probed, entry.before, entry.executed.keys, entry.started_ms)
+            self.watches.begin(plan.watch, plan.watched, replies, entry.started_ms)
             plan.reply = OK_LINE
         else:
             plan.reply = reply = replies[0]
@@ -262,6 +299,17 @@ cdef list plans_of(works):
     return plans
 
 
+cdef bint can_journal(list plans) except -1:
+    """Whether there are scripts, and nothing else writes keys that it does not name."""
+    cdef Plan plan
+    cdef bint has_scripts = False
+    for plan in plans:
+        if plan.is_unjournalled:
+            return False
+        has_scripts = has_scripts or plan.scripts is not None
+    return has_scripts
+
+
 cdef int take_results(work) except -1:
     cdef Plan plan
     cdef list replies, writes, strays, messages
@@ -292,11 +340,11 @@ cdef int add_steps(list steps, list plans, dict firsts, bint uses_names) except 
     for plan in plans:
         start = len(steps)
         steps += plan.steps
-        if not (uses_names and plan.scripts and plan.steps):
+        if not (uses_names and plan.scripts and plan.steps) or plan.rules:
             continue
         for at, script in plan.scripts.items():
             if script.name in places and len(places) <= NAMED_SCRIPTS_MOST:
-                steps[start + at] = plan.database, request_of([b"EVALSHA", script.name, *script.arguments])
+                steps[start + at] = plan.database, request_of([b"EVALSHA", script.name, *script.words[2:]])
                 firsts[start + at] = places[script.name]
             elif script.name:
                 places[script.name] = start + at
@@ -321,7 +369,7 @@ cdef int take_out_refused(list plans, Py_ssize_t at, dict refusals) except -1:
 
 
 cdef list without_keys(list writes, set keys):
-    """A write of one of these keys is left out, and followers reload its other keys."""
+    """A write of one of these keys is left out, and followers get the values of its other keys."""
     cdef list kept = []
     for write in writes:
         if keys.isdisjoint(write[2]):
@@ -332,7 +380,9 @@ cdef list without_keys(list writes, set keys):
 
 
 cdef bint is_atomic(Plan plan) except -1:
-    return plan.run is None and not plan.given and len(plan.steps) > (0 if plan.is_transaction() else 1)
+    if plan.run is not None or plan.given or plan.watched:
+        return False
+    return len(plan.steps) > (0 if plan.is_transaction() else 1)
 
 
 cdef bytes aborted_by(bytes refusal):

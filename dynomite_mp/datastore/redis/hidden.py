@@ -7,8 +7,6 @@ from typing import Final
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis.replies import array_of, elements_of, is_error, text_of
 
-RANDOM_TRIES: Final = 64
-"""If RANDOMKEY gives a position so often, the database has no other key."""
 FIRST_DATABASE: Final = re.compile(rb"(?m)^db0:keys=(\d+)(,.*\n)")
 
 

@@ -312,6 +312,7 @@ cdef class EntryKeys:
 
     cdef readonly object executed, started_ms
     cdef readonly dict before       # replies of PTTL
+    cdef readonly bint has_unknown  # a write is a RELOAD
     cdef object ended_ms
     cdef dict deadlines             # set by a write of this entry
 
@@ -349,11 +350,13 @@ cdef class EntryKeys:
                     left_ms = self.before.get(key)
                     if left_ms is None:
                         found.append((RELOAD, write[1], (key,), b"", b"", 0))
+                        self.has_unknown = True
                     elif <int64_t>left_ms == MISSING:
                         absent.append(key)
                     else:
                         present[key] = NO_DEADLINE if <int64_t>left_ms < 0 else self.started_ms + left_ms
             found.append(write)
+            self.has_unknown |= kind == KIND_RELOAD
             if <int64_t>write[5] > 0 and kind != KIND_CANCELLED:
                 self.deadlines[write[2][0]] = write[5]
         return found
@@ -365,6 +368,7 @@ cdef class EntryKeys:
             return expectation(name, deadline)
         if deadline < self.started_ms:
             return removal_kind, *removal(name)[1:]
+        self.has_unknown = True
         return RELOAD, split_name(name)[0], (name,), b"", b"", 0
 
 

@@ -12,8 +12,10 @@ cdef class Plan:
     cdef object row, words          # of a single command that is no script
     cdef list asked                 # of a script or transaction: its commands as the client gave them
     cdef object rules               # the rights of each of them; empty if none is restricted
-    cdef dict scripts               # by their places among them: those that are run with notes
+    cdef dict scripts               # by their places among them: those that may write
+    cdef bint is_unjournalled       # it may write keys that it neither names nor journals
     cdef bytes how, watch
+    cdef list watched               # the keys of a WATCH
     cdef object given               # writes that were acknowledged elsewhere
     cdef object run
     cdef dict refused               # of a run: the datastore's replies to those that it does not queue, by their places
@@ -27,10 +29,11 @@ cdef class Plan:
 
 @cython.final
 cdef class Script:
-    cdef bytes text                 # the client's
-    cdef bytes name                 # the digest of the text with notes; empty if the script must be sent in full
-    cdef list arguments
+    cdef list words                 # the client's; those of EVAL, once a function has become a script
+    cdef int database
+    cdef bytes name                 # the digest of the text with notes; empty if it has none
 
 
 cdef Plan new_plan(int database, list commands)
 cdef Plan plan_of(bytes command, int protocol, now_ms)
+cdef int wrap_scripts(Plan plan, position, dict functions) except -1

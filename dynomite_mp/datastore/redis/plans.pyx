@@ -1,6 +1,6 @@
 """From a client's request to its Plan: the commands that a leader's datastore gets, and the keys that they need.
 
-A script is sent with notes (script_notes), so that its writes are known afterwards.
+A script is sent with notes (script_probes), so that its writes are known afterwards.
 """
 
 from dynomite_mp.protocol.command_lookup cimport CommandRow
@@ -13,18 +13,22 @@ import re
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis import script_notes
+from dynomite_mp.protocol.redis import script_probes
 from dynomite_mp.protocol.redis import script_rights
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.expiry import absolute
 from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.function_scripts import script_of
 from dynomite_mp.datastore.redis.per_write import BY_ID
 from dynomite_mp.datastore.redis.watches import FLUSH, watched_keys
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
-cdef object SCRIPT_COMMAND = re.compile(rb"\*\d+\r\n\$\d+\r\n(?:eval|fcall)", re.IGNORECASE).match
+cdef object SCRIPT_OR_SELECT = re.compile(rb"\*\d+\r\n\$\d+\r\n(?:eval|evalsha|fcall|(select))\r", re.IGNORECASE).match
+cdef object RESERVED_PATTERN = re.compile(rb"\n(?:by|get)\r\n\$\d+\r\n" + RESERVED, re.IGNORECASE).search   # of SORT
+cdef bytes NO_NAME = b"0" * 40      # of a script that no datastore has
 cdef tuple AS_TRANSACTION = (transactions.PLAIN, transactions.TOGETHER)
 
 
@@ -36,7 +40,7 @@ cdef class Plan:
 
 
 cdef class Script:
-    """One that is run with notes."""
+    """A call of a script or function that may write."""
 
 
 cdef Plan new_plan(int database, list commands):
@@ -57,17 +61,17 @@ cdef Plan plan_of(bytes command, int protocol, now_ms):
     row, words = None if found == NULL else BY_ID[found.id], words_in(bare)
     plan = new_plan(database, [bare])
     plan.protocol = protocol
-    if row is None or row.access != "write":
+    if RESERVED in bare and has_reserved_key(command):
+        plan.commands, plan.reply, plan.protocol = [], error_line("reserved_key"), 0
+    elif row is None or row.access != "write":
         if row is not None and row.name == "dyno:await":
             plan.commands = [request_of([b"TYPE", words[1]])]
-    elif RESERVED in bare and has_reserved_key(command):
-        plan.commands, plan.reply, plan.protocol = [], error_line("reserved_key"), 0
     elif row.name == "dyno:unit":
         plan_transaction(plan, words)
     elif row.resp3_shape == "script":
         plan.keys = plan.probed = names_in(bare, &scan, found, database)
         plan.asked, plan.how, plan.is_write, plan.has_other_keys = [bare], transactions.SINGLE, True, True
-        add_notes(plan, 0, words)
+        add_script(plan, 0, words, database)
     else:
         plan.keys, plan.row, plan.words, plan.is_write = names_in(bare, &scan, found, database), row, words, True
         plan.is_overwrite = row.conflict == "overwrite" and (
@@ -80,7 +84,7 @@ cdef bint has_reserved_key(bytes command) except -1:
     for key in frame_keys(command).keys:
         if key.startswith(RESERVED):
             return True
-    return False
+    return RESERVED_PATTERN(command) is not None
 
 
 cdef list names_in(const char* p, RequestScan* scan, const CommandRow* row, int database):
@@ -106,41 +110,63 @@ cdef int plan_transaction(Plan plan, list words) except -1:
         return 0
     plan.how, plan.watch = how, watch
     if how == transactions.WATCH:
-        plan.probed, plan.commands, plan.protocol = watched_keys(plan.database, requests), [request_of([b"PING"])], 0
+        plan.watched, plan.commands, plan.protocol = watched_keys(plan.database, requests), [], 0
         return 0
     if how == transactions.UNWATCH:
         plan.commands, plan.protocol = [], 0
         return 0
     plan.keys = plan.probed = [named(plan.database, key) for key in words[2:first]] if plan.database else words[2:first]
-    plan.asked, plan.is_write, plan.has_other_keys = requests, True, FLUSH in requests
+    plan.asked, plan.is_write = requests, True
+    plan.is_unjournalled = plan.has_other_keys = FLUSH in requests
     for asked in requests:
         if asked.startswith(script_rights.HEAD):
             plan.rules, opened = zip(*map(script_rights.opened, requests), strict=True)
             plan.asked = list(opened)
             break
-    plan.commands = list(plan.asked)
+    database = plan.database
     for at in range(len(plan.asked)):
-        if SCRIPT_COMMAND(plan.asked[at]):
+        found = SCRIPT_OR_SELECT(plan.asked[at])
+        if found is None:
+            continue
+        if found[1]:
+            database = int(words_in(plan.asked[at])[1])
+        else:
             plan.has_other_keys = True
-            add_notes(plan, at, words_in(plan.asked[at]))
+            add_script(plan, at, words_in(plan.asked[at]), database)
+    plan.commands = list(plan.asked)
     return 0
 
 
-cdef int add_notes(Plan plan, Py_ssize_t at, list words) except -1:
-    """Replace a script by one that records its calls, if that is possible."""
-    cdef Script script
-    if words[0].lower() != b"eval":
-        return 0
-    noted, name = script_notes.probing(words[1])
-    if not noted:
-        return 0
-    script = Script.__new__(Script)
-    script.text, script.name, script.arguments = words[1], b"" if plan.rules else name, words[2:]
+cdef int add_script(Plan plan, Py_ssize_t at, list words, int database) except -1:
+    cdef Script script = Script.__new__(Script)
+    script.words, script.database, script.name = words, database, b""
     if plan.scripts is None:
         plan.scripts = {}
     plan.scripts[at] = script
-    if plan.rules and plan.rules[at]:
-        plan.commands[at] = request_of(script_notes.probing_wary(words))
-    else:
-        plan.commands[at] = request_of([b"EVAL", noted, *script.arguments])
+    return 0
+
+
+cdef int wrap_scripts(Plan plan, position, dict functions) except -1:
+    """Replace each script by one that records its calls. `functions` has those that the plan calls, if they exist.
+
+    A script that cannot be wrapped must not write. So a name without its text gets NOSCRIPT.
+    """
+    cdef Script script
+    cdef list words
+    for at, script in plan.scripts.items():
+        words, is_limited = script.words, bool(plan.rules and plan.rules[at])
+        command = words[0].lower()
+        function = functions.get(words[1].lower()) if command == b"fcall" else None
+        if function is not None and b"no-writes" not in function[2] and (text := script_of(*function)):
+            command, script.words = b"eval", [b"EVAL", text, *words[2:]]
+            words = script.words
+        if command == b"eval":
+            noted, script.name = script_probes.probing(words[1], script.database, position)
+            words = script_notes.noting_wary(words, noted) if is_limited else [b"EVAL", noted, *words[2:]]
+            plan.is_unjournalled |= is_limited  # its user may not write the position
+        elif command == b"evalsha":
+            words = [b"EVALSHA", NO_NAME, *words[2:]]
+        elif not is_limited:
+            words = [b"FCALL_RO", *words[1:]]
+        plan.commands[at] = request_of(words)
     return 0

@@ -15,6 +15,7 @@ from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
 from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.per_write import about_each, are_expected, split_name, steps_of, to_apply
+from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import Watches
 from dynomite_mp.datastore.redis.writes import Effects
@@ -23,6 +24,7 @@ from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.plain_values import plain_value
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_probes import Position
 from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
@@ -60,7 +62,8 @@ class RedisStore:
 
     def executor(self) -> RedisExecutor:
         owns = (lambda _: True) if self._options.keeps_strays else self._owns
-        return RedisExecutor(self._transactions, owns, self._rights, Watches(), Effects())
+        position = Position(self._transactions.key, self._options.is_only_shard)
+        return RedisExecutor(self._transactions, owns, self._rights, Watches(), Effects(owns), position, self.values)
 
     def conflicts(self) -> KeyConflicts:
         return KeyConflicts(self._has_expiretime)  # both came with Redis 7.0
@@ -76,10 +79,12 @@ class RedisStore:
 
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
-        (expiretime,) = yield Exchange(request(b"PEXPIRETIME", RESERVED), 1)
+        expiretime, *trial = yield Exchange(request(b"PEXPIRETIME", RESERVED) + b"".join(TRIAL), 1 + len(TRIAL))
+        self._transactions.may_journal = not any(map(is_error, trial))
         self._has_expiretime = not is_error(expiretime)
         yield from self._read_policy()
-        return (yield from self._transactions.read_record())
+        stored = yield from self._transactions.read_record()
+        return stored and record_in(stored, self._owns)
 
     def _read_policy(self) -> Job[None]:
         (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
@@ -147,7 +152,7 @@ class RedisStore:
                 if write[0] == RELOAD or ((dirty or found) and any(key in dirty or key in found for key in keys)):
                     for key in keys:
                         found.setdefault(key, entry.seq)
-                elif not keys and write[3].startswith(HEAD):  # a script that runs here too, with its user's rights
+                elif not keys and write[3].startswith(HEAD):  # a script of an earlier release's entry
                     rules, script = opened(write[3])
                     writes += [(*write[:3], command, b"", 0) for command in self._rights.around([rules], [script])]
                 elif write[3]:

@@ -57,19 +57,20 @@ class Transactions:
     """Of one connection, which has database 0 selected between two exchanges."""
 
     def __init__(self, shard: str) -> None:
-        self._key = RESERVED + shard.encode()
-        self._watch = request(b"WATCH", self._key)
+        self.key = RESERVED + shard.encode()
+        self._watch = request(b"WATCH", self.key)
         self._end = EXEC + self._watch
         self._protocol = 2
         self.evicts = False
         self.is_full = False
+        self.may_journal = False
 
     def reset(self) -> None:
         """Takes note of a new connection."""
         self._protocol = 2
 
     def read_record(self) -> Job[bytes | None]:
-        get = request(b"UNWATCH") + self._watch + request(b"GET", self._key)
+        get = request(b"UNWATCH") + self._watch + request(b"GET", self.key)
         _, watched, record = yield Exchange(get, 3)
         if is_error(watched) or is_error(record):
             raise trouble(watched if is_error(watched) else record)
@@ -78,9 +79,12 @@ class Transactions:
     def pause(self) -> Job[None]:
         yield Exchange(PING, 1)
 
-    def together(self, steps: Sequence[Step], record: bytes | None, protocol: int = 0) -> Job[list[bytes]]:
-        """One reply for each step. Raises Full or Rejected."""
-        payload, count, selects = in_turn(steps, MULTI, self._storing(record) + self._end)
+    def together(
+        self, steps: Sequence[Step], record: bytes | None, protocol: int = 0, is_stored: bool = False
+    ) -> Job[list[bytes]]:
+        """One reply for each step. `is_stored`: a step stores the record. Raises Full or Rejected."""
+        storing = request(b"SET", self.key, record, b"NX") if record and is_stored else self._storing(record)
+        payload, count, selects = in_turn(steps, MULTI, storing + self._end)
         while True:
             if protocol and protocol != self._protocol:
                 yield from self._speak(protocol)
@@ -101,11 +105,11 @@ class Transactions:
         return _without(results, selects) if selects else results
 
     def attempt(
-        self, steps: Sequence[Step], record: bytes | None, protocol: int
+        self, steps: Sequence[Step], record: bytes | None, protocol: int, is_stored: bool
     ) -> Job[tuple[list[bytes] | None, dict[int, bytes]]]:
         """The same for the executor. Returns the replies, or None and the refusals; without any, it is full."""
         try:
-            return (yield from self.together(steps, record, protocol)), {}
+            return (yield from self.together(steps, record, protocol, is_stored)), {}
         except Rejected as rejection:
             return None, rejection.replies
         except Full:
@@ -144,7 +148,7 @@ class Transactions:
         return trouble(reply)
 
     def _storing(self, record: bytes | None) -> bytes:
-        return request(b"SET", self._key, record) if record else b""
+        return request(b"SET", self.key, record) if record else b""
 
 
 def force(commands: bytes) -> bytes:

@@ -4,12 +4,14 @@ The leader sees every write of its shard, so it needs no help from the datastore
 and a transaction whose watch is unknown answers null.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import NO_DEADLINE, Write
+from dynomite_mp.datastore.redis.merge import WRITTEN_KEYS
+from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, NO_DEADLINE, Write
 from dynomite_mp.protocol.redis.databases import named, unaddressed
+from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
@@ -18,14 +20,18 @@ FLUSH: Final = request(b"FLUSHDB", b"ASYNC")
 WATCHES_MOST: Final = 65536
 WATCH_MS: Final = 600_000  # the client's node may have gone without a word
 EXPIRY_MARGIN_MS: Final = 50  # a watched key that expires this soon may expire before the transaction runs
+REMOVING: Final = frozenset({b"del", b"unlink", b"ltrim", b"flushdb", b"flushall"})
+"""These are logged for a missing key too, which they do not change."""
+UNSEEN: Final = frozenset({b"xack", b"xclaim", b"xreadgroup"})
+"""To WATCH, the pending entries of a consumer group are no part of its stream."""
 
 
 @dataclass(slots=True)
 class Watch:
     since_ms: int
     keys: set[bytes] = field(default_factory=set)
-    databases: set[int] = field(default_factory=set)
-    """Those in which a watched key exists. Only their flush changes a key."""
+    existing: set[bytes] = field(default_factory=set)
+    """Those that existed at their WATCH."""
     times: int = 0
     deadline: float = float("inf")
     has_changed: bool = False
@@ -42,24 +48,23 @@ class Watches:
         found = self._watches.get(name.partition(b":")[0])
         return found.keys if found else ()
 
-    def begin(
-        self, name: bytes, keys: Sequence[bytes], left_ms: Mapping[bytes, int], written: Collection[bytes], now_ms: int
-    ) -> None:
-        """`left_ms` has the replies of PTTL at the start of the transaction, which has `written` those keys since."""
+    def begin(self, name: bytes, keys: Sequence[bytes], replies: Sequence[bytes], now_ms: int) -> None:
+        """`replies` are those of PTTL for each key, at the place of the WATCH in its transaction."""
         number = name.partition(b":")[0]
         if number not in self._watches and len(self._watches) >= WATCHES_MOST:
             self.end(next(iter(self._watches)), 0)
         watch = self._watches.setdefault(number, Watch(now_ms))
         watch.times += 1
-        for key in set(keys) - watch.keys:
+        for key, reply in zip(keys, replies, strict=True):
+            if key in watch.keys:
+                continue
             watch.keys.add(key)
             self.by_key.setdefault(key, []).append(watch)
-            if (left := left_ms.get(key, NO_DEADLINE)) >= NO_DEADLINE:
-                watch.databases.add(unaddressed(request(b"PTTL", key))[0])
-            if key in written:  # its deadline is not known
-                watch.has_changed = True
-            elif left >= 0:
-                watch.deadline = min(watch.deadline, now_ms + left)
+            left_ms = NO_DEADLINE if is_error(reply) else int(reply[1:])
+            if left_ms >= NO_DEADLINE:
+                watch.existing.add(key)
+            if left_ms >= 0:
+                watch.deadline = min(watch.deadline, now_ms + left_ms)
 
     def end(self, name: bytes, now_ms: int) -> bool:
         """Returns whether the watch was kept here from its start, and none of its keys has changed."""
@@ -74,18 +79,29 @@ class Watches:
         return b"%d" % watch.times == times and not watch.has_changed and watch.deadline > now_ms + EXPIRY_MARGIN_MS
 
     def note_writes(self, writes: Sequence[Write]) -> None:
+        """Mark the watches of the keys that Redis would report as changed."""
         for write in writes:
-            if write[3] == FLUSH:
-                for watch in self._watches.values():
-                    watch.has_changed |= write[1] in watch.databases
+            if write[2] and self.by_key.keys().isdisjoint(write[2]):
                 continue
-            for key in write[2] or list(self.by_key):  # a write without keys may change any
+            name = _name_of(write)
+            if write[0] in (EXPECT, CANCELLED) or name in UNSEEN:
+                continue
+            keys: Iterable[bytes] = write[2][WRITTEN_KEYS.get(name, slice(None))]
+            if name == b"flushdb":
+                keys = [key for key in self.by_key if unaddressed(request(b"PTTL", key))[0] == write[1]]
+            elif not write[2]:  # it may change any key
+                keys = self.by_key
+            for key in keys:
                 for watch in self.by_key.get(key, ()):
-                    watch.has_changed = True
+                    watch.has_changed |= key in watch.existing or name not in REMOVING
 
     def forget_old(self, now_ms: int) -> None:
         while self._watches and next(iter(self._watches.values())).since_ms < now_ms - WATCH_MS:
             self.end(next(iter(self._watches)), now_ms)
+
+
+def _name_of(write: Write) -> bytes:
+    return write[3][:64].split(b"\r\n")[2].lower() if write[3] else b""
 
 
 def watched_keys(database: int, requests: Sequence[bytes]) -> list[bytes]:

@@ -3,20 +3,21 @@
     LPOP jobs 2           *2 a b    MODIFY     LPOP jobs 2     followers must get a and b too
     SET lock me NX PX 9   +OK       CREATE     SET lock me PXAT <deadline>
     RPOPLPUSH a b         $1 x      MODIFY     LPUSH b x; RPOP a
-    SORT a BY w* STORE b  :3        RELOAD     b
+    SORT a BY w* STORE b  :3        RELOAD     b                unknown_effects.py puts its value in
 
 The rules are those of protocol.redis.effects. This module adds what the log needs to check and to merge a write.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from itertools import pairwise
 from typing import Final
 
 from dynomite_mp.datastore.redis.calls import Calls
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
 from dynomite_mp.datastore.redis.per_write import joins, plain_set, simple_writes, split_name
 from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
-from dynomite_mp.protocol.redis import blocking, group_claims, script_rights
+from dynomite_mp.protocol.redis import blocking, group_claims
 from dynomite_mp.protocol.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.effects import effect
@@ -26,6 +27,7 @@ from dynomite_mp.protocol.redis.moves import moved
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line, is_error
 from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.requests import integer_of, request
+from dynomite_mp.protocol.redis.script_probes import KEYS_UNKNOWN, NO_KEYS
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 from dynomite_mp.protocol.redis.transactions import MESSAGES
 
@@ -37,8 +39,14 @@ KEY_BYTES_MOST: Final = 65536
 DEADLINE_MOST: Final = 1 << 62
 OVERWRITES: Final = frozenset({b"set", b"mset", b"del", b"unlink", b"restore"})
 CREATES: Final = frozenset({"setnx", "msetnx", "hsetnx"})
-AS_THEY_ARE: Final = frozenset({"setex", "psetex", "mset", "pfadd", "flushdb", "flushall", "swapdb", "move"})
+AS_THEY_ARE: Final = frozenset({"setex", "psetex", "mset", "pfadd", "flushdb", "flushall", "swapdb"})
 """protocol.redis.effects has no rule for these, and they give the same result at an equal datastore."""
+REPEATABLE: Final = frozenset(
+    {b"xackdel", b"xdelex", b"xcfgset", b"xidmprecord", b"delex", b"vrem", b"vsetattr"}
+    | {b"arset", b"armset", b"arinsert", b"arring", b"ardel", b"ardelrange", b"arseek"}
+)
+"""The same for commands of Redis 8 with one key. They are not in the table, because a leader of an earlier release
+would take them for reads if they came as plain commands."""
 COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 """Equal datastores may reply differently to these, or the difference does not matter."""
 WHOLE_SUM: Final = re.compile(rb"[\n,]-?\d{1,15}\r\n")
@@ -91,6 +99,8 @@ def writes_of(database: int, row: Command, words: Words, command: bytes, reply: 
         steps = [(list(step), said) for step, said in group_claims.steps_of(words, reply)]
         each = (writes_of(database, row_of(step) or row, step, request(*step), said) for step, said in steps)
         return [one for writes in each for one in writes]
+    if name == "move" or (name == "copy" and b"db" in map(bytes.lower, words[3:])):
+        return _to_other_database(database, words) if reply == b":1\r\n" else []
     if row.replicate == "effect:keys" or name in AS_THEY_ARE:
         is_void = name in ("copy", "renamenx") and reply == b":0\r\n"  # it must not win a conflict
         return [] if is_void else _as_it_is(database, row, words, command)
@@ -118,46 +128,69 @@ def writes_of_command(database: int, command: bytes, reply: bytes) -> list[Write
     return writes_of(database, row, words, command, reply) if row else []
 
 
-def note_call(calls: Calls, words: Words, reply: bytes, declared: Sequence[bytes], rules: bytes) -> None:
-    """Takes a command of a transaction or script, unless it is one of those that simple_writes knows."""
-    row = row_of(words)
-    if row is None or (row.resp3_shape == "script" and row.access == "write"):
-        # Its effect is unknown: followers run it too, and then reload the keys that were declared.
-        if row is not None or not is_error(reply):
-            command = script_rights.closed(rules, request(*words)) if rules else request(*words)
-            calls.writes.append((MODIFY, calls.database, (), command, b"", 0))
-            calls.writes.append((RELOAD, calls.database, tuple(declared), b"", b"", 0))
-    elif is_error(reply):
-        return
-    elif row.name in MESSAGES:
-        calls.messages.append(words)
-    elif row.name == "select":
-        calls.database = int(words[1])
-    elif row.access == "write":
-        asked = request_of(words)
-        try:
-            command = absolute(asked, calls.now_ms)
-        except ValueError:  # a script has made a value that is larger than max_value_bytes
-            keys = keys_of(row, words, request(*(word[:KEY_BYTES_MOST] for word in words)), calls.database)
-            calls.writes.append((RELOAD, calls.database, keys, b"", b"", 0))
-            return
-        if command is not asked:
-            words = words_in(command)
-        calls.writes.extend(writes_of(calls.database, row_of(words) or row, words, command, reply))
-
-
 class Effects:
-    """This module for the compiled executor, which cannot import it without a cycle."""
+    """This module for the compiled executor, which cannot import it without a cycle. `owns(key)`: it is the shard's."""
 
     writes_of = staticmethod(writes_of)
     of_command = staticmethod(writes_of_command)
-    note_call = staticmethod(note_call)
+
+    def __init__(self, owns: Callable[[bytes], bool]) -> None:
+        self._owns = owns
+
+    def note_call(self, calls: Calls, words: Words, reply: bytes, written: Sequence[bytes], state: int) -> None:
+        """Take a command of a transaction or script, unless it is one of those that simple_writes knows.
+
+        `written` has the keys that it may have written if it is not in the table, and `state` is from script_probes.
+        """
+        row = row_of(words)
+        if is_error(reply):
+            return
+        if row is None:
+            if state == KEYS_UNKNOWN:
+                written = [name for word in words[1:] if self._owns(name := named(calls.database, word))]
+            calls.writes.extend(_of_newer(calls.database, words, reply, tuple(written), has_keys=state != NO_KEYS))
+        elif row.name in MESSAGES:
+            calls.messages.append(words)
+        elif row.name == "select":
+            calls.database = int(words[1])
+        elif row.access == "write":
+            asked = request_of(words)
+            try:
+                command = absolute(asked, calls.now_ms)
+            except ValueError:  # a script has made a value that is larger than max_value_bytes
+                keys = keys_of(row, words, request(*(word[:KEY_BYTES_MOST] for word in words)), calls.database)
+                calls.writes.append((RELOAD, calls.database, keys, b"", b"", 0))
+                return
+            if command is not asked:
+                words = words_in(command)
+            calls.writes.extend(writes_of(calls.database, row_of(words) or row, words, command, reply))
+
+
+def _of_newer(database: int, words: Words, reply: bytes, written: tuple[bytes, ...], *, has_keys: bool) -> list[Write]:
+    """Return the writes of a command that is not in the table."""
+    name = words[0].lower()
+    if name in REPEATABLE:
+        expected = reply if reply[0] == 58 else b""
+        return [(MODIFY, database, (named(database, words[1]),), request(*words), expected, 0)]
+    if not has_keys:
+        return [(MODIFY, database, (), request(*words), b"", 0)]
+    # A module's command may also write keys that it does not name, as the compaction rules of a time series do.
+    repeated: list[Write] = [(MODIFY, database, written, request(*words), b"", 0)] if b"." in name else []
+    return [*repeated, (RELOAD, database, written, b"", b"", 0)] if written else []
 
 
 def _as_fraction(words: Words, at: int) -> bytes:
     """Spell a whole step as a fraction. That tells the merge rules that the sum was rounded, so its order matters."""
     step = words[at] + b".0" if words[at].lstrip(b"-").isdigit() else words[at]
     return request(*words[:at], step, *words[at + 1 :])
+
+
+def _to_other_database(database: int, words: Words) -> list[Write]:
+    """Return the writes of a script's MOVE, or COPY with DB."""
+    if words[0].lower() == b"move":
+        return [(RELOAD, database, (named(database, words[1]), named(int(words[2]), words[1])), b"", b"", 0)]
+    target = [after for word, after in pairwise(words[3:]) if word.lower() == b"db"][-1]
+    return [(RELOAD, database, (named(int(target), words[2]),), b"", b"", 0)]
 
 
 def _as_it_is(database: int, row: Command, words: Words, command: bytes) -> list[Write]:

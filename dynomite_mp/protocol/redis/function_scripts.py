@@ -8,6 +8,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from dynomite_mp.protocol.redis.replies import elements_of, text_of
+
 LUA: Final = re.compile(rb"#!lua\s", re.IGNORECASE)
 MARK: Final = b"\n-- dynomite-mp: function "
 READ_ONLY: Final = b"Attempt to modify a readonly table"
@@ -26,6 +28,9 @@ CALL: Final = (
 )
 LINES_BEHIND: Final = 2  # the call and the mark
 
+Function = tuple[bytes, bytes, list[bytes]]
+"""The source code of the function's library, the function's name, and its flags."""
+
 
 def script_of(code: bytes, name: bytes, flags: Sequence[bytes]) -> bytes:
     """Return the script, or nothing if the library is not in Lua."""
@@ -40,3 +45,24 @@ def function_of(text: bytes) -> bytes:
     """Return the name of the function that a script was made from, or b"" for an ordinary script."""
     _, mark, name = text.rpartition(MARK)
     return name if mark and re.fullmatch(rb"\w+", name) else b""
+
+
+def libraries_in(listed: bytes) -> dict[bytes, bytes]:
+    """Return the source code of each library in a RESP2 reply to FUNCTION LIST WITHCODE."""
+    return {text_of(library[b"library_name"]): text_of(library[b"library_code"]) for library in _rows(listed)}
+
+
+def functions_in(listed: bytes) -> dict[bytes, Function]:
+    """Return the functions in such a reply, by their names in lower case."""
+    found = {}
+    for library in _rows(listed):
+        code = text_of(library[b"library_code"])
+        for row in _rows(library[b"functions"]):
+            name = text_of(row[b"name"])
+            found[name.lower()] = code, name, [flag[1:-2] for flag in elements_of(row[b"flags"])]
+    return found
+
+
+def _rows(array: bytes) -> list[dict[bytes, bytes]]:
+    rows = map(elements_of, elements_of(array))
+    return [dict(zip(map(text_of, row[::2]), row[1::2], strict=True)) for row in rows]

@@ -10,6 +10,9 @@ the hash tag of the script's first key.
 Datacenters exchange only writes that have keys. So with several datacenters, `flushing_by_key` turns a script's FLUSHDB
 or FLUSHALL into one UNLINK for each key, and its SWAPDB into an error.
 
+The leader of the replication log hides its position from every script that can write (script_probes). A read-only
+script runs at any replica, so `hiding_position` does the same for it.
+
 Only a script that names one of these commands in its text or arguments is changed. This prevents mistakes and is no
 access control: a script that builds the name from parts is not noticed.
 """
@@ -22,7 +25,8 @@ from typing import Final
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.protocol.log.entries import RESERVED
 
-ONE_DATABASE: Final = frozenset({b"keys", b"scan", b"dbsize", b"randomkey", b"flushdb"})
+LISTINGS: Final = frozenset({b"keys", b"scan", b"dbsize", b"randomkey"})
+ONE_DATABASE: Final = LISTINGS | {b"flushdb"}
 OTHER_DATABASES: Final = frozenset({b"flushall", b"swapdb", b"move", b"copy"})
 WITHOUT_KEYS: Final = frozenset({b"flushdb", b"flushall", b"swapdb"})
 NAMES: Final = ONE_DATABASE | OTHER_DATABASES | {b"select"}
@@ -30,6 +34,8 @@ NAME_BYTES: Final = max(map(len, NAMES))
 QUOTED_NAME: Final = re.compile(rb"""['"\[](%b)['"\]]""" % b"|".join(sorted(NAMES)), re.IGNORECASE)
 COMPUTED_CALL: Final = re.compile(rb"""\.p?call\b(?!\s*\(\s*['"]\w+['"]\s*[,)])""")
 CACHED_BYTES: Final = 64 * 1024
+RANDOM_TRIES: Final = 64
+"""If RANDOMKEY gives a position so often, the database has no other key."""
 
 # One line, so that the script keeps its line numbers.
 GUARD: Final = b" ".join(
@@ -85,6 +91,61 @@ end)(redis, %d, '%b') local server = redis;
 )
 
 
+
+def lua_text(text: bytes) -> bytes:
+    """Return the bytes as the content of a Lua string."""
+    return b"".join(b"\\%03d" % byte for byte in text)
+
+
+# It needs the variables `real` and `db`. `hiding` makes a call, as if the log's keys did not exist.
+HIDING: Final = b" ".join(
+    b"""
+local function is_reserved(key) return type(key) == 'string' and key:byte() == %d and key:sub(1, %d) == '%b' end
+local function refuse(call, why)
+  local refusal = {err = why or '%b'}
+  if call == real.call then error(refusal) end
+  return refusal
+end
+local function hiding(call, positions, ...)
+  local a = {...}
+  for i = 2, #a do if is_reserved(a[i]) then return refuse(call) end end
+  local name, r = tostring(a[1]):lower(), call(...)
+  if type(r) == 'table' and r.err then return r end
+  if name == 'select' then db = tonumber(a[2]) end
+  if db ~= 0 then return r end
+  if name == 'dbsize' then return math.max(r - positions, 0) end
+  if name == 'randomkey' then
+    for _ = 1, %d do if not is_reserved(r) then return r end r = call(...) end
+    return false
+  end
+  local keys = name == 'keys' and r or name == 'scan' and r[2] or {}
+  for i = #keys, 1, -1 do if is_reserved(keys[i]) then table.remove(keys, i) end end
+  return r
+end
+""".split()
+) % (RESERVED[0], len(RESERVED), lua_text(RESERVED), WIRE_ERRORS["reserved_key"].text[1:].encode(), RANDOM_TRIES)
+WITHOUT_POSITION: Final = b" ".join(
+    b"""
+local redis = (function(real, db, positions) %b
+  return setmetatable({
+    call = function(...) return hiding(real.call, positions, ...) end,
+    pcall = function(...) return hiding(real.pcall, positions, ...) end}, {__index = real})
+end)(redis, %d, %d) local server = redis;
+""".split()
+)
+
+
+def may_see_position(text: bytes, args: Sequence[bytes]) -> bool:
+    """Return whether the script may list keys, or names a key of the log."""
+    is_named = RESERVED[1:] in text or any(word.startswith(RESERVED) for word in args)
+    return is_named or bool(_may_call(text, args) & LISTINGS)
+
+
+def hiding_position(text: bytes, database: int, positions: int) -> bytes:
+    """Return a read-only script that does not see the `positions` keys of the log in its datastore."""
+    return _behind(WITHOUT_POSITION % (HIDING, database, positions), text)
+
+
 def needs_guard(text: bytes, args: Sequence[bytes], database: int) -> bool:
     """Return whether the script or function library may call a command that needs keys of other nodes."""
     names = _may_call(text, args)
@@ -109,7 +170,7 @@ def may_flush(text: bytes, args: Sequence[bytes]) -> bool:
 def flushing_by_key(text: bytes, database: int) -> bytes:
     """Return the script with flushes that delete each key. `text` may have the guard, which then decides first."""
     error = WIRE_ERRORS["script_swaps_databases"].text[1:].encode()
-    return _behind(BY_KEY % (error, database, b"".join(b"\\%03d" % byte for byte in RESERVED)), text)
+    return _behind(BY_KEY % (error, database, lua_text(RESERVED)), text)
 
 
 def _behind(code: bytes, text: bytes) -> bytes:

@@ -27,67 +27,101 @@ from dynomite_mp.protocol.redis.transactions import Done
 READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "read") | {b"ping", b"echo", b"time"}
 QUOTED: Final = re.compile(rb"""(?<=['"])\w+(?=['"])""")
 TAIL_CALL: Final = re.compile(rb"return\s+(redis|server)\.call")
-WAY_AROUND: Final = re.compile(rb"\b(_G|[gs]etfenv|loadstring)\b|(?<![\w.:])load\(")
+WAY_AROUND: Final = re.compile(rb"\b(_G|getfenv|loadstring|load)\b")
 CACHED_BYTES: Final = 64 * 1024
 IS_WHOLE: Final = b'assert(loadstring(table.remove(ARGV), "@user_script")) '
 
+
+def one_line(code: bytes) -> bytes:
+    return b" ".join(code.split())
+
+
 BEFORE: Final = b"local redis, server local body = function(...) "
-# Reads that the text names are not recorded, as their replies may be large. error() with a level gives the line.
-AFTER: Final = b"\n" + b" ".join(
+# error() with a level gives the line.
+AFTER: Final = b"\n" + one_line(
     b"""
 end
-local real, notes, reads = _G.redis, {}, {%b}
-local function noting(call) return function(...)
-  local r = call(...)
-  if not reads[(...) or 0] and not (type(r) == 'table' and r.err) then
-    local a = {...}
-    for i, v in ipairs(a) do if type(v) == 'number' then
-      local said = real.pcall('echo', v)
-      a[i] = type(said) == 'string' and said or ('%%.17g'):format(v)
-    end end
-    notes[#notes + 1] = cmsgpack.pack(a, r)
-  end
-  return r
-end end
+local real, notes, reads = _G.redis, {}, {%(reads)b}
+local function as_text(number)
+  local said = real.pcall('echo', number)
+  return type(said) == 'string' and said or ('%%.17g'):format(number)
+end
+local function note(r, ...)
+  if type(r) == 'table' and r.err then return end
+  local a = {...}
+  for i, v in ipairs(a) do if type(v) == 'number' then a[i] = as_text(v) end end
+  notes[#notes + 1] = cmsgpack.pack(a, r)
+end
+%(noting)b
 local own = setmetatable({}, {
-  __index = setmetatable({call = noting(real.call), pcall = noting(real.pcall)}, {__index = real}),
-  __newindex = function() error('%b', 2) end})
+  __index = setmetatable({call = noting(real.call), pcall = noting(real.pcall)}, {__index = real, __metatable = false}),
+  __newindex = function() error('%(read_only)b', 2) end})
 redis, server = own, own
+%(globals)b
 local line, is_counted = 0
 local ok, r = xpcall(body, function(e)
-  for level = 3, 8 do
+  for level = 3, 9 do
     local at = tonumber(select(2, pcall(error, '', level)):match(':(%%d+):'))
-    if at and at <= %d then line = at break end
+    if at and at <= %(lines)d then line = at break end
   end
   is_counted = type(e) == 'table' and e.ignore_error_stats_update
   return type(e) == 'table' and e.err or 'ERR ' .. tostring(e)
 end)
+%(last)b
 if ok and redis == own then return {table.concat(notes), r} end
-r = ok and 'ERR %b' or tostring(r)
+r = ok and 'ERR %(read_only)b' or tostring(r)
 return {table.concat(notes), r, line, {err = r, ignore_error_stats_update = is_counted}}
-""".split()
+"""
+)
+# Reads that the text names are not recorded, as their replies may be large.
+NOTING: Final = one_line(
+    b"""
+local function noting(call) return function(...)
+  local r = call(...)
+  if not reads[(...) or 0] then note(r, ...) end
+  return r
+end end
+"""
 )
 
-
-PROBE: Final = b"dyno:pttl"
-CALL: Final = b"local function noting(call) return function(...) local r = call(...)"
-# Before the first call that names a key which the script has not declared, the key's PTTL is noted.
-PROBED_CALL: Final = b" ".join(
+# A script can also find `redis` in the table of globals, and code that it loads has its own scope. So a script that
+# names one of these ways gets stand-ins for them. Newer servers have no setfenv, which would do the same.
+GLOBALS: Final = b"_G, loadstring, load, getfenv, rawget, rawset, next, pairs, getmetatable, setmetatable"
+GLOBALS_BEFORE: Final = b"local %b = _G, loadstring, load, rawget(_G, 'getfenv'), %b " % (
+    GLOBALS,
+    GLOBALS.partition(b"getfenv, ")[2],
+)
+GLOBALS_AFTER: Final = one_line(
     b"""
-local probed = {} for _, key in ipairs(KEYS) do probed[key] = true end
-local function noting(call) return function(...)
-  local name, key = ...
-  if type(name) == 'string' and not reads[name] then
-    if name:lower() == 'select' then probed = {}
-    elseif type(key) == 'string' and not probed[key] then
-      probed[key] = true
-      local left = real.pcall('pttl', key)
-      if type(left) == 'number' then notes[#notes + 1] = cmsgpack.pack({'%b', key}, left) end
-    end
+do
+  local G, copy, compile, inner = _G, {}, loadstring, body
+  for name, value in pairs(G) do copy[name] = value end
+  local proxy = setmetatable({}, {__metatable = false, __newindex = function() error('%(read_only)b', 2) end,
+    __index = function(_, name) if copy[name] == nil then return G[name] end return copy[name] end})
+  local function on(target, f) return function(t, ...) if t == proxy then t = target end return f(t, ...) end end
+  _G, rawget, next, pairs = proxy, on(copy, rawget), on(copy, next), on(copy, pairs)
+  rawset, getmetatable, setmetatable = on(G, rawset), on(G, getmetatable), on(G, setmetatable)
+  getfenv = getfenv and function() return proxy end
+  loadstring = function(text, name)
+    local f, problem = compile(text, name)
+    if f then f, problem = compile('local %(names)b = ... return function(...) ' .. text .. '\\nend', name or text) end
+    if not f then return nil, problem end
+    return f(%(names)b)
   end
-  local r = call(...)
-""".split()
-) % PROBE
+  load = function(read, name)
+    local parts = {}
+    for part in read do if part == '' then break end parts[#parts + 1] = part end
+    return loadstring(table.concat(parts), name or '=(load)')
+  end
+  for at, name in ipairs({%(quoted)b}) do copy[name] = copy[name] and select(at, %(names)b) end
+  body = function() local r = inner() if _G ~= proxy then error('%(read_only)b', 0) end return r end
+end
+"""
+) % {
+    b"read_only": READ_ONLY,
+    b"names": b"redis, server, " + GLOBALS,
+    b"quoted": re.sub(rb"\w+", rb"'\g<0>'", b"redis, server, " + GLOBALS),
+}
 
 
 def name_of(text: bytes) -> bytes:
@@ -96,42 +130,38 @@ def name_of(text: bytes) -> bytes:
 
 
 def noting(text: bytes) -> bytes:
-    """Return the wrapped script, or b"" if it may bypass the `redis` variable. Every replica must run such a script."""
-    return _noting(text) if len(text) <= CACHED_BYTES else _noting.__wrapped__(text)
-
-
-def noting_wary(words: Sequence[bytes]) -> list[bytes]:
-    """Build the wrapped EVAL for a restricted user, with a check that the script is valid Lua by itself.
-
-    Otherwise its text could close the wrapper's function and forge notes, which replicas would execute.
-    """
-    _, text, *rest = words
-    noted, begin = noting(text), _begin_of(text)
-    return [b"EVAL", noted[:begin] + IS_WHOLE + noted[begin:], *rest, b"\n" * bool(begin) + text[begin:]]
-
-
-def probing(text: bytes) -> tuple[bytes, bytes]:
-    """Like `noting`, for a leader of the replication log: the notes also say which keys existed (PROBE).
-
-    Return the wrapped script and its name."""
-    return _probing(text) if len(text) <= CACHED_BYTES else _probing.__wrapped__(text)
-
-
-def probing_wary(words: Sequence[bytes]) -> list[bytes]:
-    """The whole EVAL of a restricted user; see `noting_wary`."""
-    _, noted, *rest = noting_wary(words)
-    return [b"EVAL", _with_probes(noted), *rest]
+    """Return the wrapped script."""
+    return _noting(text) if len(text) <= CACHED_BYTES else wrapped(text, NOTING, b"")
 
 
 @lru_cache(256)
-def _probing(text: bytes) -> tuple[bytes, bytes]:
-    probed = noting(text) and _with_probes(noting(text))
-    return probed, name_of(probed)
+def _noting(text: bytes) -> bytes:
+    return wrapped(text, NOTING, b"")
 
 
-def _with_probes(noted: bytes) -> bytes:
-    before, _, after = noted.rpartition(CALL)
-    return before + PROBED_CALL + after
+def wrapped(text: bytes, noting: bytes, last: bytes) -> bytes:
+    """Wrap a script. The Lua code `noting` defines the function of that name, and `last` runs after the script."""
+    begin, is_open = _begin_of(text), WAY_AROUND.search(text)
+    parts = {
+        b"reads": b",".join(sorted({b"%b=1" % word for word in QUOTED.findall(text) if word.lower() in READS})),
+        b"lines": len(text.splitlines()) - (LINES_BEHIND if function_of(text) else 0),
+        b"globals": GLOBALS_AFTER if is_open else b"",
+        b"read_only": READ_ONLY,
+        b"noting": noting,
+        b"last": last,
+    }
+    return text[:begin] + (GLOBALS_BEFORE if is_open else b"") + BEFORE + text[begin:] + AFTER % parts
+
+
+def noting_wary(words: Sequence[bytes], noted: bytes = b"") -> list[bytes]:
+    """Build the wrapped EVAL for a restricted user, with a check that the script is valid Lua by itself.
+
+    Otherwise its text could close the wrapper's function and forge notes, which replicas would execute. `noted` is the
+    wrapped script, if that is not the result of `noting`.
+    """
+    _, text, *rest = words
+    noted, begin = noted or noting(text), _begin_of(text)
+    return [b"EVAL", noted[:begin] + IS_WHOLE + noted[begin:], *rest, b"\n" * bool(begin) + text[begin:]]
 
 
 def says_no_writes(text: bytes) -> bool:
@@ -142,16 +172,6 @@ def says_no_writes(text: bytes) -> bool:
 def _begin_of(text: bytes) -> int:
     """Return the offset of the script's Lua code, after any shebang line."""
     return text.find(b"\n") + 1 if text.startswith(b"#!") else 0
-
-
-@lru_cache(256)
-def _noting(text: bytes) -> bytes:
-    if WAY_AROUND.search(text):
-        return b""
-    begin = _begin_of(text)
-    reads = b",".join(sorted({b"%b=1" % word for word in QUOTED.findall(text) if word.lower() in READS}))
-    lines = len(text.splitlines()) - (LINES_BEHIND if function_of(text) else 0)
-    return text[:begin] + BEFORE + text[begin:] + AFTER % (reads, READ_ONLY, lines, READ_ONLY)
 
 
 def as_called(words: Sequence[bytes]) -> list[bytes]:
@@ -171,10 +191,10 @@ def opened(done: Done, text: bytes, reply: bytes, protocol: int, now_ms: int) ->
     return _result(text, result, protocol)
 
 
-def notes_and_reply(text: bytes, reply: bytes, protocol: int) -> tuple[list[Any], bytes]:
-    """Decode the reply to `probing`. Return each call's words and Lua reply in turn, and the script's reply."""
+def notes_and_reply(text: bytes, name: bytes, reply: bytes, protocol: int) -> tuple[list[Any], bytes]:
+    """Decode the reply to the wrapped script `name`. Return each note's words and value in turn, and the reply."""
     if is_error(reply):
-        return [], reply.replace(probing(text)[1], name_of(text))
+        return [], reply.replace(name, name_of(text))
     notes, *result = elements_of(reply)
     return list(_unpacked(text_of(notes))), result[0] if len(result) == 1 else _result(text, result, protocol)
 

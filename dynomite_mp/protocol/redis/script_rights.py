@@ -2,7 +2,7 @@
 
     the client's node   limited(user, script)   one request of a transaction, with the user's rules
     the keys' leader    Rights.around           within MULTI: create a user with these rules, run the script, delete it
-    other replicas      the same, for a script whose calls cannot be recorded
+    other replicas      the same, for a script whose calls an earlier release has not recorded
 
 Invariant: even after a failure, the script has no more rights than its user. A datastore that does not let the node
 create users refuses the whole transaction. A rule that the datastore does not know leaves a user with no rights.

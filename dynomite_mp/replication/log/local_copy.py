@@ -19,7 +19,7 @@ from dataclasses import astuple, dataclass, replace
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
-from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, InterruptedRecord, Job
+from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, InterruptedRecord, Job, JournalledRecord
 from dynomite_mp.protocol.log.entries import RESERVED, RESET, START, Entry, Position, Write, entry_of, pack, unpack
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.replication.log.entry_log import EntryLog
@@ -169,6 +169,8 @@ class LocalCopy:
         """Reads from the record what the datastore holds, on every new connection."""
         stored = yield from self.datastore.open()
         record = Record(*_fields_of(stored, "the stored position")) if stored else None
+        if record is not None and isinstance(stored, JournalledRecord):
+            record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
         is_foreign = record is not None and 0 not in (record.log_id, self.ballot.log_id)
         if record is None or (is_foreign and record.log_id != self.ballot.log_id):
             yield from self._open_without_record(is_evicted=record is None and self.datastore.evicts)

@@ -152,10 +152,9 @@ def test_a_script_never_takes_one_share_for_all_keys(cluster, clients):
         ("EVAL", "local _ = _G return redis.call('dbsize')", 1, "k"),
         ("FCALL", "size", 0), ("FCALL", "size_ro", 0), ("FCALL_RO", "size_ro", 1, "k"),
     ]  # fmt: skip
-    size = len(KEYS) + (cluster.nodes[0].has_log and len(cluster.racks) > 1)  # a script sees the stored position
     for words in counts:
         for reply in (client.call(*words), many(client, [("MULTI",), words, ("EXEC",)])[-1][0]):
-            assert "send it outside the script" in str(reply) if is_sharded else reply == size, (words, reply)
+            assert "send it outside the script" in str(reply) if is_sharded else reply == len(KEYS), (words, reply)
     if is_sharded:
         for call in ("'RANDOMKEY'", "'FLUSHDB'", "'FLUSHALL'", "'SWAPDB', 0, 1", "'MOVE', 'key:1', 1"):
             reply = client.call("EVAL", f"return redis.call({call})", 1, "key:1")

@@ -9,11 +9,10 @@ import zlib
 import hiredis
 import msgpack
 
-from dynomite_mp.protocol.redis import script_notes
+from dynomite_mp.protocol.redis.script_notes import name_of
 from tests.kit.operations import RELEASE
 from tests.sim.log.store_commands import OK, Keys, Unsupported, array, bulk, number
 
-NOTED_RELEASE = script_notes.probing(RELEASE)  # its text and its name
 PAGE_KEYS = 7
 
 
@@ -30,6 +29,7 @@ class Store:
         self.evicts = False
         self.touched = []
         self._versions = {}
+        self._scripts = set()
 
     def snapshot(self):
         return copy.deepcopy(self.keys)
@@ -54,6 +54,9 @@ class Store:
             if any(self._versions.get(key, 0) != version for key, version in watched.items()):
                 return b"*-1\r\n"
             return b"*%d\r\n" % len(queued) + b"".join([self.execute(one, now_ms) for one in queued])
+        if name == b"DISCARD":
+            connection.queued, connection.watched = None, {}
+            return OK
         if connection.queued is not None:
             connection.queued.append(words)
             return b"+QUEUED\r\n"
@@ -93,7 +96,9 @@ class Store:
         return b"*2\r\n" + bulk(b"%d" % after) + array([key for _, key in found[:PAGE_KEYS]])
 
     def _release(self, words):
-        if words[1] not in NOTED_RELEASE:
+        if RELEASE in words[1]:
+            self._scripts.add(name_of(words[1]))
+        elif words[1] not in self._scripts:
             raise Unsupported(f"the script {words[1]!r}")
         key, token = words[3:]
         is_held = self.keys.get(key) == token and self.keys.delete(key)

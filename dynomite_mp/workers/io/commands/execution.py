@@ -190,7 +190,7 @@ def _as_it_is(reply: bytes, _refusal: bytes | None) -> Done:
 
 
 def _is_script(words: list[bytes]) -> bool:
-    return words[0].lower() == b"eval" and bool(script_notes.noting(words[1]))
+    return words[0].lower() == b"eval"
 
 
 def _noting(words: list[bytes]) -> bytes:

@@ -10,19 +10,15 @@ import logging
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
-from dynomite_mp.protocol.redis.function_scripts import script_of
+from dynomite_mp.protocol.redis.function_scripts import Function, functions_in, libraries_in, script_of
 from dynomite_mp.protocol.redis.refusals import fate
-from dynomite_mp.protocol.redis.replies import elements_of, is_error, text_of
+from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.protocol.redis.script_notes import noting
 from dynomite_mp.workers.io.commands.cluster_values import ClusterValues
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
 
 log = logging.getLogger("dynomite_mp.io")
-
-Function = tuple[bytes, bytes, list[bytes]]
-"""The source code of the function's library, the function's name, and its flags."""
 
 
 class Functions:
@@ -67,7 +63,7 @@ class Functions:
             return words
         function = self._functions.get(words[1].lower())
         text = script_of(*function) if function and words[2].isdigit() and b"no-writes" not in function[2] else b""
-        return [b"EVAL", text, *words[2:]] if text and noting(text) else words
+        return [b"EVAL", text, *words[2:]] if text else words
 
     def as_any_script(self, words: list[bytes]) -> list[bytes]:
         """Turn FCALL or FCALL_RO into a script even if it only reads. A call that the datastore will refuse is kept."""
@@ -80,7 +76,7 @@ class Functions:
     async def says_no_writes(self, name: bytes) -> bool:
         """Return whether the function currently has the flag no-writes in the local datastore."""
         listed = await self._listed()
-        function = None if is_error(listed) else _functions(listed).get(name.lower())
+        function = None if is_error(listed) else functions_in(listed).get(name.lower())
         return function is not None and b"no-writes" in function[2]
 
     def counts(self) -> tuple[int, int]:
@@ -94,10 +90,10 @@ class Functions:
         listed = await self._listed()
         if is_error(listed):
             return
-        self._functions = _functions(listed)
+        self._functions = functions_in(listed)
         if not self._has_looked:  # after a restart of all nodes only their datastores know the libraries
             self._has_looked = True
-            self._context.spawn(self._libraries.tell(_codes(listed), is_found=True))
+            self._context.spawn(self._libraries.tell(libraries_in(listed), is_found=True))
 
     def _listed(self) -> asyncio.Future[bytes]:
         return self._context.send(None, request(b"FUNCTION", b"LIST", b"WITHCODE"))
@@ -111,7 +107,7 @@ class Functions:
             if refusal := next(filter(is_error, (replies[1], *replies)), None):
                 return refusal
             await self._context.broadcasts.ask(OWN_NODE, "other_functions")
-            before, after = _codes(replies[0]), _codes(replies[2])
+            before, after = libraries_in(replies[0]), libraries_in(replies[2])
             gone = dict.fromkeys(before.keys() - after.keys(), b"")
             await self._libraries.tell(gone | dict(after.items() - before.items()), session)
             return replies[1]
@@ -127,22 +123,3 @@ class Functions:
         words = (b"LOAD", b"REPLACE", code) if code else (b"DELETE", name)
         self._outdate()
         self._context.send(None, request(b"FUNCTION", *words)).add_done_callback(loaded)
-
-
-def _rows(array: bytes) -> list[dict[bytes, bytes]]:
-    rows = map(elements_of, elements_of(array))
-    return [dict(zip(map(text_of, row[::2]), row[1::2], strict=True)) for row in rows]
-
-
-def _codes(listed: bytes) -> dict[bytes, bytes]:
-    return {text_of(library[b"library_name"]): text_of(library[b"library_code"]) for library in _rows(listed)}
-
-
-def _functions(listed: bytes) -> dict[bytes, Function]:
-    found = {}
-    for library in _rows(listed):
-        code = text_of(library[b"library_code"])
-        for row in _rows(library[b"functions"]):
-            name = text_of(row[b"name"])
-            found[name.lower()] = code, name, [flag[1:-2] for flag in elements_of(row[b"flags"])]
-    return found

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from dynomite_mp.datastore.redis.hidden import RANDOM_TRIES, without_positions
+from dynomite_mp.datastore.redis.hidden import without_positions
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.enums import Consistency
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
@@ -24,6 +24,7 @@ from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_guard import RANDOM_TRIES
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 

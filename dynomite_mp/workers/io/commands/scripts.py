@@ -13,7 +13,14 @@ from dynomite_mp.enums import ClusterMode
 from dynomite_mp.protocol.redis import script_rights, transactions
 from dynomite_mp.protocol.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.protocol.redis.script_guard import flushing_by_key, guarded, may_flush, needs_guard
+from dynomite_mp.protocol.redis.script_guard import (
+    flushing_by_key,
+    guarded,
+    hiding_position,
+    may_flush,
+    may_see_position,
+    needs_guard,
+)
 from dynomite_mp.protocol.redis.script_notes import name_of, says_no_writes
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.functions import Functions
@@ -77,10 +84,14 @@ class Scripts:
         context, config = self._context, self._context.config
         # With slots, KEYS and SCAN are about one node outside scripts too, as in Redis Cluster.
         is_sharded = not (context.has_one_owner or config.cluster_mode is ClusterMode.SLOTS)
-        has_remote = len(context.near) < context.nodes and context.conversations.is_logged
-        if not (is_sharded or has_remote):
+        is_logged = context.conversations.is_logged
+        has_remote = len(context.near) < context.nodes and is_logged
+        if not (is_sharded or is_logged):
             return words
-        script = self._functions.as_any_script(words) if words[0].lower().startswith(b"fcall") else words
+        name = words[0].lower()
+        if name == b"eval" and not (is_sharded or has_remote):
+            return words
+        script = self._functions.as_any_script(words) if name.startswith(b"fcall") else words
         if script[0].lower() not in (b"eval", b"eval_ro"):
             return words
         text = script[1]
@@ -88,6 +99,10 @@ class Scripts:
             text = guarded(text, database, config.hash_tag or b"")
         if has_remote and may_flush(script[1], script[3:]):
             text = flushing_by_key(text, database)
+        if is_logged and name != b"eval" and may_see_position(script[1], script[3:]):
+            if script[0].lower() == b"eval_ro":  # the leader hides it from an EVAL, which an FCALL has now become
+                text = hiding_position(text, database, context.positions)
+            return [script[0], text, *script[2:]]
         return words if text is script[1] else [script[0], text, *script[2:]]
 
     def _with_rights(self, session: Session, words: list[bytes]) -> bytes:

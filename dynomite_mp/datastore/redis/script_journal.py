@@ -1,0 +1,54 @@
+"""The keys that a leader's scripts write without declaring them, stored with the position.
+
+A record lists the keys of its transaction, so that a crash before the log has the entry costs only their reload. The
+undeclared keys of a script are not known when the record is made. So a transaction with scripts stores it first:
+
+    MULTI
+      SET position JOURNAL_MARK length record
+      EVAL ..                                   appends the database and the name of each undeclared key
+      SET position record NX                    a script that has flushed the datastore leaves no journal
+    EXEC
+
+A separate key would need hiding and counting of its own, and could be evicted alone.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.datastore.interface import JournalledRecord
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_probes import JOURNAL_MARK, UNKNOWN_KEYS
+
+LENGTH_BYTES: Final = 4
+HEAD_BYTES: Final = len(JOURNAL_MARK) + LENGTH_BYTES
+TRIAL: Final = (
+    request(b"MULTI"), request(b"GETRANGE", RESERVED, 0, 0), request(b"APPEND", RESERVED, b""), request(b"DISCARD"),
+)  # fmt: skip
+"""These execute nothing, and get an error if the datastore would refuse the commands with which a script journals."""
+
+
+def with_journal(record: bytes) -> bytes:
+    """Return the stored form of a record with an empty journal."""
+    return JOURNAL_MARK + len(record).to_bytes(LENGTH_BYTES, "big") + record
+
+
+def record_in(stored: bytes, owns: Callable[[bytes], bool]) -> bytes:
+    """Return the record of a stored position. It is a JournalledRecord if the journal is complete."""
+    if not stored.startswith(JOURNAL_MARK):
+        return stored
+    end = HEAD_BYTES + int.from_bytes(stored[len(JOURNAL_MARK) : HEAD_BYTES], "big")
+    record, journal = stored[HEAD_BYTES:end], stored[end:]
+    unpacker = msgpack.Unpacker(raw=True, max_buffer_size=0)
+    unpacker.feed(journal)
+    try:
+        values = list(unpacker)
+        pairs = list(zip(values[::2], values[1::2], strict=True))
+        if unpacker.tell() != len(journal) or UNKNOWN_KEYS in values[::2]:
+            return record
+        return JournalledRecord(record, list(filter(owns, (named(*pair) for pair in pairs))))
+    except (ValueError, TypeError, OverflowError):  # the record still says that any key may have been written
+        return record

@@ -1,0 +1,40 @@
+"""Replaces the writes whose effect is unknown by the values of their keys, so that no entry asks for a reload.
+
+    SORT a BY w* STORE b     RELOAD b              -->   (nothing)
+    RPUSH b x                RPUSH b x             -->   RESTORE b, with x
+
+A follower that had to reload a key could be elected first, and would then have only a part of a transaction.
+
+The values are read right after the transaction. Nothing can write in between, because only this connection writes the
+shard's keys. So they are the values at the end of the entry, and go into the last operation that writes each key.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, RELOAD, REPLAY, Write
+
+Values = Callable[[Iterable[bytes], bool, int], Job[list[Write]]]
+
+
+def with_values(
+    operations: Sequence[Sequence[Write]], are_merged: Sequence[bool], values: Values, now_ms: int
+) -> Job[list[list[Write]]]:
+    """Return the writes of each operation of an entry. `values` is Datastore.values.
+
+    A merged operation keeps its commands, which the merge rules need. Its values do not count as overwrites there.
+    """
+    last: dict[bytes, int] = {}  # the operation that gets each key's value
+    kept: list[list[Write]] = [[] for _ in operations]
+    for at, writes in enumerate(operations):
+        for write in writes:
+            if write[0] == CANCELLED or (write[0] != RELOAD and last.keys().isdisjoint(write[2])):
+                kept[at].append(write)
+                continue
+            last |= dict.fromkeys(write[2], at)
+            if are_merged[at] and write[0] not in (RELOAD, EXPECT):
+                kept[at].append(write)
+    for write in (yield from values(list(last), False, now_ms)):
+        at = last[write[2][0]]
+        kept[at].append((REPLAY, *write[1:]) if are_merged[at] else write)
+    return kept
