@@ -51,13 +51,17 @@ FORBIDDEN = {("client", "ipc")}
 ENTRY_POINTS = {"cli", "__main__", "settings", "disk.__main__"}
 # Each is a process of its own.
 ROOMS = {"workers.io", "workers.replication", "workers.gossip", "workers.admin"}
-# These create and connect the parts of a process.
-WIRING = {"supervisor.boot", *(f"{process}.worker" for process in ROOMS)}
+# These create and connect the parts of a process, or try that before a start.
+WIRING = {"supervisor.boot", "supervisor.checks", *(f"{process}.worker" for process in ROOMS)}
 
 ANCESTORS_MOST = 2
 SUITES = ("tests.e2e.", "tests.accept.")
 
-PURE = ("protocol", "membership", "replication", "datastore.interface", "datastore.redis", "datastore.memcached")
+PURE = (
+    "protocol", "membership", "replication", "datastore.interface", "datastore.redis", "datastore.memcached",
+    "compat.fanout.clock", "compat.fanout.quorum", "compat.netflix.crypto", "compat.netflix.gossip",
+    "compat.netflix.resp3_shape",
+)  # fmt: skip
 READS_CLOCK = {"datastore.memcached.dialect"}  # its queries serve the workers, and the simulator runs none of them
 IMPURE = {
     "asyncio", "datetime", "fcntl", "mmap", "multiprocessing", "os", "random", "secrets", "select", "selectors",
@@ -69,7 +73,7 @@ ONE_STORE = "datastore.redis.dialect"
 # Workers go by the table of the cluster's protocol (protocol.protocol). What clients ask of a node itself is another
 # thing with each protocol: a module there for each.
 ANY_PROTOCOL = ("workers.", "compat.")
-EACH_PROTOCOL = "workers.io.commands."
+EACH_PROTOCOL = ("workers.io.commands.", "compat.netflix.resp3_shape")
 ONE_PROTOCOL = ("protocol.redis.", "datastore.redis.")
 NODES_WORDS = {"DYNO"}  # by which they ask each other
 STORES_WORDS = {command.name.partition("|")[0].upper() for command in COMMANDS} - NODES_WORDS

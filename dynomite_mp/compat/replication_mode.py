@@ -20,10 +20,12 @@ from typing import Any, Final, NamedTuple
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.compat import stored_phase
+from dynomite_mp.compat.fanout.io.setup import install
 from dynomite_mp.compat.fanout.stale_reads import CatchUp
 from dynomite_mp.compat.switch import Facts, Gate, Phase, Release, Report, Switch, by_rank, obstacle, with_log
+from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import ConfigError, ProtocolError
-from dynomite_mp.ipc.proxies import ReplicationProxy
+from dynomite_mp.ipc.proxies import Proxies
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.dnode.questions import OWN_NODE, about_mode, answer_of, call_answered
 from dynomite_mp.replication.log.shards import has_replicas, member_of
@@ -65,11 +67,11 @@ class ReplicationMode:
         mesh: PeerMesh,
         worker_log: WorkerLog,
         broadcasts: Broadcasts,
-        replication: ReplicationProxy,
+        proxies: Proxies,
         on_change: Callable[[], None],
     ) -> None:
         self._context, self._path, self._mesh, self._log = context, path, mesh, worker_log
-        self._broadcasts, self._replication, self._on_change = broadcasts, replication, on_change
+        self._broadcasts, self._replication, self._on_change = broadcasts, proxies.replication, on_change
         self._loop = asyncio.get_running_loop()
         self._is_first = context.index == 0
         stored = stored_phase.read(context.data_dir)
@@ -90,10 +92,18 @@ class ReplicationMode:
         """Why the node uses fan-out; empty if it does not."""
         self.mode = Mode(has_log=not self._phase.fans_out)
         self.on_remote_link: Callable[[PeerLink], None] = lambda _link: None
-        self.remote = RemoteMesh(path, context.config, self._on_remote_link)
-        self.catch_up = CatchUp(path, context, broadcasts, replication, self._tell_peers)
+        self.remote = RemoteMesh(path, context.config, mesh.key, self._on_remote_link)
+        self.fanout = install(context, path, proxies)
+        self.configure(context.config)
+        self.catch_up = CatchUp(path, self.fanout, context, broadcasts, proxies.replication, self._tell_peers)
         path.questions.on_mode = self._answer
         broadcasts.handlers[VERB] = lambda *fields: self._set_mode(Mode(*fields))
+
+    def configure(self, config: Config) -> None:
+        self.fanout.state.reads_remote = config.read_other_datacenters
+
+    def obstacle_to_moves(self) -> str:
+        return "it replicates by fan-out, and its `status` says why" if self.fanout.state.fans_out else ""
 
     def swap(self, topology: Topology) -> None:
         """To be called when the data path has the route table of that topology."""
@@ -140,7 +150,7 @@ class ReplicationMode:
         if link.index == 0:
             self._current.discard(member_of(link.node))
             self._asked.discard(member_of(link.node))
-            self._path.primary.ranks.pop(link.node.address.encode(), None)  # it may return as another process
+            self.fanout.primary.ranks.pop(link.node.address.encode(), None)  # it may return as another process
             self._news.set()
         if link.is_up and link.times_up > 1:
             self.catch_up.check()
@@ -157,13 +167,13 @@ class ReplicationMode:
             self._switch.phase = Phase.LOG
             self._store(Phase.LOG)
         self._tell_processes()
-        self._path.missed.ask_again()
+        self.fanout.missed.ask_again()
 
     # ---- the switch
 
     async def _run(self, switch: Switch) -> None:
         if not switch.has_log:
-            self._path.owners.write_gate = HOLD
+            self.fanout.state.write_gate = HOLD
             self.catch_up.begin([link.node.address for link in self._links() if link.same_dc])
         while not switch.has_log or switch.phase is Phase.UNDECIDED:
             self._news.clear()
@@ -182,7 +192,7 @@ class ReplicationMode:
         has_unheard = any(peers[name] is None and not link.last_error for name, link in zip(names, links, strict=True))
         is_steady = not self._context.config.enable_gossip or self._loop.time() > self._ring_s + GOSSIP_S
         facts = Facts(
-            self._ring, is_steady and self.catch_up.is_complete, self._path.fanout.has_writes(), math.inf,
+            self._ring, is_steady and self.catch_up.is_complete, self.fanout.has_writes(), math.inf,
             self._path.log.has_written,
         )  # fmt: skip
         if switch.phase is not Phase.UNDECIDED and not switch.is_starting:
@@ -239,8 +249,8 @@ class ReplicationMode:
         reports = {name: self._reports[name] for name in addresses.keys() & self._current}
         ranked = by_rank(reports | {self._name: self._report()})
         gate = TAKEN if switch.has_log else GATES[switch.gate(self._loop.time())]
-        if gate != self._path.owners.write_gate:
-            self._path.owners.write_gate = gate
+        if gate != self.fanout.state.write_gate:
+            self.fanout.state.write_gate = gate
             self._path.want_turn()
         if switch.has_log:
             self._log.seniors = ranked if switch.phase is Phase.SWITCHED else []
@@ -248,7 +258,7 @@ class ReplicationMode:
             return
         assert self._topology is not None
         addresses[self._name] = self._topology.local.address
-        self._path.primary.ranks = {addresses[name].encode(): len(ranked) - at for at, name in enumerate(ranked)}
+        self.fanout.primary.ranks = {addresses[name].encode(): len(ranked) - at for at, name in enumerate(ranked)}
         earlier = [name for name, report in reports.items() if report.release is Release.EARLIER]
         self.catch_up.earlier = {addresses[name].encode() for name in earlier}
         met = [link for link in links if link.times_up]
@@ -319,17 +329,17 @@ class ReplicationMode:
                 self._tell_processes()
 
     def _follow_mode(self) -> None:
-        topology, owners, mode = self._topology, self._path.owners, self.mode
+        topology, state, mode = self._topology, self.fanout.state, self.mode
         assert topology is not None
-        owners.fans_out = has_replicas(topology) and not mode.has_log
-        owners.has_primary, owners.has_c_nodes = owners.fans_out and mode.has_primary, mode.has_c_nodes
-        self._mesh.set_primary_links(self._is_first and owners.has_primary)
+        state.fans_out = has_replicas(topology) and not mode.has_log
+        state.has_primary, state.has_c_nodes = state.fans_out and mode.has_primary, mode.has_c_nodes
+        self._mesh.set_primary_links(self._is_first and state.has_primary)
         if mode.has_log:
             self.catch_up.end()
             is_founder = self._phase is Phase.SWITCHED
             self._log.swap(self._path, topology, [*self._mesh.links, *self.remote.links], is_founder=is_founder)
         else:
-            owners.is_logged = False
+            self._path.owners.is_logged = False
         self._on_change()
 
     def _tell_processes(self) -> None:

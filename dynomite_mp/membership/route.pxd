@@ -13,14 +13,15 @@ cpdef enum:
     LEVEL_EACH_SAFE_QUORUM = 3
 
     # How replies make an answer (Request.mode)
-    PLAN_LOCAL = 0                  # this node's datastore, whatever the key
+    PLAN_LOCAL = 0                  # one target: this node's datastore, or a key's only owner
     PLAN_ONE_READ = 1               # the owner in this rack; another rack's when it is unreachable
+
+    # Only fan-out has these
     PLAN_ONE_WRITE = 2              # every rack's owner; this rack's reply is the answer
     PLAN_QUORUM = 3                 # every rack's owner; the majority's reply, else the first
     PLAN_SAFE_QUORUM = 4            # every rack's owner; the majority's reply, else an error
     PLAN_EACH_SAFE_QUORUM = 5       # the same in every datacenter
-
-    PLAN_TO_PRIMARY = 6             # passed to the key's primary, which replies (io.path.primary)
+    PLAN_TO_PRIMARY = 6             # passed to the key's primary, which replies
     PLAN_AT_PRIMARY = 7             # a write that this node executes as the primary
 
     NO_OWNER = -1

@@ -62,7 +62,6 @@ cdef struct Protocol:
 
     # Other replies: the digest for comparison, and conversion from an older protocol version
     uint64_t (*digest_of)(const CommandRow* row, const char* p, size_t n) noexcept nogil
-    object (*reshape)(uint16_t command, bytes request, bytes reply)
 
     # For fan-out: a write with an absolute expiry, its conflict class, and its effect (EFFECT_*)
     int (*absolute_expiry)(const CommandRow* row, const char* p, const RequestScan* s, int64_t now_ms,

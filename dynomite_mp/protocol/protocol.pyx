@@ -37,7 +37,6 @@ from dynomite_mp.protocol.verdicts cimport EFFECT_FAILED, EFFECT_NOTHING, EFFECT
 
 from dynomite_mp.enums import DataStore
 from dynomite_mp.protocol.memcache import effects as memcache_effects
-from dynomite_mp.protocol.redis.resp3_shape import reshape_frame
 
 
 cdef size_t line_redis(const char* p, const RequestScan* s, Buf* out, RequestScan* whole) noexcept nogil:
@@ -46,10 +45,6 @@ cdef size_t line_redis(const char* p, const RequestScan* s, Buf* out, RequestSca
 
 cdef object split_redis():
     return Fragments()
-
-
-cdef object reshape_redis(uint16_t command, bytes request, bytes reply):
-    return reshape_frame(command, request, reply)
 
 
 cdef object arguments_redis(const char* p, const RequestScan* s):
@@ -85,7 +80,6 @@ REDIS.quote_of = quote_of
 REDIS.append_distinct = append_distinct
 REDIS.says = says
 REDIS.digest_of = digest_of
-REDIS.reshape = reshape_redis
 REDIS.absolute_expiry = absolute_expiry
 REDIS.effect_conflict = effect_conflict
 REDIS.effect_of = effect_redis

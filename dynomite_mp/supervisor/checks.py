@@ -28,7 +28,7 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credential
     read_users(config)
     credentials = read_credentials(config)
     if config.secure_server_option is not SecureServerOption.NONE:
-        from dynomite_mp.workers.links.peer_cipher import node_key  # only if needed, to save memory
+        from dynomite_mp.compat.netflix.node_key import node_key  # only if needed, to save memory
 
         node_key(config)
     if config.datastore is None:

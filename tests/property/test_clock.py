@@ -3,7 +3,7 @@
 import hypothesis.strategies as st
 from hypothesis import given
 
-from dynomite_mp.replication.clock import HybridClock
+from dynomite_mp.compat.fanout.clock import HybridClock
 
 MS = 1_000_000
 NOW_NS = 1_700_000_000_000 * MS

@@ -3,8 +3,8 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dynomite_mp.compat.netflix.crypto import PeerCipher
 from dynomite_mp.errors import ProtocolError
-from dynomite_mp.protocol.dnode.crypto import PeerCipher
 from dynomite_mp.protocol.dnode.frames import whole_request
 from tests.property.effort import examples
 

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import msgpack  # type: ignore[import-untyped]
 
+from dynomite_mp.compat.fanout.io.path import FanoutPath
 from dynomite_mp.compat.fanout.recent_writes import RecentWrites
 from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.workers.base import WorkerContext
@@ -36,12 +37,13 @@ class CatchUp:
     def __init__(
         self,
         path: RequestPath,
+        fanout: FanoutPath,
         context: WorkerContext,
         broadcasts: Broadcasts,
         replication: ReplicationProxy,
         on_change: Callable[[], None],
     ) -> None:
-        self._on_change = on_change
+        self._fanout, self._on_change = fanout, on_change
         self._path, self._context, self._broadcasts = path, context, broadcasts
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
@@ -53,33 +55,33 @@ class CatchUp:
         """The addresses of this datacenter's nodes that run an earlier release."""
         self.is_complete = False
         self.since_ms = time.time_ns() // 1_000_000
-        path.missed.on_behind = replication.lane_watch
+        fanout.missed.on_behind = replication.lane_watch
         path.questions.on_behind = self.doubt
 
     def begin(self, peers: Iterable[str]) -> None:
         """Fan-out begins. Hints from an earlier run may be waiting, for this node and for these peers."""
-        self._path.stamps.recent = RecentWrites(self._on_doubt, self._on_value)
+        self._fanout.stamps.recent = RecentWrites(self._on_doubt, self._on_value)
         for address in peers:
-            self._path.missed.watch(address.encode())
+            self._fanout.missed.watch(address.encode())
         self.doubt()
 
     def end(self) -> None:
         if self._task is not None:
             self._task.cancel()
-        self._task = self._path.stamps.recent = None
+        self._task = self._fanout.stamps.recent = None
         self._path.owners.is_catching_up = False
-        self._path.missed.forget()
+        self._fanout.missed.forget()
 
     def doubt(self) -> None:
         """Decline reads until a check has found nothing missing."""
-        if self._path.stamps.recent is not None:
+        if self._fanout.stamps.recent is not None:
             self._set_complete(False)
             self.check()
 
     def check(self) -> None:
         """Find out whether writes are missing."""
         self._checks += 1
-        if self._task is None and self._path.stamps.recent is not None:
+        if self._task is None and self._fanout.stamps.recent is not None:
             self._task = self._loop.create_task(self._run())
 
     async def ask_replication(self, *question: Any) -> Any:
@@ -105,7 +107,7 @@ class CatchUp:
         while True:
             checks = self._checks
             self._reload()
-            recent = self._path.stamps.recent
+            recent = self._fanout.stamps.recent
             assert recent is not None
             needs_repair, recent.has_unknown_outcome = recent.has_unknown_outcome, False
             answer = await self.ask_replication("is_missing_writes", needs_repair)
@@ -152,5 +154,5 @@ class CatchUp:
             if now_s < self._asked.get(key, -math.inf) + ASK_AGAIN_S:
                 continue
             self._asked[key] = now_s
-            if not self._path.primary.ask_for_value(key, self.earlier):
+            if not self._fanout.primary.ask_for_value(key, self.earlier):
                 del self._wanted[key], self._asked[key]

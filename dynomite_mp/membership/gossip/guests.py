@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from dynomite_mp.config.values import Seed
 from dynomite_mp.enums import NodeState
-from dynomite_mp.membership.gossip.c_text import TextRecord
+from dynomite_mp.membership.gossip.guest_record import TextRecord
 from dynomite_mp.membership.gossip.record import Address, is_wildcard
 
 GUESTS_LIMIT = 4096

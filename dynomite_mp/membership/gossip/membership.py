@@ -24,11 +24,10 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.config.values import Seed
 from dynomite_mp.enums import NodeState, SecureServerOption
-from dynomite_mp.membership.gossip import c_text as gossip_text
 from dynomite_mp.membership.gossip import snapshot as membership_topology
-from dynomite_mp.membership.gossip.c_text import TextRecord
 from dynomite_mp.membership.gossip.exchange import Exchanger
 from dynomite_mp.membership.gossip.failure import LAN, Suspicion, Timings
+from dynomite_mp.membership.gossip.guest_record import TextRecord, parse_record
 from dynomite_mp.membership.gossip.guests import Guest, Guests, records_of
 from dynomite_mp.membership.gossip.own_record import Identity, OwnRecord
 from dynomite_mp.membership.gossip.packets import BadMac, Kind, Packet, Writer, decode_any
@@ -157,10 +156,9 @@ class Membership:
             self.prober.call(address, member, now_ms)
         return self._finish()
 
-    def take_c_text(self, now_ms: int, text: bytes | str) -> Outputs:
-        """Handle gossip text from a Netflix Dynomite node."""
+    def take_guest_records(self, now_ms: int, records: list[TextRecord], bad: int) -> Outputs:
+        """Handle the records that a Netflix Dynomite node has sent. `bad` counts those that could not be read."""
         self._enter(now_ms)
-        records, bad = gossip_text.parse(text)
         self._post.figures.bad_packets += bad > 0
         for record in records:
             self._take_record(record, by_c=True)
@@ -278,10 +276,10 @@ class Membership:
                 hidden.add(guest)
         return hidden
 
-    # -- C gossip text -------------------------------------------------------------------------------------------------
+    # -- guests --------------------------------------------------------------------------------------------------------
 
-    def c_text(self, wall_s: int) -> str:
-        """Return the gossip text for Netflix Dynomite nodes. `wall_s` is Unix time."""
+    def guest_records(self, wall_s: int) -> list[TextRecord]:
+        """Return the records for Netflix Dynomite nodes. `wall_s` is Unix time."""
         records: list[TextRecord] = []
         for member in self.members():
             if member.liveness is Liveness.LEFT:
@@ -296,7 +294,7 @@ class Membership:
         for guest in self.guests:
             if guest not in hidden:
                 records += records_of(guest)
-        return gossip_text.write(records)
+        return records
 
     def c_peers(self) -> list[Address]:
         """Return the addresses of the Netflix Dynomite nodes that get gossip text."""
@@ -347,7 +345,7 @@ class Membership:
     def _hear(self, raw: Any, *, from_exchange: bool) -> None:
         """Validate and apply one rumour."""
         if type(raw) is str:
-            record = gossip_text.parse_record(raw)
+            record = parse_record(raw)
             if record is not None:
                 self._take_record(record, by_c=True)
             return

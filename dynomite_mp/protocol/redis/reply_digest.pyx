@@ -1,4 +1,4 @@
-"""Computes the digest by which replication.quorum compares the replies of replicas.
+"""Computes the digest by which fan-out compares the replies of replicas.
 
 Replies whose elements have no defined order (CommandRow.is_unordered) are compared as sets. A HyperLogLog is compared
 without its cached count, because PFCOUNT updates that only at the replica that it reads.

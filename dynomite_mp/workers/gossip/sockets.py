@@ -1,11 +1,10 @@
-"""Membership on real sockets: the UDP socket on the peer port, its timer, the seeds, and Netflix Dynomite ("C") nodes
-over TCP.
+"""Membership on real sockets: the UDP socket on the peer port, its timer and the seeds.
 
     UDP socket --datagrams--+                          +--packets--> UDP socket (names through NameCache)
     loop timer --tick-------+--> cluster.Membership ---+--events---> on_event()
     SeedPoller --seeds------+                          +--version--> on_topology(version, blob), gathered for a moment
     worker: links, states,  |
-    hints, C gossip text ---+          gos_interval: gossip text ----> one C node, a TCP connection of our own
+    hints, guests ----------+
 
 Not here: what the protocol says (membership/gossip/membership.py), rings and control (workers/gossip/worker.py).
 
@@ -25,6 +24,7 @@ from dataclasses import dataclass, field
 from dynomite_mp.enums import NodeState, SecureServerOption
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.membership.gossip.failure import LAN, Timings
+from dynomite_mp.membership.gossip.guest_record import TextRecord
 from dynomite_mp.membership.gossip.membership import Membership
 from dynomite_mp.membership.gossip.own_record import Identity
 from dynomite_mp.membership.gossip.packets import LARGEST_PACKET_BYTES
@@ -39,7 +39,6 @@ PUBLISH_AFTER_S = 0.02
 """Changes that arrive within this time, for example when a rack fails, make one topology."""
 FAREWELL_S = 0.05
 """Pause between the two transmissions of a node's leave message."""
-C_CONNECT_S = 2.0
 FIRST_SEEDS_S = 3.0
 """A node waits this long for its provider's first answer before it joins with what it has."""
 _MAPPED = "::ffff:"
@@ -118,7 +117,6 @@ class GossipSockets:
         self._started = True
         self._do(self.membership.start(now_ms(), self._seeds.seeds, self._seeds.contacts))
         self._publish()
-        self._spawn(self._tell_c_nodes())
 
     async def close(self, *, for_good: bool = False) -> None:
         """Tell the other members that this node leaves, then stop all tasks and close the socket."""
@@ -160,8 +158,8 @@ class GossipSockets:
     def take_link(self, address: Address, up: bool, is_c: bool | None = None) -> None:
         self._do(self.membership.take_link(now_ms(), address, up, is_c))
 
-    def take_c_text(self, text: bytes) -> None:
-        self._do(self.membership.take_c_text(now_ms(), text))
+    def take_guest_records(self, records: list[TextRecord], bad: int) -> None:
+        self._do(self.membership.take_guest_records(now_ms(), records, bad))
 
     def forget(self, node_id: int) -> None:
         self._do(self.membership.forget(now_ms(), node_id))
@@ -232,37 +230,6 @@ class GossipSockets:
         if version != self._published:
             self._published = version
             self._on_topology(version, self.membership.to_topology())
-
-    # -- C nodes -------------------------------------------------------------------------------------------------------
-
-    async def _tell_c_nodes(self) -> None:
-        """Send gossip text as Netflix Dynomite does: first to all such nodes, then to a random one per interval."""
-        everybody = True
-        while True:
-            peers = self.membership.c_peers()
-            if peers and self.settings.gossips:
-                text = self.membership.c_text(int(time.time())).encode()
-                for peer in peers if everybody else [random.choice(peers)]:
-                    self._spawn(self._send_text(peer, text))
-                everybody = False
-            await asyncio.sleep(self.settings.interval_ms / 1000 if not everybody else 1.0)
-
-    async def _send_text(self, peer: Address, text: bytes) -> None:
-        try:
-            async with asyncio.timeout(C_CONNECT_S):
-                local = None if is_wildcard(self.settings.listen[0]) else (self.settings.listen[0], 0)
-                _, writer = await asyncio.open_connection(*peer, local_addr=local)
-                writer.write(text_frame(text))
-                await writer.drain()
-                writer.close()
-                await writer.wait_closed()
-        except (OSError, TimeoutError) as problem:
-            logger.debug("gossip text to %s:%d: %s", *peer, problem)
-
-
-def text_frame(text: bytes, number: int = 0) -> bytes:
-    """Wrap gossip text in a peer frame of type 7, as Netflix Dynomite does."""
-    return b"   $2014$ %d 7 0 1 1 *1 a *%d\r\n%s" % (number, len(text), text)
 
 
 def now_ms() -> int:

@@ -19,6 +19,8 @@ from dataclasses import replace
 from typing import Any
 
 from dynomite_mp import __version__
+from dynomite_mp.compat.netflix import gossip_text
+from dynomite_mp.compat.netflix.text_sender import send_text_forever
 from dynomite_mp.config.credentials import node_files
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import Address, Seed, SeedProvider
@@ -53,6 +55,7 @@ class GossipWorker(Worker):
         self._ticks = 0
         self._topology = (0, b"")
         self._sockets: GossipSockets | None = None
+        self._text_sender: asyncio.Task[None] | None = None
         self._following: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -112,8 +115,13 @@ class GossipWorker(Worker):
         self._sockets = GossipSockets(settings, source, self._on_topology, self._on_event)
         self._sockets.membership.set_keys(signing_keys(SECURITY.identity))
         await self._sockets.start()
+        if settings.gossips:
+            sending = send_text_forever(self._sockets.membership, settings.listen[0], settings.interval_ms / 1000)
+            self._text_sender = asyncio.create_task(sending)
 
     async def drain(self, deadline_s: float) -> None:
+        if self._text_sender is not None:
+            self._text_sender.cancel()
         if self._sockets is not None:
             await self._sockets.close()
 
@@ -146,7 +154,7 @@ class GossipWorker(Worker):
 
     def on_gossip_text(self, _sender: Endpoint, text: bytes) -> None:
         if self._sockets is not None:
-            self._sockets.take_c_text(text)
+            self._sockets.take_guest_records(*gossip_text.parse(text))
 
     def on_control_set(self, setting: tuple[str, Any]) -> None:
         super().on_control_set(setting)

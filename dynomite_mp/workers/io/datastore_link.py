@@ -154,7 +154,7 @@ class DatastoreLink:
         elif what == DATABASES:
             conn.has_databases = conn.has_databases and not line
         elif what == LIMITS:
-            self._path.fanout.set_largest_value(self._dialect.largest_value(reply))
+            self._path.targets.set_largest_value(self._dialect.largest_value(reply))
         elif line:
             if self._dialect.fate(reply) & Fate.OPEN:
                 self._refusal = line  # it is at its connection limit or needs a password: try again

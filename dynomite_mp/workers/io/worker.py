@@ -10,11 +10,11 @@ through this file.
 
 import asyncio
 import logging
-import math
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from dynomite_mp.compat.netflix.node_key import node_key
 from dynomite_mp.compat.replication_mode import ReplicationMode
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS, told
@@ -41,7 +41,6 @@ from dynomite_mp.workers.io.gauges import IoGauges
 from dynomite_mp.workers.io.listeners import Listeners
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.worker_moves import WorkerMoves
-from dynomite_mp.workers.io.path.replication_ring import RemoteLane
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.path.shard_link import ShardLink
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
@@ -49,7 +48,7 @@ from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.io.timer import IoTimer
 from dynomite_mp.workers.io.topology_answer import TopologyAnswer
 from dynomite_mp.workers.links.hooks import GROUP_BASIC, GROUP_TYPED
-from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
+from dynomite_mp.workers.links.peer_cipher import secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, count_peer_change, peer_rows
 from dynomite_mp.workers.links.security import SECURITY
 
@@ -57,7 +56,6 @@ log = logging.getLogger("dynomite_mp.io")
 
 POLL_S = 0.010
 IDLE_MS = 200
-SKEW_REPORT_S = 60.0
 CALL_ID_BITS = 40  # ids of calls do not repeat after a restart of this process
 COPIES_S = 1.0  # at a drain: for other racks to receive the copies of acknowledged writes
 PART_S = 0.2  # at a drain: for clients to reach a gap between two requests
@@ -84,6 +82,7 @@ class IoWorker(Worker):
             topology=self._topology_answer, databases=config.databases,
         )  # fmt: skip
         self._log = WorkerLog(context, views, self.proxies.replication, lambda log: self._dispatcher.serve_log(log))
+        self._log.is_wanted = config.has_log
         topology = self._log.known(views.view.topology)
         self._path = RequestPath(
             self._schedule_turn,
@@ -114,17 +113,17 @@ class IoWorker(Worker):
             is_secured=secured_by(config.secure_server_option),
             on_change=self._on_peer_change,
         )
-        self._skews: dict[str, float] = {}
-        self._set_identity()
         self._mode = ReplicationMode(
-            context, self._path, self._mesh, self._log, self._broadcasts, self.proxies.replication, self._follow_mode
+            context, self._path, self._mesh, self._log, self._broadcasts, self.proxies, self._follow_mode
         )
         self._mesh.on_ended = self._mode.on_link
         self._mesh.swap(topology)
         self._is_serving = False
+        self._remote_up: set[str] = set()  # addresses
         self._listen_to_path()
-        self._mode.on_remote_link = lambda link: self._moves.on_link(link)
-        self._moves = WorkerMoves(context, self._path, self._mesh, views, self._log, self._on_map)
+        self._mode.on_remote_link = self._on_remote_change
+        obstacle = self._mode.obstacle_to_moves if config.has_log else None
+        self._moves = WorkerMoves(context, self._path, self._mesh, views, self._log, self._on_map, obstacle)
         for sender, ring in context.port.inbound:
             if sender.role is Role.IO:
                 self._path.shards.connect(sender.index, self._shard_link(sender, ring))
@@ -154,53 +153,14 @@ class IoWorker(Worker):
         self._configure(self.config)
 
     def _listen_to_path(self) -> None:
-        self._open_remote_lane()
         self._path.questions.connect(self._on_call, self.context.boot << CALL_ID_BITS)
         self._set_state(NodeState.NORMAL)
         self._path.set_gossip_text(lambda _address, text: self.proxies.gossip.gossip_text(text))
-
-    def _set_identity(self) -> None:
-        """Set the identity and the clock with which this worker timestamps writes."""
-        context, config = self.context, self.config
-        self._path.stamps.set_identity(
-            context.node_id,
-            context.boot_id,
-            skew_max_ms=config.max_clock_skew_ms,
-            shift_ms=config.debug_clock_offset_ms,
-            on_skew=self._on_skew,
-        )
-
-    def _on_skew(self, address: str) -> None:
-        """Log that a node's clock is too far ahead, at most once a minute for each node."""
-        now_s = self._loop.time()
-        if now_s - self._skews.get(address, -math.inf) >= SKEW_REPORT_S:
-            self._skews[address] = now_s
-            log.error(
-                "the clock of %s is more than max_clock_skew_ms (%d) ahead of this node's; set the clocks",
-                address or "another node",
-                self.config.max_clock_skew_ms,
-            )
-
-    def _open_remote_lane(self) -> None:
-        """Open the ring buffer to the replication process, for hints and for writes to other datacenters."""
-        replication = Endpoint(Role.REPLICATION, 0)
-        port, config = self.context.port, self.config
-        self._path.owners.remote = RemoteLane(
-            port.outbound[replication],
-            port.doorbell_of(replication),
-            self.proxies.to(replication).outbox,
-            port.slab,
-            worker_index=self.context.index,
-            boot=self.context.boot,
-            read_wait_ms=config.peer_timeout_ms(same_datacenter=False, write=False),
-            write_wait_ms=config.peer_timeout_ms(same_datacenter=False, write=True),
-        )
 
     def _configure(self, config: Config) -> None:
         self._sessions.read_consistency = config.read_consistency
         self._sessions.write_consistency = config.write_consistency
         self._listeners.config = self._dispatcher.context.config = config
-        self._path.fanout.set_remote_reads(config.read_other_datacenters)
         self._log.set_timeout(config.timeout * self._timeout_factor)
         self._path.configure(
             hash_name=config.hash,
@@ -245,7 +205,7 @@ class IoWorker(Worker):
             except TimeoutError:
                 log.warning("the datastore does not answer yet; clients get an error until it does")
         else:
-            self._path.fanout.set_on_demand(self._connect_datastore)
+            self._path.targets.set_on_demand(self._connect_datastore)
         self._is_serving = True
         # The sockets are that of `listen` and that of `dyn_listen`, in this order. Clients wait in the backlog.
         if self.context.index == 0:
@@ -313,7 +273,7 @@ class IoWorker(Worker):
         self._listeners.tick()
         self._broadcasts.expire()
         # All io workers see the same members, so only the first reports them.
-        links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._mesh.links))
+        links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._shown_links()))
         links = replace(self._log.report(links), fanout=(self._mode.obstacle,) if self._mode.obstacle else ())
         alerts = (*SECURITY.alerts(), *self._moves.tick())
         self.slab.post(encode(replace(links, alerts=alerts, certificates=SECURITY.certificates())))
@@ -339,9 +299,10 @@ class IoWorker(Worker):
             self._log.take_order(key, str(value))
             return
         self._configure(self.config)
+        self._mode.configure(self.config)
 
     def _set_state(self, state: NodeState) -> None:
-        self._path.fanout.set_node_state(state)
+        self._path.targets.set_node_state(state)
         self._path.questions.state = answer_of(b"%d" % state)
         self._log.set_state(state)
 
@@ -369,7 +330,7 @@ class IoWorker(Worker):
 
     def on_replica_reply(self, req_id: int, _dc_index: int, status: int, reply: bytes) -> None:
         """Handle a remote datacenter's result for a request at DC_EACH_SAFE_QUORUM."""
-        self._path.remote_reply(req_id, status == 0, reply)
+        self._mode.fanout.remote_reply(req_id, status == 0, reply)
 
     def _on_call(self, call_id: int, address: str, payload: bytes) -> bool:
         """Pass a call to this node's replication process."""
@@ -377,7 +338,7 @@ class IoWorker(Worker):
 
     def on_lane_empty(self, address: str, number: int) -> None:
         """Note that a replica in this datacenter has received the writes that it had missed."""
-        self._path.missed.delivered(address.encode(), number)
+        self._mode.fanout.missed.delivered(address.encode(), number)
 
     def on_key_want(self, copy_id: int, keys: list[bytes], datacenter: str) -> None:
         """A repair has found that this node's values of these keys are wrong."""
@@ -407,7 +368,19 @@ class IoWorker(Worker):
         self._note_older()
         self._mode.on_link(link)
         self._moves.on_link(link)
-        count_peer_change(self.slab, link, self._mesh.links)
+        self._report_link(link)
+
+    def _on_remote_change(self, link: PeerLink) -> None:
+        self._moves.on_link(link)
+        if link.index == 0 and link.is_up != (link.node.address in self._remote_up):
+            self._remote_up ^= {link.node.address}
+            self._report_link(link)
+
+    def _shown_links(self) -> list[PeerLink]:
+        return [*self._mesh.links, *self._mode.remote.first_links]
+
+    def _report_link(self, link: PeerLink) -> None:
+        count_peer_change(self.slab, link, self._shown_links())
         self.proxies.gossip.link_state(link.node.address, link.is_up)
 
     # ---- turns and timers of the data path
@@ -451,7 +424,7 @@ class IoWorker(Worker):
                 link.start()
 
     def _on_link_change(self, link: DatastoreLink) -> None:
-        self._path.fanout.set_on_demand(None)
+        self._path.targets.set_on_demand(None)
         self._gauges.link_changed(link)
         self._gauges.refresh(self._links)
         resp3 = [other for other in self._links if other.group == GROUP_TYPED]

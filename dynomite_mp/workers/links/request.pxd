@@ -2,8 +2,6 @@
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.replication.quorum cimport ReplySet
-
 cdef enum RequestState:
     REQUEST_WAITING = 0             # no reply yet
     REQUEST_DONE = 1                # its reply is parked in .reply until the client's earlier requests are answered
@@ -17,12 +15,16 @@ cdef struct WriteId:                # the same for every delivery of a write und
     uint64_t sequence
 
 
+cdef struct Tally:                  # the first field of the struct in which a quorum plan counts its replies
+    void (*release)(void* tally) noexcept nogil
+
+
 cdef struct Request:              # three cache lines, ordered by when they are used
     # Used for every reply from a target.
     void* client                    # SourceConn (borrowed), NULL once it is gone and for parts and shards
     Request* parent                 # of a part: the split request; in the free list: the next request
     void* fragments                 # SplitRequest (a counted reference) of a request that was split
-    ReplySet* replies               # of a quorum plan
+    Tally* replies                  # of a quorum plan
     char* reply                     # malloc'ed: the reply when DONE; before that, another rack's as a fallback
     uint32_t refs                   # queues and parts that hold it
     uint16_t pending                # targets whose outcome is awaited

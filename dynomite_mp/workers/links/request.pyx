@@ -17,7 +17,6 @@ from libc.string cimport memset
 from libc.stdint cimport uint64_t
 from posix.stdlib cimport posix_memalign
 
-from dynomite_mp.replication.quorum cimport reply_set_free
 
 cdef extern from "<sys/mman.h>" nogil:
     int madvise(void* start, size_t size, int advice)
@@ -72,7 +71,7 @@ cdef void request_free(Request* request) noexcept:
     if request.reply != NULL:
         free(request.reply)
     if request.replies != NULL:
-        reply_set_free(request.replies)
+        request.replies.release(request.replies)
     if request.fragments != NULL:
         Py_DECREF(<object>request.fragments)
     if request.parent != NULL:

@@ -2,7 +2,7 @@
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from dynomite_mp.membership.continuum cimport Continuum
-from dynomite_mp.replication.quorum cimport ReplySet
+from dynomite_mp.compat.fanout.quorum cimport ReplySet
 from dynomite_mp.ipc.message_codec cimport Hint, Replicate
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn

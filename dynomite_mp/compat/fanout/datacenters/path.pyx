@@ -7,7 +7,7 @@ answers with the verdict.
 
     io worker --REPLICATE--> log of dc2, and --REQ_FORWARD--> preferred rack's owner of dc2 --REQ--> its other racks
                              log of dc3, and --REQ_FORWARD--> preferred rack's owner of dc3
-              <--REPLICA_REPLY-- (only DC_EACH_SAFE_QUORUM: REQ to every rack's owner, replication.quorum counts)
+              <--REPLICA_REPLY-- (only DC_EACH_SAFE_QUORUM: REQ to every rack's owner, compat.fanout.quorum counts)
     io worker --HINT--> log of the replica that missed the write; compat.fanout.hint_delivery brings it there
 
 The log is the queue (queue): a write leaves it when it is answered. One that cannot be sent waits in it; one whose
@@ -24,7 +24,7 @@ from libc.stdint cimport uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
-from dynomite_mp.replication.quorum cimport (
+from dynomite_mp.compat.fanout.quorum cimport (
     QUORUM_AGREED, QUORUM_FAILED, QUORUM_WAIT, reply_set_bad, reply_set_free, reply_set_good, reply_set_keep,
     reply_set_kept, reply_set_new,
 )

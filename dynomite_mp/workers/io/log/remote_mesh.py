@@ -11,7 +11,7 @@ from typing import Final
 from dynomite_mp.config.reading import Config
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.workers.io.path.request_path import RequestPath
-from dynomite_mp.workers.links.peer_cipher import node_key, secured_by
+from dynomite_mp.workers.links.peer_cipher import NodeKey, secured_by
 from dynomite_mp.workers.links.peer_link import PeerLink, PeerOrders
 
 NO_PLACE: Final = -1  # the route table has only the nodes of this datacenter
@@ -19,10 +19,12 @@ CONNECTIONS: Final = 8  # unless remote_peer_connections asks for more than one
 
 
 class RemoteMesh:
-    def __init__(self, path: RequestPath, config: Config, on_change: Callable[[PeerLink], None]) -> None:
+    def __init__(
+        self, path: RequestPath, config: Config, key: NodeKey | None, on_change: Callable[[PeerLink], None]
+    ) -> None:
         self._path = path
         self._bind_host = config.dyn_listen.host
-        self._key = node_key(config)
+        self._key = key
         self._is_secured = secured_by(config.secure_server_option)
         self._on_change = on_change
         self._count = config.remote_peer_connections if config.remote_peer_connections > 1 else CONNECTIONS
@@ -32,6 +34,11 @@ class RemoteMesh:
     @property
     def links(self) -> list[PeerLink]:
         return list(self._links.values())
+
+    @property
+    def first_links(self) -> list[PeerLink]:
+        """One link to each node. It stands for the node in `status` and in the metrics."""
+        return [link for link in self._links.values() if link.index == 0]
 
     def swap(self, topology: Topology) -> None:
         before, self._links = self._links, {}

@@ -47,13 +47,14 @@ class WorkerLog:
         self._state = NodeState.NORMAL
         self._timeout_ms = context.config.timeout
         self.is_in_sync = False
+        self.is_wanted = True  # False if this node never runs the log
         self.seniors: Sequence[str] = ()  # see Limits
         self._tasks: set[asyncio.Task[None]] = set()
 
     def known(self, topology: Topology) -> Topology:
         """The topology, with the members that gossip has not found again since the start."""
         config = self._context.config
-        is_gossiped = config.has_log and config.enable_gossip and self._views.is_member and not self.has_map
+        is_gossiped = self.is_wanted and config.enable_gossip and self._views.is_member and not self.has_map
         return with_remembered(topology, self._directory) if is_gossiped else topology
 
     @property
@@ -87,7 +88,7 @@ class WorkerLog:
 
     async def forget(self) -> None:
         """The node starts without the log."""
-        if self._directory.exists() and not (self.has_map and self._context.config.has_log):
+        if self._directory.exists() and not (self.has_map and self.is_wanted):
             await asyncio.wait([self._spawn(forget_log(self._context, self._directory))], timeout=FORGET_S)
 
     async def leave(self, end_s: float) -> None:

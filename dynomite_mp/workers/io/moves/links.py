@@ -12,13 +12,12 @@ from typing import Final
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import read_listen
-from dynomite_mp.enums import SecureServerOption
 from dynomite_mp.membership.topology import Node
 from dynomite_mp.protocol.dnode.questions import move_request
 from dynomite_mp.workers.io.log.remote_mesh import NO_PLACE
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.mesh import StrangerLink
-from dynomite_mp.workers.links.peer_cipher import node_key
+from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_link import PeerLink
 
 UNUSED_S: Final = 10.0
@@ -33,11 +32,11 @@ class Extra:
 
 
 class MoveLinks:
-    def __init__(self, path: RequestPath, config: Config) -> None:
+    def __init__(self, path: RequestPath, config: Config, key: NodeKey | None) -> None:
         self._path = path
         self._config = config
         self._loop = asyncio.get_running_loop()
-        self._key = node_key(config) if config.secure_server_option is not SecureServerOption.NONE else None
+        self._key = key
         self._extras: dict[str, Extra] = {}
         self.ordinary: dict[str, PeerLink] = {}
 

@@ -28,7 +28,10 @@ NO_MAJORITY: Final = "most nodes have not agreed in time", "see dynomite-mp topo
 
 
 class Orders:
-    def __init__(self, context: WorkerContext, path: RequestPath, service: MoveService) -> None:
+    def __init__(
+        self, context: WorkerContext, path: RequestPath, service: MoveService, obstacle: Callable[[], str]
+    ) -> None:
+        self._obstacle = obstacle
         self._context = context
         self._path = path
         self._service = service
@@ -162,8 +165,8 @@ class Orders:
             objection = "its datastore does not answer"
         elif mover.map.cluster not in (0, cluster):
             objection = "it has the map of another cluster; start it with an empty data_dir"
-        elif self._path.owners.fans_out:
-            objection = "it replicates by fan-out, and its `status` says why"
+        elif obstacle := self._obstacle():
+            objection = obstacle
         elif config.stray_script_keys:
             objection = "it has stray_script_keys, and such keys cannot be moved"
         elif config.io_workers > 1 and mover.is_member and self._service.log is None:

@@ -71,7 +71,7 @@ class MoveService:
         self.sync_ms = 0 if context.config.datastore_persistence is DatastorePersistence.NONE else SYNC_MS
         self.refuses = False
         """Something outside the Mover forbids this node to serve keys."""
-        self.links = MoveLinks(path, context.config)
+        self.links = MoveLinks(path, context.config, mesh.key)
         stored = read_stored(context.data_dir)
         contacts = [str(address) for address in context.config.join] if not stored.pinned else []
         self.mover = Mover(self, limits_of(context.config), MapStore(stored, self._write), topology, contacts)

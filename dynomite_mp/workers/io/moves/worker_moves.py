@@ -52,11 +52,15 @@ class WorkerMoves:
         views: ClusterViews,
         logs: WorkerLog,
         follow: Follow,
+        obstacle: Callable[[], str] | None,
     ) -> None:
+        """`obstacle` returns why keys cannot be moved now, or "". It is None if this node never runs the log."""
+        self._obstacle = obstacle
         self._path = path
         self._views = views
-        has_keeper = context.index == 0 and context.config.has_log
-        self._keeper = MapKeeper(context, path, mesh, views, logs, follow) if has_keeper else None
+        self._keeper: MapKeeper | None = None
+        if context.index == 0 and obstacle is not None:
+            self._keeper = MapKeeper(context, path, mesh, views, logs, follow, obstacle)
 
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
         if self._keeper is not None:
@@ -74,7 +78,7 @@ class WorkerMoves:
             self._keeper.pin()
 
     def take_order(self, verb: str, changes: str, give: Callable[[int, str], object]) -> None:
-        if self._keeper is not None and not (self._path.owners.fans_out and verb != "status"):
+        if self._keeper is not None and self._obstacle is not None and (verb == "status" or not self._obstacle()):
             self._keeper.orders.take(verb, changes, give)
         else:
             give(409, WITHOUT_LOG)
@@ -97,12 +101,13 @@ class MapKeeper:
         views: ClusterViews,
         logs: WorkerLog,
         follow: Follow,
+        obstacle: Callable[[], str],
     ) -> None:
         self._context = context
         self._told: Callable[[], Topology] = lambda: logs.known(views.told.topology)
         self._hashing = f"hash: {context.config.hash}, hash_tag: {(context.config.hash_tag or b'').decode('latin-1')!r}"
         self.service = MoveService(context, path, mesh, views.view.topology, lambda: logs.node, follow)
-        self.orders = Orders(context, path, self.service)
+        self.orders = Orders(context, path, self.service, obstacle)
         self._mover = self.service.mover
         self._alerts: tuple[str, ...] = ()
         self._is_inspecting = self._has_others_keys = False

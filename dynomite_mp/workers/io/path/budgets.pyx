@@ -1,6 +1,6 @@
 """Enforces `process_budget_bytes` by pausing or closing clients, and measures the gauges of all queues.
 
-The budget is checked several times a second. source_conn and fanout enforce the budgets of single connections.
+The budget is checked several times a second. source_conn and targets enforce the budgets of single connections.
 """
 
 import logging

@@ -10,7 +10,6 @@ from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.primary cimport Primary
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.links.hooks cimport DataPath
@@ -24,7 +23,6 @@ cdef class Conversations:
     cdef Steps steps
     cdef Owners owners
     cdef Answers answers
-    cdef Primary primary
     cdef Buf addressed
     cdef set askers                 # the Askers whose requests are in flight
     cdef list prompt_askers         # while a prompt task runs up to its first wait

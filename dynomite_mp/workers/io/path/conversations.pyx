@@ -41,13 +41,12 @@ cdef enum:
 
 
 cdef class Conversations:
-    def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers, Primary primary):
+    def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers):
         self.path = path
         self.protocol = path.protocol
         self.steps = steps
         self.owners = owners
         self.answers = answers
-        self.primary = primary
         self.askers = set()
         buf_init(&self.addressed)
 
@@ -253,7 +252,7 @@ cdef class Conversations:
         self.owners.token(key, len(key), &token)
         if self.owners.is_logged:
             return self.log is not None and self.log.leads(key, token)
-        return self.owners.table.racks == 1 or (self.owners.has_primary and self.primary.is_here(token))
+        return self.owners.table.racks == 1 or self.owners.compat.executes(token)
 
     @property
     def is_logged(self):
@@ -266,7 +265,7 @@ cdef class Conversations:
     def lagging(self, uint64_t ago_ns):
         cdef uint64_t now_ns = self.path.read_clock()
         cdef uint64_t then_ns = now_ns - min(ago_ns, now_ns)
-        found = set(self.primary.fanout.missed.behind)
+        found = set(self.owners.compat.stale_peers())
         for peer in self.owners.peers:
             if oldest_asked([peer], now_ns + 1) <= then_ns:
                 found.add(self.owners.address_of(peer))

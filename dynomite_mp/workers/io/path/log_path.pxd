@@ -6,7 +6,7 @@ from dynomite_mp.replication.log.gathering cimport Gathered, Gathering
 from dynomite_mp.protocol.command_lookup cimport CommandRow
 from dynomite_mp.protocol.frames cimport ReplyScan, RequestScan
 from dynomite_mp.workers.io.path.answers cimport Answers
-from dynomite_mp.workers.io.path.fanout cimport Fanout
+from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.links.hooks cimport DataPath
@@ -24,7 +24,7 @@ cdef class LogPath:
     cdef DataPath path
     cdef Owners owners
     cdef Answers answers
-    cdef Fanout fanout
+    cdef Targets targets
     cdef object service             # None in an io worker that leaves the log to the first one
     cdef list coordinators          # by shard
     cdef Gathering gathering

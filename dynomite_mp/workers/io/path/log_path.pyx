@@ -23,7 +23,7 @@ from dynomite_mp.protocol.dnode.header cimport DNODE_HEADER_MOST, DNODE_REQ, EXT
 from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, RequestScan, reply_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_STATE, E_TAKES_LESS
 from dynomite_mp.workers.io.path.answers cimport Answers
-from dynomite_mp.workers.io.path.fanout cimport Fanout
+from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
@@ -49,11 +49,11 @@ cdef tuple LOG_LEVELS = (AT_ANY, AT_MAJORITY, AT_MAJORITY, AT_EVERY_DATACENTER)
 
 
 cdef class LogPath:
-    def __cinit__(self, DataPath path, Owners owners, Answers answers, Fanout fanout):
+    def __cinit__(self, DataPath path, Owners owners, Answers answers, Targets targets):
         self.path = path
         self.owners = owners
         self.answers = answers
-        self.fanout = fanout
+        self.targets = targets
         self.outbox = {}
         self.unflushed = []
         self.gathering = Gathering((), None)
@@ -108,7 +108,7 @@ cdef class LogPath:
         request.is_write = row.access == ACCESS_WRITE
         if request.is_local_only:
             return self.serve_peer(request, row, p, n)
-        if request.is_write and n > self.fanout.values.largest and self.fanout.values.is_too_large(p, n):
+        if request.is_write and n > self.targets.values.largest and self.targets.values.is_too_large(p, n):
             self.answers.fail(request, E_TAKES_LESS)    # the datastore would close the log's connection
             return REFUSED
         if request.is_write:
@@ -128,7 +128,7 @@ cdef class LogPath:
         request.mode = PLAN_LOCAL
         request.error_code = E_STATE
         if not request.is_write and self.reads[self.shard_of(request.token)].is_served:
-            taken = self.fanout.to_datastore(request, self.owners.table.my_rack, row, p, n, request.parent == NULL)
+            taken = self.targets.to_datastore(request, self.owners.table.my_rack, row, p, n, request.parent == NULL)
         if taken != DOWN:
             return taken
         request.reply_marks |= EXTENSION_NOT_EXECUTED
@@ -147,7 +147,7 @@ cdef class LogPath:
                 continue
             self.owners.reads_elsewhere += distance != 0
             request.leads_tried |= <uint64_t>1 << rack
-            taken = self.fanout.to_node(request, rack, row, p, n, is_first)
+            taken = self.targets.to_node(request, rack, row, p, n, is_first)
             if taken != DOWN:
                 return taken
         self.owners.reads_elsewhere += 1

@@ -3,7 +3,7 @@ cimport cython
 from libc.stdint cimport uint32_t, uint64_t
 
 from dynomite_mp.membership.route cimport RouteTable
-from dynomite_mp.workers.io.path.replication_ring cimport RemoteLane
+from dynomite_mp.workers.io.path.compat_hooks cimport CompatHooks
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
@@ -13,7 +13,7 @@ cdef class Owners:
     cdef uint32_t shard_index       # this io worker's number
     cdef uint32_t shard_count
     cdef RouteTable table
-    cdef public RemoteLane remote   # to the replication process
+    cdef public CompatHooks compat
     cdef int hash_kind
     cdef char tag_open
     cdef char tag_close
@@ -29,11 +29,7 @@ cdef class Owners:
     cdef uint64_t peer_silence_ns
     cdef size_t peer_bytes
     cdef public bint is_logged      # the replication log serves all keys
-    cdef public bint fans_out       # there are replicas, and no log
-    cdef public bint has_primary    # under fan-out: a key's requests pass one replica (primary)
-    cdef public bint has_c_nodes    # under fan-out: the cluster has Netflix Dynomite nodes
-    cdef public bint is_catching_up  # under fan-out: this node's datastore is missing writes
-    cdef public int write_gate      # under fan-out: TAKEN, HOLD or REFUSED, for the writes of this node's clients
+    cdef public bint is_catching_up  # this node's datastore is missing writes, and declines reads
     cdef uint64_t reads_elsewhere   # how many reads have gone to other racks
 
     cdef inline uint32_t shard_of(self, uint32_t token) noexcept:

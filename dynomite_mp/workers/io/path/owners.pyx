@@ -4,7 +4,7 @@
 
     key --token--> token --table.owner(rack, token)--> node --peers / datastores--> connection
 
-It does not choose among the owners: fanout, primary and log_path do.
+It does not choose among the owners: targets and log_path do.
 
 Invariant: `peers`, `primary_peers` and `datastores` hold only connections that are up, at fixed positions, and None
 elsewhere.
@@ -15,6 +15,7 @@ from libc.stdint cimport uint32_t
 from dynomite_mp.membership.route cimport RouteTable
 from dynomite_mp.membership.token cimport hash_tag_span, token_of
 from dynomite_mp.workers.io.path.codes cimport STATE_NORMAL
+from dynomite_mp.workers.io.path.compat_hooks cimport CompatHooks
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.links.hooks cimport GROUPS
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
@@ -29,6 +30,7 @@ cdef class Owners:
         self.shard_count = shard_count
         self.datastore_count = datastore_connections
         self.datastores = [None] * (GROUPS * datastore_connections)
+        self.compat = CompatHooks()
         self.hash_kind = hash_kind("murmur")
         self.node_state = STATE_NORMAL
 

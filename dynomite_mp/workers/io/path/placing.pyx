@@ -51,7 +51,7 @@ cdef class Placing:
             place.is_unowned = True
             place.flags |= WITH_LOCAL_ONLY          # an empty hash tag stays at this node, as in Netflix Dynomite
         place.shard = self.owners.shard_of(place.token)
-        if row.access == ACCESS_WRITE and (self.owners.is_logged or self.owners.has_primary) and not (
+        if row.access == ACCESS_WRITE and (self.owners.is_logged or self.owners.compat.orders_writes()) and not (
                 place.flags & (WITH_LOCAL_ONLY | WITH_FORWARD)):
             place.conflict = CONFLICT_LEAD          # a client's reads of the key wait for it, and it waits for them
         if row.key_kind == KEYS_RANGE and row.last_key == row.first_key:

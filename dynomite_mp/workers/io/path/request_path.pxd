@@ -1,5 +1,5 @@
 # Declarations of request_path.pyx: the orchestrator of an io worker.
-from libc.stdint cimport uint16_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from dynomite_mp.protocol.buffer cimport Buf
 from dynomite_mp.protocol.dnode.header cimport Extension
@@ -9,18 +9,14 @@ from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.conversations cimport Conversations
-from dynomite_mp.workers.io.path.fanout cimport Fanout
+from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.log_path cimport LogPath
-from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites
-from dynomite_mp.workers.io.path.outcomes cimport Outcomes
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_questions cimport PeerQuestions
 from dynomite_mp.workers.io.path.placing cimport Place, Placing
-from dynomite_mp.workers.io.path.primary cimport Primary
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.shards cimport Shards
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
-from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder
@@ -33,19 +29,13 @@ cdef class RequestPath(DataPath)
 
 
 cdef class PathSteps(Steps):
-    cdef Fanout fanout
-    cdef Primary primary
     cdef RequestPath path
 
 
 cdef class RequestPath(DataPath):
     cdef readonly Owners owners
     cdef readonly Answers answers
-    cdef readonly Stamps stamps
-    cdef readonly MissedWrites missed
-    cdef readonly Outcomes outcomes
-    cdef readonly Fanout fanout
-    cdef readonly Primary primary
+    cdef readonly Targets targets
     cdef readonly LogPath log
     cdef readonly Shards shards
     cdef readonly Placing placing
@@ -56,7 +46,6 @@ cdef class RequestPath(DataPath):
     cdef WriteOrder order
     cdef readonly PeerQuestions questions
     cdef Buf inline_array
-    cdef Buf absolute               # the request at hand, its expiry made absolute
     cdef object on_gossip_text
     cdef readonly int peer_clients  # inbound peer connections open now
 
@@ -69,6 +58,7 @@ cdef class RequestPath(DataPath):
     cdef int heard_clock(self, Conn conn, uint64_t clock) except -1
     cdef size_t describe_reply(self, Request* request, char* data) noexcept
     cdef size_t describe_run(self, uint64_t run, char* data) noexcept
+    cdef size_t describe_replies(self, uint8_t marks, uint8_t group, uint64_t run, char* data) noexcept
     cdef size_t describe_write(self, Request* request, const char** data) noexcept
     cdef int target_changed(self, Conn target) except -1
     cdef CommandRow* lookup(self, const char* p, RequestScan* scan) noexcept
@@ -77,9 +67,6 @@ cdef class RequestPath(DataPath):
                          const Extension* extension) except -1
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
                      uint32_t flags) except -1
-    cdef int write_gate(self, uint32_t flags) noexcept
-    cdef bint make_absolute(self, const char* p, RequestScan* scan, const CommandRow* row, uint32_t flags,
-                            RequestScan* rewritten) except -1
     cdef Request* admit(self, SourceConn source, const CommandRow* row, size_t size) noexcept
     cdef int send_on(self, Request* request, const CommandRow* row, const Place* place,
                      const char* p, size_t n) except -1
@@ -95,4 +82,3 @@ cdef class RequestPath(DataPath):
     cdef int before_flush(self) except -1
     cdef int after_flush_turn(self) except -1
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1
-    cdef int expire_elsewhere(self) except -1

@@ -7,19 +7,15 @@ from dynomite_mp.workers.io.path.answers import Answers
 from dynomite_mp.workers.io.path.budgets import Budgets
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 from dynomite_mp.workers.io.path.conversations import Conversations
-from dynomite_mp.workers.io.path.fanout import Fanout
 from dynomite_mp.workers.io.path.log_path import LogPath
-from dynomite_mp.workers.io.path.missed_writes import MissedWrites
-from dynomite_mp.workers.io.path.outcomes import Outcomes
 from dynomite_mp.workers.io.path.owners import Owners
 from dynomite_mp.workers.io.path.peer_in_conn import PeerInConn
 from dynomite_mp.workers.io.path.peer_questions import PeerQuestions
 from dynomite_mp.workers.io.path.placing import Placing
-from dynomite_mp.workers.io.path.primary import Primary
 from dynomite_mp.workers.io.path.shards import Shards
-from dynomite_mp.workers.io.path.stamps import Stamps
 from dynomite_mp.workers.io.path.steps import Steps
 from dynomite_mp.workers.io.path.store_forms import StoreForms
+from dynomite_mp.workers.io.path.targets import Targets
 from dynomite_mp.workers.links.hooks import DataPath
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
@@ -31,13 +27,9 @@ class RequestPath(DataPath):
 
     owners: Owners
     answers: Answers
-    stamps: Stamps
-    missed: MissedWrites
     forms: StoreForms
     conversations: Conversations
-    outcomes: Outcomes
-    fanout: Fanout
-    primary: Primary
+    targets: Targets
     log: LogPath
     shards: Shards
     placing: Placing
@@ -80,7 +72,6 @@ class RequestPath(DataPath):
         """on_gossip_text(address of the peer, payload)."""
     def tick(self) -> bool:
         """Check the deadlines. Return True to be called again in 10 ms."""
-    def remote_reply(self, req_id: int, is_good: bool, reply: bytes) -> None: ...
     @property
     def peer_clients(self) -> int:
         """The number of open connections from other nodes."""
@@ -89,5 +80,3 @@ class RequestPath(DataPath):
     def accept_peer(self, fd: int, address: str, keys: NodeKey | None) -> PeerInConn: ...
     def set_table(self, table: RouteTable, peer_count: int, conns: Iterable[PeerOutConn]) -> None:
         """Switch to a route table with `peer_count` connections per node. `conns` are kept, with `node` updated."""
-    def clock_ahead_ms(self) -> int:
-        """Return how far the cluster's clock is ahead of this machine's."""

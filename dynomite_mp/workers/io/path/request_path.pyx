@@ -16,11 +16,11 @@ io.worker listens, connects and applies settings. commands.sessions answers HELL
       |      token of the key, shard, group: placing                |
       v                                                             |
     forward --(d) original bytes appended --------------------------+   request -> tail of SourceConn.queue
-      |   |       fanout.dispatch                                               -> tail of TargetConn.slots
+      |   |       targets.dispatch                                              -> tail of TargetConn.slots
       |   +--(d') owner is another node: header + the same bytes (PeerOutConn); its replies come back like (f)
       +--(d") key of another io worker's shard: one record on a ring buffer (ShardLink)
                                                                     | (f) recv -> DatastoreConn.inbuf
-    ClientConn.outbuf <---(h) in request order------- outcomes <----+ (g) next_reply, matched to the head of slots
+    ClientConn.outbuf <---(h) in request order------- targets <-----+ (g) next_reply, matched to the head of slots
       | (i) one send per turn
       v
 
@@ -38,33 +38,25 @@ import logging
 
 cimport cython
 from cpython.ref cimport Py_INCREF
-from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.ipc.clock cimport unix_ns
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
-from dynomite_mp.protocol.dnode.header cimport (
-    EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_LEAD, EXTENSION_LEVEL_MASK, EXTENSION_LEVEL_SHIFT,
-    EXTENSION_STAMP, Extension,
-)
+from dynomite_mp.protocol.dnode.header cimport EXTENSION_RUN, Extension, encode_extension
 from dynomite_mp.protocol.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEAD, EFFECT_EXPIRE_AT, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_PING, ROUTING_ANSWERED,
-    ROUTING_REFUSED, CommandRow,
+    ACCESS_WRITE, CONFLICT_LEAD, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_PING, ROUTING_ANSWERED, ROUTING_REFUSED, CommandRow,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan, arg_is, request_scan_reset
 from dynomite_mp.protocol.split_request cimport SplitRequest
-from dynomite_mp.protocol.verdicts cimport EXPIRY_ABSOLUTE
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
-from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NOT_LEAD, E_SEVERAL_NODES, E_STATE, MS
+from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_SEVERAL_NODES, E_STATE, MS
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.conversations cimport Conversations
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
-from dynomite_mp.workers.io.path.fanout cimport Fanout
+from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.log_path cimport LogPath
-from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites
-from dynomite_mp.workers.io.path.outcomes cimport Outcomes
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.peer_questions cimport PeerQuestions, is_for_node
@@ -73,18 +65,16 @@ from dynomite_mp.workers.io.path.placing cimport (
     Place, Placing, place_init,
 )
 from dynomite_mp.workers.io.path.samples cimport count_for_sample, prepare_sample
-from dynomite_mp.workers.io.path.primary cimport Primary
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.shards cimport Shards
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
-from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms, Typed
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
 from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_BUDGET, REFUSED, TAKEN, DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
-from dynomite_mp.workers.links.request cimport Request, Slot, queue_push, request_new, request_release, slots_len
+from dynomite_mp.workers.links.request cimport Request, Slot, queue_push, request_new, request_release
 
 from dynomite_mp.membership.token import hash_kind
 
@@ -98,18 +88,7 @@ cdef class PathSteps(Steps):
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1:
         if self.path.owners.is_logged:
             return self.path.log.read_next(request, row, p, n, is_first)
-        return self.fanout.read_next(request, row, p, n, is_first)
-
-    cdef int to_node(self, Request* request, int rack, const CommandRow* row,
-                     const char* p, size_t n, bint may_hold) except -1:
-        return self.fanout.to_node(request, rack, row, p, n, may_hold)
-
-    cdef int to_primary(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
-        return self.primary.dispatch(request, row, p, n)
-
-    cdef int primary_outcome(self, Request* request, int what, const char* reply, size_t reply_len,
-                             const char* p, size_t n) except -1:
-        return self.primary.outcome(request, what, reply, reply_len, p, n)
+        return self.path.owners.compat.read_next(request, row, p, n, is_first)
 
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1:
         return self.path.from_shard(link, request, p, n)
@@ -117,7 +96,7 @@ cdef class PathSteps(Steps):
     cdef int begin_anew(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         if self.path.owners.is_logged:
             return self.path.log.dispatch(request, row, p, n)
-        return self.fanout.dispatch(request, row, p, n)
+        return self.path.targets.dispatch(request, row, p, n)
 
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
                      uint32_t flags) except -1:
@@ -137,11 +116,9 @@ cdef class RequestPath(DataPath):
 
     def __cinit__(self, *args, **kwargs):
         buf_init(&self.inline_array)
-        buf_init(&self.absolute)
 
     def __dealloc__(self):
         buf_free(&self.inline_array)
-        buf_free(&self.absolute)
 
     cdef int make_parts(self, uint32_t shard_index, uint32_t shard_count, uint32_t datastore_connections) except -1:
         """Create the parts of the path. Each holds references to the earlier ones (steps)."""
@@ -149,20 +126,15 @@ cdef class RequestPath(DataPath):
         self.order = WriteOrder()
         self.owners = Owners(shard_index, shard_count, datastore_connections)
         self.answers = Answers(self, self.order)
-        self.stamps = Stamps(self, self.owners)
-        self.missed = MissedWrites(self, self.owners)
-        self.outcomes = Outcomes(self, self.steps, self.owners, self.answers)
         self.forms = StoreForms(self, self.owners)
-        self.fanout = Fanout(self, self.steps, self.order, self.owners, self.answers, self.stamps, self.missed,
-                             self.outcomes, self.forms)
-        self.primary = Primary(self, self.steps, self.owners, self.answers, self.fanout)
-        self.log = LogPath(self, self.owners, self.answers, self.fanout)
+        self.targets = Targets(self, self.steps, self.order, self.owners, self.answers, self.forms)
+        self.log = LogPath(self, self.owners, self.answers, self.targets)
         self.shards = Shards(self, self.steps, self.owners, self.answers)
         self.placing = Placing(self, self.owners)
         self.budgets = Budgets(self, self.order, self.owners)
         self.questions = PeerQuestions(self, self.answers)
-        self.conversations = Conversations(self, self.steps, self.owners, self.answers, self.primary)
-        self.steps.fanout, self.steps.primary, self.steps.path = self.fanout, self.primary, self
+        self.conversations = Conversations(self, self.steps, self.owners, self.answers)
+        self.steps.path = self
         return 0
 
     # ---- hooks of the connections, carried out by the parts
@@ -171,36 +143,45 @@ cdef class RequestPath(DataPath):
         self.answers.stop_waiting(source)
 
     cdef int target_reply(self, Conn target, Slot* slot, const char* p, size_t n, bint is_error) except -1:
-        return self.fanout.target_reply(target, slot, p, n, is_error)
+        return self.targets.target_reply(target, slot, p, n, is_error)
 
     cdef int target_expired(self, Conn target, Slot* slot, const char* p, size_t n) except -1:
-        return self.fanout.target_expired(target, slot, p, n)
+        return self.targets.target_expired(target, slot, p, n)
 
     cdef int target_lost(self, Conn target, Slot* slot, const char* p, size_t n) except -1:
-        return self.fanout.target_lost(target, slot, p, n)
+        return self.targets.target_lost(target, slot, p, n)
 
     cdef void target_sent(self, Conn target, uint64_t waited_ns) noexcept:
-        self.fanout.target_sent(target, waited_ns)
+        self.targets.target_sent(target, waited_ns)
 
     cdef int heard_clock(self, Conn conn, uint64_t clock) except -1:
-        return self.stamps.follow(<void*>conn, clock)
+        return self.owners.compat.heard_clock(conn, clock)
 
     cdef size_t describe_reply(self, Request* request, char* data) noexcept:
-        return self.stamps.describe_reply(request.reply_marks, request.group, 1, data)
+        return self.describe_replies(request.reply_marks, request.group, 1, data)
 
     cdef size_t describe_run(self, uint64_t run, char* data) noexcept:
-        return self.stamps.describe_reply(0, 0, run, data)
+        return self.describe_replies(0, 0, run, data)
+
+    cdef size_t describe_replies(self, uint8_t marks, uint8_t group, uint64_t run, char* data) noexcept:
+        """Write the extension of a reply to `run` consecutive requests, and return its length."""
+        cdef Extension extension
+        memset(&extension, 0, sizeof(Extension))
+        extension.clock = self.owners.compat.clock_reading()
+        extension.flags = marks
+        extension.protocol = 2 + group
+        if run > 1:
+            extension.fields = EXTENSION_RUN
+            extension.run = <unsigned int>run
+        return encode_extension(data, &extension)
 
     cdef size_t describe_write(self, Request* request, const char** data) noexcept:
-        return self.stamps.describe_write(request, data)
+        return self.owners.compat.describe_write(request, data)
 
     cdef int target_changed(self, Conn target) except -1:
         if isinstance(target, PeerOutConn) and not (<PeerOutConn>target).same_dc:
             return 0                                # it carries no requests of clients
-        return self.fanout.target_changed(target)
-
-    def clock_ahead_ms(self):
-        return self.stamps.clock.ahead_ms if self.stamps.clock is not None else 0
+        return self.targets.target_changed(target)
 
     def configure(self, *, hash_name, hash_tag, timeout_ms, peer_timeout_ms, peer_silence_ms, client_soft_bytes,
                   client_hard_bytes, datastore_bytes, peer_bytes, process_bytes, max_value_bytes=512 << 20,
@@ -276,28 +257,9 @@ cdef class RequestPath(DataPath):
                 return self.answers.answer(peer, self.protocol.pong, self.protocol.pong_len)
             return self.answers.refuse(peer, E_SEVERAL_NODES)
         flags = peer.group | (WITH_FORWARD if is_forward else WITH_LOCAL_ONLY)
-        if extension != NULL and extension.flags & EXTENSION_LEAD:  # an earlier release asks each rack in turn
-            if not self.primary.may_lead(p, scan, row):
-                return self.answers.refuse(peer, E_NOT_LEAD)
-            peer.goes_first = False
-            flags = peer.group | (WITH_FORWARD if self.stamps.is_remote(extension) else WITH_ERRAND | (
-                extension.flags >> EXTENSION_LEVEL_SHIFT & EXTENSION_LEVEL_MASK) << LEVEL_SHIFT)
-        if extension != NULL and extension.flags & EXTENSION_FORCE_READ:
-            flags |= WITH_FORCE
-        if extension != NULL and extension.flags & EXTENSION_ERRAND:
-            if peer.head.same_dc:
-                peer.goes_first = False             # requests to a primary have a connection of their own
-                flags = WITH_ERRAND | (extension.flags >> EXTENSION_LEVEL_SHIFT & EXTENSION_LEVEL_MASK) << LEVEL_SHIFT
-            else:
-                flags = WITH_FAILOVER | <uint32_t>(self.sessions.write_consistency if row.access == ACCESS_WRITE
-                                                   else self.sessions.read_consistency) << LEVEL_SHIFT
-            flags |= peer.group
-            extension = NULL
-        self.stamps.incoming = extension
-        try:
-            return self.forward(peer, p, scan, row, flags)
-        finally:
-            self.stamps.incoming = NULL
+        if extension != NULL and (extension.flags or extension.fields):
+            return self.owners.compat.from_peer(peer, p, scan, row, flags, extension)
+        return self.forward(peer, p, scan, row, flags)
 
     @cython.final
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
@@ -307,18 +269,19 @@ cdef class RequestPath(DataPath):
         cdef int code, taken
         cdef Request* request
         cdef RequestScan rewritten
+        cdef const char* instead
         if self.answers.gate and row.key_kind != KEYS_NONE and not flags & WITH_LOCAL_ONLY:
             return self.answers.stop_at_gate(source)
         code = self.protocol.refusal(p, scan, row) if row.options else 0
         if code:
             return self.answers.refuse(source, <uint16_t>code)
-        if self.owners.fans_out and row.access == ACCESS_WRITE:
-            taken = self.write_gate(flags)
+        if row.access == ACCESS_WRITE:
+            taken = self.owners.compat.admit_write(flags)
             if taken != TAKEN:
                 return self.answers.hold(source, 0, False) if taken == HOLD else self.answers.refuse(source, E_STATE)
-            if (row.effect == EFFECT_EXPIRE_AT and scan.argc > 3 or self.owners.has_primary) and self.make_absolute(
-                    p, scan, row, flags, &rewritten):
-                p, scan = buf_ptr(&self.absolute), &rewritten
+            instead = self.owners.compat.rewrite(p, scan, row, flags, &rewritten)
+            if instead != NULL:
+                p, scan = instead, &rewritten
         place_init(&place, self.owners.shard_index, flags)
         code = self.placing.place(p, scan, row, &place) if row.key_kind != KEYS_NONE else 0
         if code > 0:
@@ -350,30 +313,6 @@ cdef class RequestPath(DataPath):
             source.set_pause(PAUSE_BUDGET)
         return TAKEN
 
-    cdef int write_gate(self, uint32_t flags) noexcept:
-        """Return whether a write may begin under fan-out: TAKEN, HOLD or REFUSED. Writes that have begun go on."""
-        if flags & WITH_LOCAL_ONLY:
-            return TAKEN
-        if self.now_ns < self.missed.paused_until_ns:
-            return HOLD
-        return TAKEN if flags & (WITH_ERRAND | WITH_FORWARD) else self.owners.write_gate
-
-    cdef bint make_absolute(self, const char* p, RequestScan* scan, const CommandRow* row, uint32_t flags,
-                            RequestScan* rewritten) except -1:
-        """Turn a relative expiry into an absolute one, once, at the coordinator. Return whether it was rewritten.
-
-        This is skipped if the cluster has Netflix Dynomite nodes, because they cannot parse RESTORE with ABSTTL.
-        """
-        if (flags & WITH_LOCAL_ONLY or (self.stamps.incoming != NULL and self.stamps.incoming.fields & EXTENSION_STAMP)
-                or self.owners.has_c_nodes):
-            return False
-        buf_clear(&self.absolute)
-        if self.protocol.absolute_expiry(row, p, scan, <int64_t>(unix_ns() // MS),
-                                         &self.absolute) != EXPIRY_ABSOLUTE:
-            return False
-        memset(rewritten, 0, sizeof(RequestScan))
-        return self.protocol.next_request(buf_ptr(&self.absolute), buf_len(&self.absolute), rewritten) == FRAME_OK
-
     @cython.final
     cdef Request* admit(self, SourceConn source, const CommandRow* row, size_t size) noexcept:
         """Append a new request to the source's queue and return it, or NULL if memory is out."""
@@ -404,8 +343,8 @@ cdef class RequestPath(DataPath):
         request.is_errand = (place.flags & WITH_ERRAND) != 0
         request.is_failed_over = (place.flags & WITH_FAILOVER) != 0
         request.conflict = place.conflict
-        if self.stamps.incoming != NULL:
-            self.stamps.adopt(request, self.stamps.incoming)
+        if self.owners.compat.incoming != NULL:
+            self.owners.compat.adopt(request)
         if place.shard != self.owners.shard_index:
             return self.shards.send(request, place, p, n)
         if not (self.owners.table.is_node_rack or request.is_local_only or row.key_kind == KEYS_NONE) and (
@@ -413,7 +352,7 @@ cdef class RequestPath(DataPath):
             self.slab.add(self.cells.forwarded, 1)
         if self.owners.is_logged and row.key_kind != KEYS_NONE and not place.is_unowned:
             return self.log.dispatch(request, row, p, n)
-        return self.fanout.dispatch(request, row, p, n)
+        return self.targets.dispatch(request, row, p, n)
 
     @cython.final
     cdef int split(self, Request* whole, const char* p, RequestScan* scan, const CommandRow* row,
@@ -526,8 +465,7 @@ cdef class RequestPath(DataPath):
     cdef int after_flush_turn(self) except -1:
         if self.owners.shard_count > 1:
             self.shards.ring_doorbells()
-        if self.owners.remote is not None:
-            self.owners.remote.ring_doorbell()
+        self.owners.compat.end_turn()
         return 0
 
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1:
@@ -552,7 +490,7 @@ cdef class RequestPath(DataPath):
             if self.answers.gate < 0:
                 return HOLD
             code = self.answers.gate
-        taken = self.write_gate(link.flags) if self.owners.fans_out and row.access == ACCESS_WRITE else TAKEN
+        taken = self.owners.compat.admit_write(link.flags) if row.access == ACCESS_WRITE else TAKEN
         if taken == HOLD:
             return HOLD
         if taken == REFUSED:
@@ -584,7 +522,7 @@ cdef class RequestPath(DataPath):
                 store.expire(self.timeout_ns)
                 if not self.holds_writes and store.watch_silence(store_silence_ns):
                     self.slab.add(self.cells.store_ejects, 1)
-                    self.fanout.target_silent(store)
+                    self.targets.target_silent(store)
         if self.conversations.dispatcher is not None and self.conversations.is_store_slow():
             self.conversations.dispatcher.on_slow_store()
         for item in self.owners.peers:
@@ -593,14 +531,13 @@ cdef class RequestPath(DataPath):
                 peer.expire(self.owners.peer_timeout_ns)
                 if peer.watch_silence(self.owners.peer_silence_ns):
                     self.slab.add(self.cells.peer_ejects, 1)
-                    self.fanout.target_silent(peer)
-        if self.owners.fans_out:
-            self.primary.tick()
+                    self.targets.target_silent(peer)
+        is_awaited = self.owners.compat.tick()
         if (self.owners.shard_count > 1 and not (self.owners.is_logged or self.owners.table.has_replicas)
                 and self.now_ns >= self.awake_ns + self.owners.peer_silence_ns):
             self.shards.read_here()
         if self.now_ns >= self.awake_ns + self.timeout_ns:  # deadlines restart after a pause of this process
-            self.expire_elsewhere()
+            self.shards.expire()
         if self.lingering:
             for client in self.lingering:
                 if client.fd >= 0 and self.now_ns > client.linger_until_ns:
@@ -608,31 +545,8 @@ cdef class RequestPath(DataPath):
             self.lingering = [c for c in self.lingering if (<ClientConn>c).fd >= 0]
         if self.answers.held or self.owners.shard_count > 1:
             self.want_turn()
-        self.ticking = bool(
-            self.log.tick() or self.in_flight or self.answers.held or self.lingering
-            or (self.owners.remote is not None and slots_len(&self.owners.remote.waiting)))
+        self.ticking = bool(self.log.tick() or self.in_flight or self.answers.held or self.lingering or is_awaited)
         return self.ticking
-
-    cdef int expire_elsewhere(self) except -1:
-        """Expire the overdue requests at other io workers and in remote datacenters."""
-        cdef Request* request
-        self.shards.expire()
-        if self.owners.remote is not None:
-            while True:
-                request = self.owners.remote.next_expired(self.now_ns)
-                if request == NULL:
-                    break
-                self.slab.add(self.cells.timeouts, 1)
-                self.outcomes.remote_verdict(request, False, NULL, 0)
-                request.remote_pending = 0
-
-    def remote_reply(self, uint64_t req_id, bint is_good, bytes reply):
-        """Handle a remote datacenter's reply to a request at DC_EACH_SAFE_QUORUM."""
-        cdef Request* request = self.owners.remote.find(req_id)
-        if request != NULL:
-            self.read_clock()
-            self.outcomes.remote_verdict(request, is_good, reply, len(reply))
-            self.owners.remote.drop_settled()
 
     def accept(self, fd, address):
         """Create the connection for an accepted client socket."""

@@ -21,11 +21,6 @@ cdef enum:
 
 cdef class Steps:
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
-    cdef int to_node(self, Request* request, int rack, const CommandRow* row,
-                     const char* p, size_t n, bint may_hold) except -1
-    cdef int to_primary(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
-    cdef int primary_outcome(self, Request* request, int what, const char* reply, size_t reply_len,
-                             const char* p, size_t n) except -1
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1
     cdef int begin_anew(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,

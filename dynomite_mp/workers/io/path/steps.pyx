@@ -1,10 +1,10 @@
 """The interface through which a part of the request path calls a later part. There is no other way to do so.
 
-    owners -> answers -> stamps -> missed_writes -> outcomes -> store_forms -> fanout -> primary -> conversations
+    owners -> answers -> store_forms -> targets -> log_path -> conversations
 
 Each part holds references to the earlier parts in this order, and calls them directly. Some work belongs to a later
-part, such as sending a read to the next rack or a write to its key's primary. A part requests such work through
-`Steps`, and request_path implements the calls.
+part, such as sending a read to the next rack. A part requests such work through `Steps`, and request_path implements
+the calls.
 """
 
 from dynomite_mp.protocol.command_lookup cimport CommandRow
@@ -15,20 +15,6 @@ from dynomite_mp.workers.links.request cimport Request
 cdef class Steps:
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1:
         """Send a read to the next rack."""
-        raise NotImplementedError
-
-    cdef int to_node(self, Request* request, int rack, const CommandRow* row,
-                     const char* p, size_t n, bint may_hold) except -1:
-        """Send a request to the key's owner in one rack."""
-        raise NotImplementedError
-
-    cdef int to_primary(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
-        """Pass a request to its key's primary. Return TAKEN, HOLD, or DOWN if it is to follow its ordinary plan."""
-        raise NotImplementedError
-
-    cdef int primary_outcome(self, Request* request, int what, const char* reply, size_t reply_len,
-                             const char* p, size_t n) except -1:
-        """Handle the outcome of a request with PLAN_TO_PRIMARY or PLAN_AT_PRIMARY."""
         raise NotImplementedError
 
     cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1:

@@ -93,7 +93,7 @@ cdef class StoreForms:
             request_scan_reset(&scan)
             self.protocol.next_request(p, n, &scan)
             recast.plan = self.execution.plan(row.id, self.protocol.arguments(p, &scan), database, 2 + request.group,
-                                              recast.is_led or not self.owners.fans_out)
+                                              recast.is_led or not self.owners.compat.repeats_requests())
         if database != conn.database and row.routing != ROUTING_LOCAL_NODE:     # those ignore the selected database
             buf_clear(&self.select)
             self.protocol.put_select(&self.select, database)

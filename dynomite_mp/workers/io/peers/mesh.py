@@ -47,7 +47,7 @@ class PeerMesh:
         self._loop = loop
         self._connections = connections
         self._bind_host = bind_host
-        self._key = key
+        self.key = key
         self._is_secured = is_secured
         self._on_change = on_change
         self._links: dict[tuple[str, int, int], PeerLink] = {}
@@ -127,7 +127,7 @@ class PeerMesh:
             place=place,
             same_dc=True,
             bind_host=self._bind_host,
-            key=self._key if self._is_secured(local, node) else None,
+            key=self.key if self._is_secured(local, node) else None,
             on_change=lambda one: self._on_change(one) if one.place != NO_PLACE else None,
         )
         link.on_ended = lambda one: self.on_ended(one) if one.place != NO_PLACE else None

@@ -4,9 +4,9 @@ from random import Random
 
 import msgpack
 
+from dynomite_mp.compat.netflix.gossip_text import parse, write
 from dynomite_mp.config.values import Address, Seed
 from dynomite_mp.enums import NodeState
-from dynomite_mp.membership.gossip.c_text import parse
 from dynomite_mp.membership.gossip.guests import SILENT_ROUNDS
 from dynomite_mp.membership.gossip.membership import Membership
 from dynomite_mp.membership.gossip.own_record import Identity
@@ -85,20 +85,20 @@ def test_a_seed_of_a_member_that_left_does_not_come_back():
 
 def test_gossip_text_brings_nodes_at_the_own_port():
     membership = node()
-    outputs = membership.take_c_text(0, f"dc1$r2$5,{WALL_S},4,10.0.0.2|dc1$r3$6,{WALL_S},1,10.0.0.3|junk")
+    outputs = membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S},4,10.0.0.2|dc1$r3$6,{WALL_S},1,10.0.0.3|x"))
     assert [event.happened for event in outputs.events] == [Happened.GUEST] * 2
     assert (row(membership, "10.0.0.2").state, row(membership, "10.0.0.2").port) == (NodeState.NORMAL, 8101)
     assert row(membership, "10.0.0.3").state is NodeState.STANDBY
     assert membership.figures.bad_packets == 1
-    assert not membership.take_c_text(0, f"dc1$r2$5,{WALL_S},4,10.0.0.2").events, "known already"
+    assert not membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S},4,10.0.0.2")).events, "known already"
 
 
 def test_the_same_token_at_another_address_is_a_replaced_c_node():
     membership = node(seed("10.0.0.2", 5, port=9000))
-    membership.take_c_text(0, f"dc1$r2$5,{WALL_S},4,10.0.0.7")
+    membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S},4,10.0.0.7"))
     assert row(membership, "10.0.0.2") is None
     assert row(membership, "10.0.0.7").port == 9000, "the old port is kept"
-    membership.take_c_text(0, f"dc1$r2$5,{WALL_S - 5},4,10.0.0.2")
+    membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S - 5},4,10.0.0.2"))
     assert row(membership, "10.0.0.7") is not None, "an older record changes nothing"
     membership.set_seeds(0, [seed("10.0.0.2", 5)])
     assert row(membership, "10.0.0.7") is not None, "nor does a seed list, after the node has spoken"
@@ -116,13 +116,13 @@ def test_a_changed_seed_is_a_changed_node():
 
 def test_a_wildcard_seed_or_record_is_nobody():
     membership = node(seed("0.0.0.0", 5))
-    membership.take_c_text(0, f"dc1$r2$6,{WALL_S},4,0.0.0.0")
+    membership.take_guest_records(0, *parse(f"dc1$r2$6,{WALL_S},4,0.0.0.0"))
     assert len(membership.snapshot()[1]) == 1
 
 
 def test_c_silence_counts_only_without_a_link():
     membership = node()
-    membership.take_c_text(0, f"dc1$r2$5,{WALL_S},4,10.0.0.2")
+    membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S},4,10.0.0.2"))
     later_ms, version = SILENT_ROUNDS * 1000 + 1, membership.version
     membership.tick(later_ms)
     assert membership.version > version
@@ -134,7 +134,7 @@ def test_c_silence_counts_only_without_a_link():
 def test_members_speak_for_themselves():
     membership = node()
     tell(membership, member_news(2, rack="r2", token=5))
-    outputs = membership.take_c_text(0, f"dc1$r2$5,{WALL_S},8,10.0.0.77|dc1$r1$1,{WALL_S},8,10.0.0.78")
+    outputs = membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S},8,10.0.0.77|dc1$r1$1,{WALL_S},8,10.0.0.78"))
     assert not outputs.events
     assert [r.host for r in membership.snapshot()[1]] == ["10.0.0.1", "10.0.0.2"]
 
@@ -143,7 +143,7 @@ def test_a_c_node_may_take_over_from_a_dead_member():
     membership = node()
     tell(membership, member_news(2, rack="r2", token=5))
     tell(membership, member_news(2, rack="r2", token=5, liveness=Liveness.DOWN))
-    membership.take_c_text(0, f"dc1$r2$5,{WALL_S},4,10.0.0.7")
+    membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S},4,10.0.0.7"))
     membership.take_link(0, ("10.0.0.7", 8101), True, is_c=True)
     assert [(r.host, r.flavour) for r in membership.snapshot()[1]] == [("10.0.0.1", OURS), ("10.0.0.7", C)]
     tell(membership, member_news(2, rack="r2", token=5, incarnation=2))
@@ -154,9 +154,9 @@ def test_what_c_nodes_are_told():
     membership = node(seed("10.0.0.9", 9))
     tell(membership, member_news(2, rack="r2", token=5), member_news(3, rack="r3", token=6))
     tell(membership, member_news(3, rack="r3", token=6, liveness=Liveness.DOWN))
-    membership.take_c_text(0, f"dc1$r4$7,{WALL_S - 50},4,10.0.0.4")
+    membership.take_guest_records(0, *parse(f"dc1$r4$7,{WALL_S - 50},4,10.0.0.4"))
     membership.tick(20_000)
-    records, bad = parse(membership.c_text(WALL_S))
+    records, bad = parse(write(membership.guest_records(WALL_S)))
     assert bad == 0
     assert {(r.rack, r.token, r.timestamp_s, r.state, r.address) for r in records} == {
         ("r1", 1, WALL_S, NodeState.NORMAL, "10.0.0.1"),
@@ -170,7 +170,7 @@ def test_several_tokens_are_several_records():
     profile = Profile("dc1", "r1", (1, 2, 3), "10.0.0.1", 8101)
     membership = Membership(Identity(1, 1, profile, NodeState.NORMAL), Random(1), 0)
     membership.start(0)
-    assert [record.token for record in parse(membership.c_text(WALL_S))[0]] == [1, 2, 3]
+    assert [record.token for record in parse(write(membership.guest_records(WALL_S)))[0]] == [1, 2, 3]
 
 
 def test_text_goes_to_c_nodes_that_can_be_reached():
@@ -185,7 +185,7 @@ def test_text_goes_to_c_nodes_that_can_be_reached():
 
 def test_news_of_c_nodes_travel_among_our_own():
     first, second = node(), node(number=2)
-    first.take_c_text(0, f"dc1$r3$7,{WALL_S},4,10.0.0.7")
+    first.take_guest_records(0, *parse(f"dc1$r3$7,{WALL_S},4,10.0.0.7"))
     tell(first, member_news(2, rack="r1", token=2))
     packets = []
     while not any("10.0.0.7" in data.decode("latin-1") for _, data in packets):

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from dynomite_mp.protocol.dnode.crypto import ClusterKey
+from dynomite_mp.compat.netflix.crypto import ClusterKey
 
 TESTDATA = Path(__file__).parents[3] / "testdata"
 MBUF_SIZE_BYTES = 16384

@@ -8,8 +8,8 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from dynomite_mp.compat.netflix.crypto import ClusterKey, PeerCipher
 from dynomite_mp.errors import ConfigError, ProtocolError
-from dynomite_mp.protocol.dnode.crypto import ClusterKey, PeerCipher
 from dynomite_mp.protocol.dnode.frames import whole_reply, whole_request
 from tests.unit.protocol.dnode.recordings import MBUF_SIZE_BYTES, cluster_key
 
@@ -175,7 +175,7 @@ def test_pem_of_something_else() -> None:
 
 def test_cryptography_is_imported_when_it_is_used() -> None:
     code = (
-        "import sys; from dynomite_mp.protocol.dnode import crypto, frames;"
+        "import sys; from dynomite_mp.compat.netflix import crypto; from dynomite_mp.protocol.dnode import frames;"
         "cipher = crypto.PeerCipher(bytes(32), 16384);"
         "assert not any(name.startswith('cryptography') for name in sys.modules);"
         "sys.modules['cryptography.hazmat.primitives.ciphers'] = None;"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynomite_mp.protocol.dnode.crypto import PeerCipher
+from dynomite_mp.compat.netflix.crypto import PeerCipher
 from dynomite_mp.protocol.dnode.frames import DnodeFrame, encode_frame, frame_dnode, whole_reply, whole_request
 from dynomite_mp.protocol.dnode.header import DNODE_ENCRYPTED, DNODE_REQ, DNODE_REQ_FORWARD, DNODE_RES, DNODE_VERSION_C
 from dynomite_mp.protocol.redis.framer import frame_requests

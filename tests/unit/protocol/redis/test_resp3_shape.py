@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynomite_mp.compat.netflix.resp3_shape import SHAPERS, reshape, reshape_by_id
 from dynomite_mp.protocol.redis.commands import COMMAND_IDS, COMMANDS
 from dynomite_mp.protocol.redis.framer import ReplyFramer, frame_replies
-from dynomite_mp.protocol.redis.resp3_shape import SHAPERS, reshape, reshape_by_id
 from tests.kit.load.bare_store import BareStore, StoreNotFoundError
 
 SETUP = """

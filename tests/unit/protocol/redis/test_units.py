@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from dynomite_mp.compat.netflix.resp3_shape import reshape_frame
 from dynomite_mp.membership.token import HASH_NAMES, hash_key, tagged
 from dynomite_mp.protocol.redis import blocking, patterns, transactions
 from dynomite_mp.protocol.redis.commands import COMMAND_IDS
@@ -11,7 +12,6 @@ from dynomite_mp.protocol.redis.databases import addressed, named, unaddressed
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.replies import encode_reply
 from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.protocol.redis.resp3_shape import reshape_frame
 from dynomite_mp.protocol.redis.transaction_commands import packed
 from dynomite_mp.protocol.redis.transactions import Done
 from tests.kit.load.bare_store import BareStore

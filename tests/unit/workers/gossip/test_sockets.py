@@ -7,6 +7,8 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 
+from dynomite_mp.compat.netflix.gossip_text import parse, text_frame
+from dynomite_mp.compat.netflix.text_sender import send_text_forever
 from dynomite_mp.config.values import Address, Seed
 from dynomite_mp.enums import NodeState
 from dynomite_mp.errors import DynomiteError
@@ -18,7 +20,7 @@ from dynomite_mp.membership.gossip.seeds import SeedError, SeedList
 from dynomite_mp.membership.gossip.snapshot import decode_snapshot
 from dynomite_mp.workers.gossip import sockets as gossip_sockets
 from dynomite_mp.workers.gossip.seed_sources import SimpleSource
-from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets, advertised, bind, text_frame
+from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets, advertised, bind
 
 QUICK = Timings(probe_interval_ms=50, suspicion_min_ms=400, reconnect_interval_ms=200)
 LIMIT_S = 20.0
@@ -157,9 +159,11 @@ async def test_text_goes_to_c_nodes_and_comes_from_them():
     server = await asyncio.start_server(handle, "127.0.78.50", node.address[1])
     async with server:
         await node.gossip.start()
-        node.gossip.take_c_text(b"dc1$rack50$50,1700000000,4,127.0.78.50")
+        node.gossip.take_guest_records(*parse(b"dc1$rack50$50,1700000000,4,127.0.78.50"))
+        sender = asyncio.create_task(send_text_forever(node.gossip.membership, node.address[0], 30))
         async with asyncio.timeout(LIMIT_S):
             frame = await frames.get()
+        sender.cancel()
     assert frame.startswith(b"   $2014$ 0 7 0 1 1 *1 a *")
     records = frame.partition(b"\r\n")[2].decode().split("|")
     assert [record.partition(",")[0] for record in records] == ["dc1$rack1$1", "dc1$rack50$50"]

@@ -16,6 +16,8 @@ from typing import Any
 
 import hiredis
 
+from dynomite_mp.compat.fanout.io.path import FanoutPath
+from dynomite_mp.compat.fanout.io.replication_ring import RemoteLane
 from dynomite_mp.compat.fanout.recent_writes import RecentWrites
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc import messages
@@ -24,7 +26,6 @@ from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.dnode.frames import DnodeFrame, DnodeFramer, encode_frame
 from dynomite_mp.protocol.dnode.header import DNODE_REQ, DNODE_RES, DNODE_VERSION_OURS
-from dynomite_mp.workers.io.path.replication_ring import RemoteLane
 from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.links.peer_link import PeerLink
 from tests.unit.workers.io.io_stage import Stage
@@ -135,12 +136,13 @@ class ReplicaStage(Stage):
         await super().start(hash_tag, **budgets)
         for peer in self.peers:
             await peer.start()
-        self.path.owners.remote, self.path.owners.fans_out = self.new_lane(), True
+        self.fanout = self.path.owners.compat = FanoutPath(self.path)
+        self.fanout.state.remote, self.fanout.state.fans_out = self.new_lane(), True
         self.behind: list[str] = []
-        self.path.missed.on_behind = lambda address, _number: self.behind.append(address)
-        self.path.stamps.recent = RecentWrites(lambda _keys, _is_hint: None, lambda _keys: None)
+        self.fanout.missed.on_behind = lambda address, _number: self.behind.append(address)
+        self.fanout.stamps.recent = RecentWrites(lambda _keys, _is_hint: None, lambda _keys: None)
         self.skews: list[str] = []
-        self.path.stamps.set_identity(NODE_ID, BOOT_ID, skew_max_ms=5000, shift_ms=0, on_skew=self.skews.append)
+        self.fanout.stamps.set_identity(NODE_ID, BOOT_ID, skew_max_ms=5000, shift_ms=0, on_skew=self.skews.append)
         self.mesh.swap(self.topology())
         await self.until(self.mesh.all_up)
 

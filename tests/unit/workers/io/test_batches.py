@@ -11,6 +11,7 @@ import hiredis
 import pytest
 import pytest_asyncio
 
+from dynomite_mp.compat.fanout.io.missed_writes import HINT_MISSED, HINT_UNKNOWN
 from dynomite_mp.protocol.dnode.frames import DnodeFrame, ExtensionFields, pack_extension, unpack_extension
 from dynomite_mp.protocol.dnode.header import (
     DNODE_BATCH,
@@ -20,7 +21,6 @@ from dynomite_mp.protocol.dnode.header import (
     EXTENSION_ORIGIN,
     EXTENSION_STAMP,
 )
-from dynomite_mp.workers.io.path.missed_writes import HINT_MISSED, HINT_UNKNOWN
 from tests.unit.workers.io.peer_batches import BatchedWrite, read, run, run_of, written
 from tests.unit.workers.io.replica_stage import NODE_ID, AskingPeer, ReplicaStage
 from tests.unit.workers.io.stamped_writes import extension, now

@@ -8,8 +8,8 @@ import hiredis
 import pytest
 import pytest_asyncio
 
+from dynomite_mp.compat.fanout.io.missed_writes import HINT_MISSED, HINT_UNKNOWN
 from dynomite_mp.protocol.dnode.frames import DnodeFrame
-from dynomite_mp.workers.io.path.missed_writes import HINT_MISSED, HINT_UNKNOWN
 from tests.unit.workers.io.io_stage import Client
 from tests.unit.workers.io.replica_stage import PlayedPeer, ReplicaStage, words
 
@@ -185,7 +185,7 @@ async def test_the_own_datastore_is_a_replica_like_any_other(stage: ReplicaStage
     client, frames = await incr(stage)
     stage.store.drop_connections()
     assert is_hint(await stage.record(), HINT_UNKNOWN, "127.0.0.1:8101")
-    assert stage.path.stamps.recent.has_unknown_outcome
+    assert stage.fanout.stamps.recent.has_unknown_outcome
     stage.peers[0].reply(frames[0], b":1\r\n")
     assert await client.reply() == 1
 
@@ -222,4 +222,4 @@ async def test_a_replica_that_has_missed_a_write_is_read_only_after_it_has_its_h
         reader.send("GET", "k")
         peer.reply(await peer.request(), b"$1\r\n1\r\n")
         assert await reader.reply() == b"1"
-        stage.path.missed.delivered(stage.behind[0].encode(), 1)
+        stage.fanout.missed.delivered(stage.behind[0].encode(), 1)

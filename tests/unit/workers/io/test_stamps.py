@@ -178,7 +178,7 @@ async def test_what_the_own_datastore_need_not_have_goes_to_the_other_racks_as_i
 async def test_a_faster_nodes_clock_is_followed(stage: ReplicaStage) -> None:
     peer = await stage.asking_peer()
     await applied(stage, peer, "SET", "k", "v", data=extension(now(3000), OVERWRITE))
-    assert 2900 < stage.path.clock_ahead_ms() <= 3000
+    assert 2900 < stage.fanout.clock_ahead_ms() <= 3000
     client = await stage.client()
     client.send("SET", "other", "v")
     assert said((await copies(stage))[0]).stamp > now(2900)
@@ -201,7 +201,7 @@ async def test_a_reply_tells_the_time_too(stage: ReplicaStage) -> None:
     client.send("SET", "k", "v")
     frames = await copies(stage)
     stage.peers[0].reply(frames[0], b"+OK\r\n", pack_extension(ExtensionFields(clock=now(2000))))
-    await stage.until(lambda: stage.path.clock_ahead_ms() > 1800)
+    await stage.until(lambda: stage.fanout.clock_ahead_ms() > 1800)
 
 
 async def test_a_clock_too_far_ahead_is_reported_and_its_stamp_replaced(stage: ReplicaStage) -> None:
@@ -222,7 +222,7 @@ async def key(peer: Any, name: str) -> Any:
 
 
 async def test_with_c_nodes_far_away_requests_go_as_they_are(stage: ReplicaStage) -> None:
-    stage.path.owners.has_c_nodes = True
+    stage.fanout.state.has_c_nodes = True
     client = await stage.client()
     for command in ([b"RESTORE", b"k", b"1000", b"bytes"], [b"SETNX", b"k", b"v"], [b"LPOP", b"k"]):
         client.send(*command)

@@ -9,6 +9,7 @@ such a replica would stay behind for ever. So once it has nearly all hints, writ
 
 from libc.stdint cimport uint64_t
 
+from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.membership.route cimport NO_OWNER
 from dynomite_mp.protocol.command_lookup cimport command_row
 from dynomite_mp.workers.io.path.codes cimport MS, RACKS_WATCHED
@@ -24,9 +25,10 @@ cdef enum:
 
 
 cdef class MissedWrites:
-    def __cinit__(self, DataPath path, Owners owners):
+    def __cinit__(self, DataPath path, Owners owners, State state):
         self.path = path
         self.owners = owners
+        self.state = state
         self.behind = {}
 
     cdef int by_target(self, Request* request, TargetConn conn, int kind, const char* p, size_t n) except -1:
@@ -38,7 +40,7 @@ cdef class MissedWrites:
         return 0 if node == NO_OWNER else self.hint(request, <bytes>self.owners.table.addresses[node], kind, p, n)
 
     cdef int hint(self, Request* request, bytes node, int kind, const char* p, size_t n) except -1:
-        self.owners.remote.hint(request, command_row(request.command), kind, node, p, n)
+        self.state.remote.hint(request, command_row(request.command), kind, node, p, n)
         self.path.slab.add(self.path.cells.missed_writes, 1)
         if node in self.behind:
             self.behind[node] += 1
@@ -78,7 +80,7 @@ cdef class MissedWrites:
         """Note that a replica has the first `number` hints since it fell behind."""
         cdef uint64_t count = self.behind.get(node, 0)
         if count > number:
-            if self.owners.has_primary and count - number < NEARLY_ALL:
+            if self.state.has_primary and count - number < NEARLY_ALL:
                 self.paused_until_ns = self.path.read_clock() + PAUSE_MS * MS
             self.on_behind(node.decode(), count)
         elif count:

@@ -16,6 +16,8 @@ Invariants:
 from libc.stdint cimport uint32_t
 from libc.string cimport memset
 
+from dynomite_mp.compat.fanout.io.plans cimport Plans
+from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.membership.route cimport NO_OWNER, PLAN_AT_PRIMARY, PLAN_ONE_WRITE, PLAN_TO_PRIMARY
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, KEYS_NONE, CommandRow, command_row
@@ -26,7 +28,7 @@ from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan, Span, request_sc
 from dynomite_mp.protocol.verdicts cimport EFFECT_NOTHING, EFFECT_WRITTEN
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.codes cimport STATE_NORMAL
-from dynomite_mp.workers.io.path.fanout cimport Fanout, detached
+from dynomite_mp.workers.io.path.targets cimport detached
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.steps cimport DOWN, OUT_ERROR, OUT_GOOD, OUT_UNSENT, Steps
 from dynomite_mp.workers.links.hooks cimport HOLD, DataPath
@@ -41,13 +43,15 @@ cdef enum:
 
 
 cdef class Primary:
-    def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers, Fanout fanout):
+    def __cinit__(self, DataPath path, Steps steps, Owners owners, State state, Answers answers, Plans plans):
         self.path = path
         self.protocol = path.protocol
         self.steps = steps
         self.owners = owners
+        self.state = state
         self.answers = answers
-        self.fanout = fanout
+        self.plans = plans
+        self.targets = plans.targets
         self.ranks = {}
         buf_init(&self.written)
 
@@ -82,7 +86,7 @@ cdef class Primary:
         """Return whether this node executes a request for which a node of an earlier release needs a leader."""
         cdef Span key
         cdef uint32_t token = 0
-        return (self.owners.has_primary and row.access == ACCESS_WRITE and row.key_kind != KEYS_NONE
+        return (self.state.has_primary and row.access == ACCESS_WRITE and row.key_kind != KEYS_NONE
                 and self.protocol.first_key(p, scan, row, &key) > 0
                 and self.owners.token(p + key.off, key.len, &token) and self.is_here(token))
 
@@ -95,13 +99,13 @@ cdef class Primary:
                 return DOWN
             request.mode = PLAN_AT_PRIMARY
             if request.stamp:
-                self.fanout.stamps.restamp(request, p, n)
-            return self.fanout.to_datastore(request, rack, row, p, n, request.parent == NULL)
+                self.plans.stamps.restamp(request, p, n)
+            return self.targets.to_datastore(request, rack, row, p, n, request.parent == NULL)
         if node == NO_OWNER or request.is_errand:
             return DOWN
         request.mode = PLAN_TO_PRIMARY
         self.owners.reads_elsewhere += rack != self.owners.table.my_rack and not request.is_write
-        return self.fanout.to_peer(request, node, rack, row, p, n, request.parent == NULL)
+        return self.targets.to_peer(request, node, rack, row, p, n, request.parent == NULL)
 
     cdef int outcome(self, Request* request, int what, const char* reply, size_t reply_len,
                      const char* p, size_t n) except -1:
@@ -123,8 +127,8 @@ cdef class Primary:
         cdef const CommandRow* row = command_row(request.command)
         cdef RequestScan scan
         cdef int made
-        if self.fanout.forms.done is not None:
-            return self.fanout.forms.take_effect(p, n)
+        if self.targets.forms.done is not None:
+            return self.targets.forms.take_effect(p, n)
         request_scan_reset(&scan)
         self.protocol.next_request(p, n, &scan)
         buf_clear(&self.written)
@@ -153,11 +157,11 @@ cdef class Primary:
             else:
                 part = detached(request)
                 part.mode, part.is_write, part.command = PLAN_ONE_WRITE, True, request.command
-            if self.fanout.expect(part, p, scan.pos):
+            if self.plans.expect(part, p, scan.pos):
                 part.is_taken = True
-                self.fanout.stamps.admit(part, self.fanout.forms.keys_of(p, scan.pos))
-                self.fanout.outcomes.outcome(part, self.owners.table.my_rack, OUT_GOOD, reply, reply_len, NULL, 0)
-                self.fanout.to_racks(part, 1, self.protocol.row_of(p, &scan, NULL), p, scan.pos, False)
+                self.plans.stamps.admit(part, self.targets.forms.keys_of(p, scan.pos))
+                self.plans.outcomes.outcome(part, self.owners.table.my_rack, OUT_GOOD, reply, reply_len, NULL, 0)
+                self.plans.to_racks(part, 1, self.protocol.row_of(p, &scan, NULL), p, scan.pos, False)
                 self.path.slab.add(self.path.cells.lead_effects, 1)
             request_release(part)
             p, n = p + scan.pos, n - scan.pos

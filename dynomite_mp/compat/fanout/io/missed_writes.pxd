@@ -2,6 +2,7 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
+from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
@@ -17,6 +18,7 @@ cpdef enum:                         # Hint.kind: what became of a write at the r
 cdef class MissedWrites:
     cdef DataPath path
     cdef Owners owners
+    cdef State state
     cdef readonly dict behind       # by a replica's address: its hints since it fell behind
     cdef public object on_behind    # (address, that number): asks the replication process to report their delivery
     cdef uint64_t paused_until_ns   # until then writes wait for a replica to get its last hints

@@ -1,9 +1,9 @@
 """Makes one answer from the outcomes of a request's targets: their replies, errors and losses.
 
-The request's plan says which outcome is the answer, or that the request goes on to another rack.
+The request's plan says which outcome is the answer.
 
-    PLAN_ONE_READ     the first reply                PLAN_ONE_WRITE    this rack's reply, or else another rack's
-    PLAN_*QUORUM      what replicas.quorum says      PLAN_*_PRIMARY    see primary
+    PLAN_ONE_WRITE    this rack's reply, or else another rack's
+    PLAN_*QUORUM      what compat.fanout.quorum says
 """
 
 from libc.stdint cimport uint64_t
@@ -11,17 +11,17 @@ from libc.stdio cimport snprintf
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
 
-from dynomite_mp.replication.quorum cimport (
+from dynomite_mp.compat.fanout.quorum cimport (
     QUORUM_DIFFER, QUORUM_FAILED, QUORUM_WAIT, ReplySet, reply_set_again, reply_set_answer, reply_set_bad,
     reply_set_differing, reply_set_good, reply_set_keep, reply_set_kept,
 )
-from dynomite_mp.membership.route cimport PLAN_ONE_READ, PLAN_ONE_WRITE, PLAN_QUORUM, PLAN_TO_PRIMARY
+from dynomite_mp.membership.route cimport PLAN_ONE_READ, PLAN_ONE_WRITE, PLAN_QUORUM
 from dynomite_mp.protocol.command_lookup cimport command_row
 from dynomite_mp.protocol.verdicts cimport FATE_OPEN
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_NO_QUORUM, E_PEER_LOST, E_UNKNOWN
 from dynomite_mp.workers.io.path.answers cimport Answers
-from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.steps cimport DOWN, OUT_ERROR, OUT_GOOD, OUT_UNREACHABLE, Steps
+from dynomite_mp.workers.io.path.steps cimport DOWN, OUT_ERROR, OUT_GOOD, OUT_UNREACHABLE
+from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, Request, request_release
 
@@ -32,37 +32,22 @@ cdef enum:
 
 
 cdef class Outcomes:
-    def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers):
+    def __cinit__(self, DataPath path, Targets targets, Answers answers):
         self.path = path
         self.protocol = path.protocol
-        self.steps = steps
-        self.owners = owners
+        self.targets = targets
         self.answers = answers
 
     cdef int outcome(self, Request* request, int rack, int what, const char* reply, size_t reply_len,
                      const char* p, size_t n) except -1:
         """Handle one target's outcome. p[:n] is the request, if it may go elsewhere; otherwise n is 0."""
-        cdef bytes copy
         if request.pending:
             request.pending -= 1
-        if request.mode >= PLAN_TO_PRIMARY:
-            return self.steps.primary_outcome(request, what, reply, reply_len, p, n)
         if request.state != REQUEST_WAITING:
             return 0
         if request.mode == PLAN_ONE_WRITE:
             return self.one_write_outcome(request, rack, what, reply, reply_len)
-        if request.mode >= PLAN_QUORUM:
-            return self.quorum_outcome(request, rack, what, reply, reply_len, p, n)
-        if what != OUT_UNREACHABLE:
-            return self.answers.complete(request, reply, reply_len)
-        if request.mode == PLAN_ONE_READ and n and (
-                has_way(request, self.owners.table.racks) or self.owners.table.has_remote):
-            copy = p[:n]                            # the buffer may move, because the same rack may be asked
-            self.steps.read_next(request, command_row(request.command), copy, n, False)
-            return 0
-        if reply_len:
-            return self.answers.complete(request, reply, reply_len)
-        return self.answers.fail(request, request.error_code)
+        return self.quorum_outcome(request, rack, what, reply, reply_len, p, n)
 
     cdef int one_write_outcome(self, Request* request, int rack, int what, const char* reply, size_t n) except -1:
         if request.is_forwarded:
@@ -115,7 +100,7 @@ cdef class Outcomes:
 
     cdef int quorum_outcome(self, Request* request, int rack, int what, const char* reply, size_t n,
                             const char* p, size_t size) except -1:
-        cdef ReplySet* replies = request.replies
+        cdef ReplySet* replies = <ReplySet*>request.replies
         cdef uint64_t digest
         cdef int verdict
         if n:
@@ -140,16 +125,16 @@ cdef class Outcomes:
         cdef int rack
         request.is_forced = True
         request.refs += 1
-        for rack in range(self.owners.table.racks):
-            if reply_set_again(request.replies, rack):
+        for rack in range(self.targets.owners.table.racks):
+            if reply_set_again(<ReplySet*>request.replies, rack):
                 request.pending += 1
-                if self.steps.to_node(request, rack, command_row(request.command), copy, n, False) == DOWN:
+                if self.targets.to_node(request, rack, command_row(request.command), copy, n, False) == DOWN:
                     self.outcome(request, rack, OUT_UNREACHABLE, NULL, 0, NULL, 0)
         request_release(request)
         return 0
 
     cdef int decide(self, Request* request, int verdict) except -1:
-        cdef ReplySet* replies = request.replies
+        cdef ReplySet* replies = <ReplySet*>request.replies
         cdef const char* reply
         cdef size_t n
         if verdict == QUORUM_WAIT:
@@ -184,7 +169,7 @@ cdef class Outcomes:
 
     cdef int quorum_error(self, Request* request, int verdict) except -1:
         """The first error as it came; without one, C's sentence and what the racks did."""
-        cdef ReplySet* replies = request.replies
+        cdef ReplySet* replies = <ReplySet*>request.replies
         cdef char[TEXT_ROOM] text
         cdef const char* sentence
         cdef size_t n

@@ -2,8 +2,7 @@
 cimport cython
 from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.answers cimport Answers
-from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.steps cimport Steps
+from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
 
@@ -12,8 +11,7 @@ from dynomite_mp.workers.links.request cimport Request
 cdef class Outcomes:
     cdef DataPath path
     cdef const Protocol* protocol
-    cdef Steps steps
-    cdef Owners owners
+    cdef Targets targets
     cdef Answers answers
 
     cdef int outcome(self, Request* request, int rack, int what, const char* reply, size_t reply_len,
@@ -28,8 +26,3 @@ cdef class Outcomes:
     cdef int decide(self, Request* request, int verdict) except -1
     cdef int remote_verdict(self, Request* request, bint is_good, const char* reply, size_t n) except -1
     cdef int quorum_error(self, Request* request, int verdict) except -1
-
-
-cdef inline bint has_way(const Request* request, int racks) noexcept:
-    # Whether a read can still go to a rack: one that was not asked, or one that declined it.
-    return request.racks_tried < racks or (request.put_off and not request.is_forced)

@@ -4,8 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynomite_mp.compat.netflix.gossip_text import parse, write
 from dynomite_mp.enums import NodeState
-from dynomite_mp.membership.gossip.c_text import TextRecord, parse, parse_record, write
+from dynomite_mp.membership.gossip.guest_record import TextRecord, parse_record
 
 EXAMPLE = "dc1$rack1$101134286,1700000000,4,10.0.0.1|dc1$rack2$2147483648,1700000010,8,10.0.0.2"
 RECORDS = [

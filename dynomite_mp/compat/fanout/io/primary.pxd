@@ -2,12 +2,14 @@
 cimport cython
 from libc.stdint cimport uint32_t
 
+from dynomite_mp.compat.fanout.io.plans cimport Plans
+from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.protocol.buffer cimport Buf
 from dynomite_mp.protocol.command_lookup cimport CommandRow
 from dynomite_mp.protocol.frames cimport RequestScan
 from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.answers cimport Answers
-from dynomite_mp.workers.io.path.fanout cimport Fanout
+from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.links.hooks cimport DataPath
@@ -20,8 +22,10 @@ cdef class Primary:
     cdef const Protocol* protocol
     cdef Steps steps
     cdef Owners owners
+    cdef State state
     cdef Answers answers
-    cdef Fanout fanout
+    cdef Plans plans
+    cdef Targets targets
     cdef Buf written
     cdef public dict ranks          # by address; a node that is missing is never the primary
 

@@ -38,6 +38,7 @@ cdef ReplySet* reply_set_new(int racks) noexcept nogil:
         if replies == NULL:
             return NULL
     memset(replies, 0, sizeof(ReplySet) + racks * sizeof(ReplicaReply))
+    replies.release = release_set
     replies.racks = replies.room = <uint16_t>racks
     replies.quorum = <uint16_t>(racks // 2 + 1)
     replies.first_good = replies.first_bad = replies.chosen = -1
@@ -57,6 +58,10 @@ cdef void reply_set_free(ReplySet* replies) noexcept nogil:
         free_list = drop_first(free_list)
     replies.next = free_list
     free_list = replies
+
+
+cdef void release_set(void* replies) noexcept nogil:
+    reply_set_free(<ReplySet*>replies)
 
 
 cdef ReplySet* drop_first(ReplySet* replies) noexcept nogil:

@@ -1,48 +1,37 @@
 """Sends requests to this node's datastore and to its peers, and turns what comes back into outcomes.
 
-This is steps (d) to (g) of the diagram in request_path. Direct reads of the replication log use `to_node`. The other
-plans serve a cluster without replicas, and a cluster that replicates by fan-out because it has older nodes.
+This is steps (d) to (g) of the diagram in request_path.
 
-    plan              targets                       answer (outcomes)
-    PLAN_LOCAL        this node's datastore         its reply
-    PLAN_ONE_READ     the owner in this rack        its reply; if it is unreachable, the next rack's
-    PLAN_ONE_WRITE    the owner in every rack       this rack's reply; if it is unreachable, another rack's
-    PLAN_*QUORUM      the owner in every rack       see replicas.quorum
-    any write         also one record for all other datacenters (RemoteLane)
+    plan              target                                   answer
+    PLAN_LOCAL        this node's datastore, or the key's      its reply
+                      owner in a cluster without replicas
+    PLAN_ONE_READ     one replica, which log_path chooses      its reply; if it is unreachable, the next one's
+    any other         fan-out chooses them (compat_hooks)      fan-out chooses it
 
-Invariants:
-- every target that got a request yields exactly one outcome: its reply, the loss of its connection, its deadline or its
-  silence, whichever comes first;
-- a target in another rack never makes a request of this rack wait. Over its budget, it counts as unreachable.
+Invariant: every target that got a request yields exactly one outcome: its reply, the loss of its connection, its
+deadline or its silence, whichever comes first.
 """
 
 from libc.stdint cimport SIZE_MAX, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.replication.quorum cimport reply_set_new
-from dynomite_mp.membership.route cimport (
-    NO_OWNER, PLAN_EACH_SAFE_QUORUM, PLAN_LOCAL, PLAN_ONE_READ, PLAN_ONE_WRITE, PLAN_TO_PRIMARY,
-)
-from dynomite_mp.ipc.message_codec cimport ACK_ALL_NODES, ACK_ANY, ACK_NONE, ACK_READ, ACK_WRITE
+from dynomite_mp.membership.route cimport NO_OWNER, PLAN_LOCAL, PLAN_ONE_READ, PLAN_ONE_WRITE, PLAN_TO_PRIMARY
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_len, buf_ptr
 from dynomite_mp.protocol.dnode.header cimport (
     DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_CATCHING_UP, EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_LEVEL_SHIFT,
     EXTENSION_MOST, EXTENSION_NOT_EXECUTED, Extension, encode_extension,
 )
 from dynomite_mp.protocol.command_lookup cimport (
-    ACCESS_WRITE, KEYS_NONE, ROUTING_ALL_NODES, ROUTING_LOCAL_NODE, ROUTING_RACK_OWNER, CommandRow,
+    ACCESS_WRITE, KEYS_NONE, ROUTING_ALL_NODES, ROUTING_LOCAL_NODE, CommandRow, command_row,
 )
-from dynomite_mp.protocol.verdicts cimport FATE_AWAY, FATE_LARGE, FATE_UNDONE
+from dynomite_mp.protocol.verdicts cimport FATE_AWAY
 from dynomite_mp.workers.io.path.codes cimport (
     E_DATASTORE_DOWN, E_DATASTORE_TIMEOUT, E_NO_MEMORY, E_NO_OWNER, E_PEER_DOWN, E_PEER_LOST, E_PEER_TIMEOUT, E_STATE,
     E_TAKES_LESS, STATE_NORMAL, STATE_RESUMING, STATE_STANDBY, STATE_WRITES_ONLY,
 )
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
-from dynomite_mp.workers.io.path.missed_writes cimport HINT_MISSED, HINT_UNKNOWN, MissedWrites
-from dynomite_mp.workers.io.path.outcomes cimport Outcomes, has_way
 from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport DOWN, OUT_ERROR, OUT_GOOD, OUT_UNREACHABLE, OUT_UNSENT, Steps
 from dynomite_mp.workers.io.path.store_forms cimport Recast, StoreForms, as_asked, has_plan
 from dynomite_mp.workers.io.path.value_fit cimport ValueFit
@@ -51,23 +40,19 @@ from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport GROUP_TYPED, HOLD, REFUSED, TAKEN, DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport (
-    REQUEST_ANSWERED, Request, Slot, request_new, request_of, request_release, slots_at,
+    REQUEST_ANSWERED, REQUEST_WAITING, Request, Slot, request_new, request_of, request_release, slots_at,
 )
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 
-cdef class Fanout:
-    def __cinit__(self, DataPath path, Steps steps, WriteOrder order, Owners owners, Answers answers, Stamps stamps,
-                  MissedWrites missed, Outcomes outcomes, StoreForms forms):
+cdef class Targets:
+    def __cinit__(self, DataPath path, Steps steps, WriteOrder order, Owners owners, Answers answers, StoreForms forms):
         self.path = path
         self.protocol = path.protocol
         self.steps = steps
         self.order = order
         self.owners = owners
         self.answers = answers
-        self.stamps = stamps
-        self.missed = missed
-        self.outcomes = outcomes
         self.forms = forms
         self.values = ValueFit(path)
 
@@ -87,49 +72,22 @@ cdef class Fanout:
             request.mode = PLAN_LOCAL
             if not request.is_local_only:
                 request.is_forced = True            # it asks about this node, and not for a key
-            if request.is_write and self.owners.fans_out and request.stamp == 0 and row.key_kind != KEYS_NONE:
-                self.stamps.stamp(request, p, n)
+            if request.is_write and self.owners.table.has_replicas and row.key_kind != KEYS_NONE:
+                self.owners.compat.stamp(request, p, n)
             taken = self.to_datastore(request, self.owners.table.my_rack, row, p, n, request.parent == NULL)
             if taken == DOWN:
                 request.reply_marks |= EXTENSION_NOT_EXECUTED
                 self.answers.fail(request, request.error_code)
                 return REFUSED
             return taken
-        if self.owners.has_primary and not request.is_forwarded:
-            taken = self.steps.to_primary(request, row, p, n)
-            if taken != DOWN:
-                return taken
-        request.mode = <unsigned char>self.owners.table.plan(
-            request.is_write, request.level, row.routing == ROUTING_RACK_OWNER)
-        if request.mode == PLAN_ONE_READ:
-            return self.read_next(request, row, p, n, request.parent == NULL)
-        if not self.expect(request, p, n):
+        if self.owners.table.has_replicas:
+            return self.owners.compat.dispatch(request, row, p, n)
+        request.mode = PLAN_LOCAL
+        taken = self.to_node(request, self.owners.table.my_rack, row, p, n, request.parent == NULL)
+        if taken == DOWN:
+            self.answers.fail(request, request.error_code)
             return REFUSED
-        return self.to_racks(request, 0, row, p, n, request.parent == NULL)
-
-    cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1:
-        """Ask the next rack's owner, this rack's first. If only replicas that are catching up remain, force them."""
-        cdef int taken, rack
-        while has_way(request, self.owners.table.racks):
-            if request.racks_tried >= self.owners.table.racks:
-                request.racks_tried, request.is_forced = 0, True
-            rack = (self.owners.table.my_rack + request.racks_tried) % self.owners.table.racks
-            self.owners.reads_elsewhere += rack != self.owners.table.my_rack
-            taken = self.to_node(request, rack, row, p, n, is_first)
-            if taken == HOLD:
-                return HOLD
-            request.racks_tried += 1
-            if taken == TAKEN:
-                return TAKEN
-        if ((self.reads_remote or self.owners.table.racks == 1) and self.owners.table.has_remote
-                and self.owners.fans_out and request.remote_pending == 0
-                and not (request.is_forwarded or request.is_errand or request.is_failed_over)):
-            request.remote_pending = 1
-            if self.owners.remote.send(request, row, p, n, self.path.now_ns, ACK_ANY) == 0:
-                return TAKEN
-            request.remote_pending = 0
-        self.answers.fail(request, request.error_code)
-        return REFUSED
+        return taken
 
     cdef int to_all_nodes(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         """Send a request to every node. This node's datastore answers."""
@@ -146,54 +104,31 @@ cdef class Fanout:
             copy = detached(request)
             self.to_peer(copy, node, 0, row, p, n, False)
             request_release(copy)
-        if self.owners.table.has_remote and self.owners.fans_out:
-            self.owners.remote.send(request, row, p, n, self.path.now_ns, ACK_ALL_NODES)
+        if self.owners.table.has_remote:
+            self.owners.compat.to_other_datacenters(request, row, p, n)
         if taken == DOWN:
             self.answers.fail(request, request.error_code)
             return REFUSED
         return TAKEN
 
-    cdef bint expect(self, Request* request, const char* p, size_t n) except -1:
-        """Prepare a request for an outcome from every rack. Return False if it has been answered with an error."""
-        if request.mode != PLAN_ONE_WRITE and request.replies == NULL:
-            request.replies = reply_set_new(self.owners.table.racks)
-            if request.replies == NULL:
-                self.answers.fail(request, E_NO_MEMORY)
-                return False
-        request.pending = <uint16_t>self.owners.table.racks
-        request.own_rack = <uint16_t>self.owners.table.my_rack
-        request.remote_pending = <uint16_t>self.owners.table.remote_dcs if request.mode == PLAN_EACH_SAFE_QUORUM else 0
-        request.is_owed = request.is_write and self.owners.fans_out
-        if request.is_owed and request.stamp == 0:
-            self.stamps.stamp(request, p, n)
-        return True
-
-    cdef int to_racks(self, Request* request, int first, const CommandRow* row, const char* p, size_t n,
-                      bint may_hold) except -1:
-        """Send a request to the racks from the `first`-th after this one on, and to the other datacenters."""
-        cdef int distance, taken, rack, ack
-        cdef bint is_awaited = request.remote_pending != 0
-        request.refs += 1                           # a target that fails at once may complete it
-        try:
-            for distance in range(first, self.owners.table.racks):
-                rack = (self.owners.table.my_rack + distance) % self.owners.table.racks
-                taken = self.to_node(request, rack, row, p, n, distance == 0 and may_hold)
-                if taken == HOLD:
-                    return HOLD
-                if taken == DOWN and self.owners.table.racks == 1 and not request.is_forwarded:
-                    return self.answers.fail(request, request.error_code)   # so no replica gets it
-                if taken == DOWN:
-                    if request.is_owed:
-                        self.missed.by_owner(request, rack, HINT_MISSED, p, n)
-                    self.outcomes.outcome(request, rack, OUT_UNREACHABLE, NULL, 0, p, n)
-            if self.owners.table.has_remote and self.owners.fans_out and not request.is_forwarded and (
-                    request.is_write or is_awaited):
-                ack = ACK_NONE if not is_awaited else ACK_WRITE if request.is_write else ACK_READ
-                if self.owners.remote.send(request, row, p, n, self.path.now_ns, ack) < 0 and is_awaited:
-                    self.outcomes.remote_verdict(request, False, NULL, 0)
-            return TAKEN
-        finally:
-            request_release(request)
+    cdef int outcome(self, Request* request, int rack, int what, const char* reply, size_t reply_len,
+                     const char* p, size_t n) except -1:
+        """Handle one target's outcome. p[:n] is the request, if it may go elsewhere; otherwise n is 0."""
+        cdef bytes copy
+        if request.mode > PLAN_ONE_READ:
+            return self.owners.compat.outcome(request, rack, what, reply, reply_len, p, n)
+        if request.state != REQUEST_WAITING:
+            return 0
+        if what != OUT_UNREACHABLE:
+            return self.answers.complete(request, reply, reply_len)
+        if request.mode == PLAN_ONE_READ and n and (
+                has_way(request, self.owners.table.racks) or self.owners.table.has_remote):
+            copy = p[:n]                            # the buffer may move, because the same rack may be asked
+            self.steps.read_next(request, command_row(request.command), copy, n, False)
+            return 0
+        if reply_len:
+            return self.answers.complete(request, reply, reply_len)
+        return self.answers.fail(request, request.error_code)
 
     # ---- one target
 
@@ -235,9 +170,9 @@ cdef class Fanout:
             return HOLD
         if n > self.values.largest and self.values.is_too_large(p, n):
             return self.refuse_large(request, rack)
-        if request.stamp and not self.stamps.admit(request, self.forms.keys_of(p, n)):
+        if request.stamp and self.owners.compat.is_superseded(request, p, n):
             self.path.slab.add(self.path.cells.skipped_writes, 1)
-            self.outcomes.outcome(request, rack, OUT_GOOD, self.protocol.ok, self.protocol.ok_len, NULL, 0)
+            self.outcome(request, rack, OUT_GOOD, self.protocol.ok, self.protocol.ok_len, NULL, 0)
             return TAKEN
         if row.id == self.protocol.restore and self.values.refused:
             self.values.fit(&p, &n)
@@ -266,7 +201,7 @@ cdef class Fanout:
             raise MemoryError
         reply = buf_ptr(&self.answers.scratch)[:buf_len(&self.answers.scratch)]
         self.path.slab.add(self.path.cells.error_responses, 1)
-        self.outcomes.outcome(request, rack, OUT_ERROR, reply, len(reply), NULL, 0)
+        self.outcome(request, rack, OUT_ERROR, reply, len(reply), NULL, 0)
         return TAKEN
 
     cdef bint state_allows(self, Request* request) noexcept:
@@ -297,9 +232,8 @@ cdef class Fanout:
         if request.mode == PLAN_TO_PRIMARY:
             if self.owners.primary_peers[at] is not None:
                 conn = <PeerOutConn>self.owners.primary_peers[at]
-        elif conn.is_behind and request.mode != PLAN_LOCAL and (
-                self.owners.has_primary if request.is_write else not request.is_forced):
-            request.error_code = E_STATE            # a write must not overtake the primary's hints
+        elif conn.is_behind and request.mode != PLAN_LOCAL and self.owners.compat.must_avoid_stale(request):
+            request.error_code = E_STATE
             request.put_off += 1
             return DOWN
         if buf_len(&conn.outbuf) > self.owners.peer_bytes:
@@ -351,20 +285,15 @@ cdef class Fanout:
             what, fate = OUT_ERROR, self.protocol.fate_of(p, n)
             if type(conn) is DatastoreConn and request.command == self.protocol.restore:
                 self.values.learn(asked, asked_len, p, n)
-            if type(conn) is DatastoreConn and fate & FATE_UNDONE:
-                self.stamps.not_executed(request)
             if fate & FATE_AWAY and self.owners.table.has_replicas:
                 what, request.error_code = OUT_UNREACHABLE, E_DATASTORE_DOWN
-                request.put_off += self.owners.fans_out and self.protocol.says(p, n, E_STATE)
+                request.put_off += self.protocol.says(p, n, E_STATE)
         elif request.group == GROUP_TYPED and n and p[0] != c"+" and p[0] != c":" and answers_without_types(conn):
-            shaped = self.protocol.reshape(request.command, asked[:asked_len], p[:n])
+            shaped = self.owners.compat.with_types(request.command, asked[:asked_len], p[:n])
             p, n = shaped, len(shaped)
-        if request.is_owed and what == OUT_UNREACHABLE:
-            self.missed.by_target(request, conn, HINT_MISSED if fate & FATE_UNDONE else HINT_UNKNOWN, asked, asked_len)
-        elif request.is_owed:
-            self.missed.note_reply(request, slot.rack, is_error, fate & (FATE_UNDONE | FATE_LARGE) == FATE_UNDONE,
-                                   asked, asked_len)
-        self.outcomes.outcome(request, slot.rack, what, p, n, asked, asked_len)
+        if request.stamp:
+            self.owners.compat.write_answered(request, conn, slot.rack, what, fate, asked, asked_len)
+        self.outcome(request, slot.rack, what, p, n, asked, asked_len)
         request_release(request)
         return 0
 
@@ -388,8 +317,8 @@ cdef class Fanout:
             self.path.slab.add(self.path.cells.peer_timeouts, 1)
             request.error_code = E_PEER_TIMEOUT
         if request.is_owed:
-            self.missed.by_target(request, conn, HINT_UNKNOWN, p, n)
-        self.outcomes.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, NULL, 0)    # too late for another rack
+            self.owners.compat.write_unanswered(request, conn, p, n)
+        self.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, NULL, 0)    # too late for another rack
         request_release(request)
         return 0
 
@@ -404,17 +333,13 @@ cdef class Fanout:
         self.path.slab.add(self.path.cells.unreachable, 1)
         if isinstance(target, DatastoreConn):
             request.error_code = E_DATASTORE_DOWN if slot.is_unsent else E_DATASTORE_TIMEOUT
-            if slot.is_unsent:
-                self.stamps.not_executed(request)
-            elif request.is_write and self.stamps.recent is not None:
-                self.stamps.recent.has_unknown_outcome = True
         else:
             request.error_code = E_PEER_DOWN if slot.is_unsent else E_PEER_LOST
-        if request.is_owed:
-            self.missed.by_target(request, <TargetConn>target, HINT_MISSED if slot.is_unsent else HINT_UNKNOWN, p, n)
-        self.outcomes.outcome(request, slot.rack,
-                              OUT_UNSENT if slot.is_unsent and request.mode == PLAN_TO_PRIMARY else OUT_UNREACHABLE,
-                              NULL, 0, p, n)
+        if request.is_write:
+            self.owners.compat.write_lost(request, <TargetConn>target, slot.is_unsent, p, n)
+        self.outcome(request, slot.rack,
+                     OUT_UNSENT if slot.is_unsent and request.mode == PLAN_TO_PRIMARY else OUT_UNREACHABLE,
+                     NULL, 0, p, n)
         request_release(request)
         return 0
 
@@ -436,8 +361,8 @@ cdef class Fanout:
                 p = buf_ptr(&conn.outbuf) + offset
                 as_asked(slot, &p, &n)
                 if request.is_owed:
-                    self.missed.by_target(request, conn, HINT_UNKNOWN, p, n)
-                self.outcomes.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, p, n)
+                    self.owners.compat.write_unanswered(request, conn, p, n)
+                self.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, p, n)
                 request_release(request)
             offset += slots_at(&conn.slots, at).size  # not `slot`: the queue may have moved
         return 0
@@ -457,7 +382,7 @@ cdef class Fanout:
                 return 0                            # it is of another datacenter, or has left the topology
             conns = self.owners.primary_peers if peer.is_for_primary else self.owners.peers
             at = peer.node * self.owners.peer_count + peer.index
-            peer.is_behind = self.owners.address_of(peer) in self.missed.behind
+            peer.is_behind = self.owners.address_of(peer) in self.owners.compat.stale_peers()
         if (<TargetConn>target).is_up:
             conns[at] = target
         elif conns[at] is target:
@@ -482,18 +407,6 @@ cdef class Fanout:
             self.path.slab.observe(self.path.cells.peer_latency, self.path.now_ns - slot.queued_ns)
             self.path.slab.add_one(self.path.cells.peer_responses, self.path.cells.peer_response_bytes, n)
 
-    def has_writes(self):
-        """Return whether a datastore or a peer still owes the reply to a write."""
-        cdef TargetConn conn
-        cdef Request* request
-        cdef uint64_t at
-        for conn in self.owners.datastores + self.owners.peers + self.owners.primary_peers:
-            for at in range(conn.slots.head, conn.slots.tail) if conn is not None else ():
-                request = request_of(slots_at(&conn.slots, at))
-                if request != NULL and request.is_write:
-                    return True
-        return False
-
     # ---- settings
 
     def set_node_state(self, int state):
@@ -511,10 +424,6 @@ cdef class Fanout:
     def set_largest_value(self, size_t size_bytes):
         """Set the largest value that the datastore takes; 0: it does not say."""
         self.values.largest = size_bytes or SIZE_MAX
-
-    def set_remote_reads(self, bint reads_remote):
-        """Set whether another datacenter is asked for a read that no rack of this one can answer."""
-        self.reads_remote = reads_remote
 
     def set_on_demand(self, connect):
         """For `preconnect: false`: what to call when a request finds no connection; None once it has been tried."""

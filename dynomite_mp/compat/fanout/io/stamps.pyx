@@ -9,10 +9,11 @@ Invariants: two deliveries of one write have the same id; this node's clock is a
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memset
 
-from dynomite_mp.replication.clock cimport HybridClock
+from dynomite_mp.compat.fanout.clock cimport HybridClock
+from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.ipc.clock cimport unix_ns
 from dynomite_mp.protocol.dnode.header cimport (
-    EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_RUN, EXTENSION_STAMP, Extension, encode_extension,
+    EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_STAMP, Extension, encode_extension,
 )
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
@@ -41,9 +42,10 @@ cdef inline bint is_other_mark(uint64_t origin_worker, Owners owners) noexcept:
 
 
 cdef class Stamps:
-    def __cinit__(self, DataPath path, Owners owners):
+    def __cinit__(self, DataPath path, Owners owners, State state):
         self.path = path
         self.owners = owners
+        self.state = state
 
     def set_identity(self, node_id, boot_id, *, skew_max_ms, shift_ms, on_skew):
         self.node_id, self.boot_id = node_id, boot_id
@@ -71,7 +73,7 @@ cdef class Stamps:
     cdef int adopt(self, Request* request, const Extension* extension) except -1:
         """Take a write's id and timestamp from a peer's frame. A timestamp that is too far ahead is replaced."""
         cdef uint64_t now_ns, clock = max(extension.clock, extension.stamp)
-        if not (self.owners.fans_out and extension.fields & EXTENSION_STAMP and extension.fields & EXTENSION_ORIGIN):
+        if not (self.state.fans_out and extension.fields & EXTENSION_STAMP and extension.fields & EXTENSION_ORIGIN):
             return 0
         now_ns = unix_ns()
         self.follow(request.client, clock)
@@ -100,7 +102,7 @@ cdef class Stamps:
 
     cdef int follow(self, void* conn, uint64_t clock) except -1:
         """Take note of another node's clock."""
-        if self.owners.fans_out and clock > self.clock.last and not self.clock.follow(clock, unix_ns()):
+        if self.state.fans_out and clock > self.clock.last and not self.clock.follow(clock, unix_ns()):
             self.path.slab.add(self.path.cells.clock_skews, 1)
             self.on_skew(address_of(<Conn>conn) if conn != NULL else "")
         return 0
@@ -121,16 +123,3 @@ cdef class Stamps:
         extension.conflict_class = request.conflict
         data[0] = self.outgoing
         return encode_extension(self.outgoing, &extension)
-
-    cdef size_t describe_reply(self, uint8_t marks, uint8_t group, uint64_t run, char* data) noexcept:
-        """Write the extension of a reply to `run` consecutive requests, and return its length."""
-        cdef Extension extension
-        memset(&extension, 0, sizeof(Extension))
-        if self.owners.fans_out:
-            extension.clock = self.clock.reading(unix_ns())
-        extension.flags = marks
-        extension.protocol = 2 + group
-        if run > 1:
-            extension.fields = EXTENSION_RUN
-            extension.run = <unsigned int>run
-        return encode_extension(data, &extension)

@@ -1,14 +1,11 @@
-# Declarations of fanout.pyx: sends requests to their targets, and handles what comes back.
+# Declarations of targets.pyx: sends requests to their targets, and handles what comes back.
 cimport cython
 from libc.stdint cimport uint16_t, uint64_t
 
 from dynomite_mp.protocol.command_lookup cimport CommandRow
 from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.workers.io.path.answers cimport Answers
-from dynomite_mp.workers.io.path.missed_writes cimport MissedWrites
-from dynomite_mp.workers.io.path.outcomes cimport Outcomes
 from dynomite_mp.workers.io.path.owners cimport Owners
-from dynomite_mp.workers.io.path.stamps cimport Stamps
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms
 from dynomite_mp.workers.io.path.value_fit cimport ValueFit
@@ -20,27 +17,21 @@ from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 
 @cython.final
-cdef class Fanout:
+cdef class Targets:
     cdef DataPath path
     cdef const Protocol* protocol
     cdef Steps steps
     cdef WriteOrder order
     cdef Owners owners
     cdef Answers answers
-    cdef Stamps stamps
-    cdef MissedWrites missed
-    cdef Outcomes outcomes
     cdef ValueFit values
     cdef StoreForms forms
     cdef object connect_on_demand   # preconnect: false, and no request has come yet
-    cdef bint reads_remote          # a read that no rack of this datacenter can answer goes to another
 
     cdef int dispatch(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
-    cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
     cdef int to_all_nodes(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
-    cdef bint expect(self, Request* request, const char* p, size_t n) except -1
-    cdef int to_racks(self, Request* request, int first, const CommandRow* row, const char* p, size_t n,
-                      bint may_hold) except -1
+    cdef int outcome(self, Request* request, int rack, int what, const char* reply, size_t reply_len,
+                     const char* p, size_t n) except -1
     cdef int to_node(self, Request* request, int rack, const CommandRow* row,
                      const char* p, size_t n, bint may_hold) except -1
     cdef int unreachable(self, Request* request, TargetConn conn, uint16_t code) except -1
@@ -61,3 +52,8 @@ cdef class Fanout:
 
 
 cdef Request* detached(const Request* like) except NULL
+
+
+cdef inline bint has_way(const Request* request, int racks) noexcept:
+    # Whether a read can still go to a rack: one that was not asked, or one that declined it.
+    return request.racks_tried < racks or (request.put_off and not request.is_forced)

@@ -2,7 +2,8 @@
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from dynomite_mp.replication.clock cimport HybridClock
+from dynomite_mp.compat.fanout.clock cimport HybridClock
+from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.protocol.dnode.header cimport EXTENSION_MOST, Extension
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.links.hooks cimport DataPath
@@ -13,13 +14,13 @@ from dynomite_mp.workers.links.request cimport Request
 cdef class Stamps:
     cdef DataPath path
     cdef Owners owners
+    cdef State state
     cdef HybridClock clock
     cdef public object recent       # compat.fanout.recent_writes.RecentWrites, during fan-out
     cdef uint64_t node_id
     cdef uint32_t boot_id
     cdef uint64_t sequence
     cdef object on_skew             # called with the address of a node whose clock is too far ahead
-    cdef const Extension* incoming  # of the peer's current request, or NULL
     cdef char[EXTENSION_MOST] outgoing
 
     cdef void stamp(self, Request* request, const char* p, size_t n) noexcept
@@ -30,4 +31,3 @@ cdef class Stamps:
     cdef int not_executed(self, const Request* request) except -1
     cdef int follow(self, void* conn, uint64_t clock) except -1
     cdef size_t describe_write(self, Request* request, const char** data) noexcept
-    cdef size_t describe_reply(self, uint8_t marks, uint8_t group, uint64_t run, char* data) noexcept

@@ -28,6 +28,7 @@ cdef struct ReplicaReply:           # of one rack
 
 
 cdef struct ReplySet:
+    void (*release)(void* replies) noexcept nogil   # first, because a Request points to it as a Tally
     ReplySet* next                  # free list
     uint16_t racks
     uint16_t quorum

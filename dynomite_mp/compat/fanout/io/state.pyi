@@ -1,0 +1,12 @@
+from typing import final
+
+from dynomite_mp.compat.fanout.io.replication_ring import RemoteLane
+
+@final
+class State:
+    fans_out: bool
+    has_primary: bool
+    has_c_nodes: bool
+    reads_remote: bool
+    write_gate: int
+    remote: RemoteLane

@@ -1,0 +1,2 @@
+class CompatHooks:
+    """All that the request path asks of compat/."""
