@@ -12,9 +12,9 @@
     L0  errors, enums, log
 
 A module imports strictly lower layers and its own package; `cimport` counts. compat/ builds on the workers' parts, and
-only the wiring imports it. Code that decides (PURE) holds no clock, socket, randomness or event loop: what it needs of
-those is passed in. Replication asks a datastore through its dialect, and names no command of any store. Every file is
-imported by something.
+only the wiring imports it or tests the replication mode. Code that decides (PURE) holds no clock, socket, randomness or
+event loop: what it needs of those is passed in. Replication asks a datastore through its dialect, and names no command
+of any store. Every file is imported by something.
 
 Tests share code through tests/kit: nothing else imports tests/e2e or tests/accept, and neither imports the other.
 """
@@ -53,6 +53,12 @@ ENTRY_POINTS = {"cli", "__main__", "settings", "disk.__main__"}
 ROOMS = {"workers.io", "workers.replication", "workers.gossip", "workers.admin"}
 # These create and connect the parts of a process, or try that before a start.
 WIRING = {"supervisor.boot", "supervisor.checks", *(f"{process}.worker" for process in ROOMS)}
+# compat/ decides the replication mode. The others check or write the setting `replication`.
+KNOWS_MODE = ("compat.", "config.", "cli.cluster")
+MODE = re.compile(
+    r"\b(fans_out|has_primary|has_c_nodes|config\.has_log|Replication\.(LOG|FANOUT)|stored_phase)\b"
+    r'|\.replication (is|==|!=)|(==|!=) "fanout"'
+)
 
 ANCESTORS_MOST = 2
 SUITES = ("tests.e2e.", "tests.accept.")
@@ -93,7 +99,6 @@ class Import:
     target: str  # the imported module, dotted, absolute
     line: int
     typing_only: bool = False
-    top_level: bool = True
 
 
 class Tree:
@@ -114,9 +119,9 @@ class Tree:
         text = path.read_text()
         package = [PACKAGE, *path.relative_to(self.folder).parent.parts]
         reader = python_imports if path.suffix in (".py", ".pyi") else cython_imports
-        for names, line, typing_only, top_level in reader(text, package):
+        for names, line, typing_only in reader(text, package):
             for name in names:  # a .pyi is read by type checkers only
-                yield Import(self.name(path), name, line, typing_only or path.suffix == ".pyi", top_level)
+                yield Import(self.name(path), name, line, typing_only or path.suffix == ".pyi")
 
     def own_target(self, found: Import) -> str | None:
         """The module of this package that an import names; `from a.b import c` may name a.b.c or a.b."""
@@ -128,7 +133,7 @@ class Tree:
         return name or None
 
 
-Found = tuple[list[str], int, bool, bool]
+Found = tuple[list[str], int, bool]
 
 
 def python_imports(text: str, package: list[str]) -> Iterator[Found]:
@@ -141,15 +146,14 @@ def python_imports(text: str, package: list[str]) -> Iterator[Found]:
         for part in branch.body
         for node in ast.walk(part)
     }
-    top = {id(node) for node in tree.body}
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
-            yield [alias.name for alias in node.names], node.lineno, id(node) in typing_only, id(node) in top
+            yield [alias.name for alias in node.names], node.lineno, id(node) in typing_only
         elif isinstance(node, ast.ImportFrom):
             base = package[: len(package) - node.level + 1] if node.level else []
             module = ".".join([*base, *([node.module] if node.module else [])])
             names = [f"{module}.{alias.name}" for alias in node.names]
-            yield names, node.lineno, id(node) in typing_only, id(node) in top
+            yield names, node.lineno, id(node) in typing_only
 
 
 CYTHON_FROM = re.compile(r"^(\s*)from\s+(\.*)([\w.]*)\s+c?import\s+\(?\s*([^#)\n]*)")
@@ -164,16 +168,16 @@ def cython_imports(text: str, package: list[str]) -> Iterator[Found]:
     text = re.sub(r"\(([^()]*)\)", lambda m: "(" + m[1].replace("\n", " ") + ")" + "\n" * m[1].count("\n"), text)
     for line_number, line in enumerate(text.splitlines(), 1):
         if match := CYTHON_FROM.match(line):
-            indent, dots, module, names = match.groups()
+            _, dots, module, names = match.groups()
             base = package[: len(package) - len(dots) + 1] if dots else []
             full = ".".join([*base, *([module] if module else [])])
             items = [name.split(" as ")[0].strip() for name in names.split(",") if name.strip()]
-            yield [f"{full}.{item}" for item in items], line_number, False, not indent
+            yield [f"{full}.{item}" for item in items], line_number, False
         elif match := CYTHON_PLAIN.match(line):
             items = [name.split(" as ")[0].strip() for name in match[2].split(",")]
-            yield items, line_number, False, not match[1]
+            yield items, line_number, False
         elif match := CYTHON_HEADER.match(line):
-            yield [f"header:{match[1]}"], line_number, False, True
+            yield [f"header:{match[1]}"], line_number, False
 
 
 def layer(module: str) -> int | None:
@@ -232,6 +236,17 @@ def through_walls(tree: Tree) -> list[str]:
     return found
 
 
+def mode_tests(tree: Tree) -> list[str]:
+    """Lines that ask whether the node replicates by fan-out. Without compat/, no such line would be needed."""
+    return [
+        f"{tree.name(path)} (line {number}) uses {match[0]}: let the wiring pass in what differs"
+        for path in tree.files
+        if tree.name(path) not in WIRING and not tree.name(path).startswith(KNOWS_MODE)
+        for number, line in enumerate(path.read_text().split("\n"), 1)
+        if (match := MODE.search(line))
+    ]
+
+
 def without_layer(tree: Tree) -> list[str]:
     return [
         f"{module} is in no layer" for module in sorted(tree.modules) if module != "__init__" and layer(module) is None
@@ -239,11 +254,11 @@ def without_layer(tree: Tree) -> list[str]:
 
 
 def cycles(tree: Tree) -> list[str]:
-    """Import cycles at the top level of modules; Cython's own cimports are part of them."""
+    """Import cycles. Cimports count, and so do imports inside functions, which only hide a cycle."""
     edges: dict[str, set[str]] = {}
     for edge in tree.imports:
         target = tree.own_target(edge)
-        if target and target != edge.importer and edge.top_level and not edge.typing_only:
+        if target and target != edge.importer and not edge.typing_only:
             edges.setdefault(edge.importer, set()).add(target)
     done: set[str] = set()
     found = []
@@ -369,6 +384,11 @@ def test_the_processes_share_only_links_and_base(tree):
     assert not broken, "\n".join(broken)
 
 
+def test_only_compat_and_the_wiring_test_the_replication_mode(tree):
+    broken = mode_tests(tree)
+    assert not broken, "\n".join(broken)
+
+
 def test_the_data_path_is_made_of_parts(tree):
     broken = deep_classes(tree)
     assert not broken, "\n".join(broken)
@@ -426,6 +446,17 @@ def test_only_the_wiring_imports_compat(tmp_path):
     text = "from dynomite_mp.compat import switch\n"
     tree = package(tmp_path, workers__io__worker_py=text, workers__io__timer_py=text, compat__switch_py="")
     assert wrong_directions(tree) == ["workers.io.timer -> compat.switch (line 1): only the wiring may use compat"]
+
+
+def test_a_test_of_the_mode_is_named(tmp_path):
+    text = "if config.has_log:\n    pass\n"
+    tree = package(tmp_path, workers__io__worker_py=text, workers__io__timer_py=text, compat__switch_py=text)
+    assert mode_tests(tree) == ["workers.io.timer (line 1) uses config.has_log: let the wiring pass in what differs"]
+
+
+def test_a_cycle_through_a_function_is_named(tmp_path):
+    tree = package(tmp_path, cli__a_py="from .b import x\n", cli__b_py="def f():\n    from dynomite_mp.cli import a\n")
+    assert cycles(tree) == ["cli.a -> cli.b -> cli.a"]
 
 
 def test_a_protocol_on_the_way_is_named(tmp_path):

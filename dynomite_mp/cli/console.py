@@ -1,7 +1,7 @@
-"""What all commands share: the options that name a node, reading its configuration, and ending with an error."""
+"""What all commands share: the options that name a node, reading its configuration and status, and error exits."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import click
@@ -10,6 +10,7 @@ from dynomite_mp.enums import ExitCode
 
 if TYPE_CHECKING:
     from dynomite_mp.config.reading import Config
+    from dynomite_mp.metrics.status import NodeStatus
 
 CONF = click.Path(dir_okay=False, path_type=str)
 conf_option = click.option("--conf", "-c", type=CONF, metavar="FILE", help="Configuration file of the node.")
@@ -57,3 +58,21 @@ def complain(text: str) -> None:
 def fail(text: str, code: ExitCode) -> NoReturn:
     complain(text)
     sys.exit(code)
+
+
+def look(conf: str | None, interval_s: float) -> "list[NodeStatus]":
+    """Return the status of the node with this configuration, or of all nodes on this machine."""
+    from dynomite_mp.ipc.slab import SlabError
+    from dynomite_mp.metrics import status as reading
+
+    names: Iterable[str] = reading.find_all()
+    if conf is not None:
+        name = reading.find(load(conf))
+        names = [name] if name else []
+    found = []
+    for name in names:
+        try:
+            found.append(reading.collect(name, interval_s))
+        except SlabError as error:  # ended meanwhile, or made by another version
+            complain(str(error))
+    return found

@@ -9,8 +9,7 @@ from typing import Any, Final
 import click
 
 from dynomite_mp.cli.admin_port import AdminPortError, AdminPorts
-from dynomite_mp.cli.console import cluster_options, fail
-from dynomite_mp.cli.node import look
+from dynomite_mp.cli.console import cluster_options, fail, look
 from dynomite_mp.cli.status_text import size, table
 from dynomite_mp.enums import ExitCode
 

@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from dynomite_mp import __version__
-from dynomite_mp.cli.console import CONF, cluster_options, complain, conf_option, fail, load
+from dynomite_mp.cli.console import CONF, cluster_options, complain, conf_option, fail, load, look
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.node.lock import LOCK_NAME, holder
@@ -196,23 +196,6 @@ def look_remotely(options: dict[str, Any], pause_s: float) -> "list[NodeStatus]"
         except AdminPortError as error:
             if error.code is not ExitCode.NOT_RUNNING:
                 fail(str(error), error.code)
-            complain(str(error))
-    return found
-
-
-def look(conf: str | None, interval_s: float) -> "list[NodeStatus]":
-    from dynomite_mp.ipc.slab import SlabError
-    from dynomite_mp.metrics import status as reading
-
-    names: Iterable[str] = reading.find_all()
-    if conf is not None:
-        name = reading.find(load(conf))
-        names = [name] if name else []
-    found = []
-    for name in names:
-        try:
-            found.append(reading.collect(name, interval_s))
-        except SlabError as error:  # ended meanwhile, or made by another version
             complain(str(error))
     return found
 

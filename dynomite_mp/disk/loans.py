@@ -27,7 +27,7 @@ from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
 from dynomite_mp.disk.workbench import SELECT, Name, Workbench
 from dynomite_mp.protocol.redis import field_expiry
-from dynomite_mp.protocol.redis.plain_values import plain_value
+from dynomite_mp.protocol.redis.plain_values import listpack_elements, plain_value
 from dynomite_mp.protocol.redis.replies import NULLS, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 
@@ -75,7 +75,7 @@ class Versions:
         if version == self._own or version <= min(self._own, COMMON_VERSION):
             return dump
         is_valkey = self._own >= field_expiry.VALKEY_VERSION
-        return plain_value(dump) or field_expiry.converted(dump, for_valkey=is_valkey) or dump
+        return plain_value(dump) or field_expiry.converted(dump, listpack_elements, for_valkey=is_valkey) or dump
 
     @property
     def has_field_expiry(self) -> bool:

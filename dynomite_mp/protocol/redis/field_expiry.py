@@ -8,11 +8,10 @@ Neither server reads the other's format, and no older format can hold the expiri
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from dynomite_mp.errors import StoreError
-from dynomite_mp.protocol.redis.plain_values import listpack_elements
 from dynomite_mp.protocol.redis.snapshot import crc64, length_at, string_at
 
 REDIS_VERSION, VALKEY_VERSION = 12, 80  # the first ones with these types; Valkey counts from 80
@@ -20,6 +19,7 @@ REDIS_TABLE, REDIS_LISTPACK, VALKEY_TABLE = 24, 25, 22
 FOOTER: Final = struct.Struct("<HQ")
 TIME: Final = struct.Struct("<q")
 
+ListpackReader = Callable[[bytes], list[bytes]]
 Field = tuple[bytes, bytes, int]
 """Name, value, and expiry as Unix time in ms, or 0."""
 
@@ -32,12 +32,12 @@ def has_expiring_fields(dump: bytes) -> bool:
     return dump[0] in ((VALKEY_TABLE,) if is_of_valkey else (REDIS_TABLE, REDIS_LISTPACK))
 
 
-def converted(dump: bytes, *, for_valkey: bool) -> bytes | None:
+def converted(dump: bytes, listpack_elements: ListpackReader, *, for_valkey: bool) -> bytes | None:
     """Return the hash in the format of Valkey or of Redis. Return None for another or a damaged payload."""
     if not has_expiring_fields(dump) or crc64(dump[:-8]) != FOOTER.unpack(dump[-FOOTER.size :])[1]:
         return None
     try:
-        fields = list(_fields(dump[: -FOOTER.size]))
+        fields = list(_fields(dump[: -FOOTER.size], listpack_elements))
         parts = _as_valkey(fields) if for_valkey else _as_redis(fields)
         body = b"".join((*parts, (VALKEY_VERSION if for_valkey else REDIS_VERSION).to_bytes(2, "little")))
     except (StoreError, ValueError, OverflowError, struct.error):
@@ -45,7 +45,7 @@ def converted(dump: bytes, *, for_valkey: bool) -> bytes | None:
     return body + crc64(body).to_bytes(8, "little")
 
 
-def _fields(body: bytes) -> Iterator[Field]:
+def _fields(body: bytes, listpack_elements: ListpackReader) -> Iterator[Field]:
     kind = body[0]
     if kind == REDIS_LISTPACK:
         words = listpack_elements(string_at(body, 1 + TIME.size)[0])

@@ -28,6 +28,7 @@ from dynomite_mp.protocol.redis.resp cimport next_request, walk_args, walk_next
 from dynomite_mp.protocol.redis.snapshot cimport Text, checksum, take_number, take_text, text_of
 
 from dynomite_mp.errors import StoreError
+from dynomite_mp.protocol.redis import field_expiry
 
 cdef enum:
     FOOTER = 10                     # version and checksum
@@ -388,8 +389,7 @@ cdef int unfit_version(const char* p, size_t n, const char* reply, size_t reply_
 
 cdef bint convert_field_expiries(bytes dump, int refused, Buf* out) except -1:
     """Convert a hash with expiring fields. A datastore that refuses a Redis version is Valkey, and vice versa."""
-    from dynomite_mp.protocol.redis import field_expiry  # it imports this module
-    other = field_expiry.converted(dump, for_valkey=refused < field_expiry.VALKEY_VERSION)
+    other = field_expiry.converted(dump, listpack_elements, for_valkey=refused < field_expiry.VALKEY_VERSION)
     if other is None:
         return False
     buf_clear(out)

@@ -15,12 +15,11 @@ from typing import Final
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.ipc.proxies import WorkerProxy
-from dynomite_mp.membership.topology import Node
+from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.metrics.documents import restored
 from dynomite_mp.metrics.report import KeyLists, NodeReport, node_id, with_own_shards_only, with_traffic
 from dynomite_mp.metrics.survey import Response, Survey
 from dynomite_mp.node import last_backup
-from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.admin.backup_service import BackupService
 from dynomite_mp.workers.admin.datastore_watch import LISTED, DatastoreWatch, Shared
 from dynomite_mp.workers.admin.node_source import SlabSource
@@ -38,9 +37,9 @@ class ClusterWatch:
         source: SlabSource,
         backups: BackupService,
         replication: WorkerProxy,
-        fans_out: Callable[[], bool],
+        has_log: Callable[[Topology], bool],
     ) -> None:
-        self._fans_out = fans_out
+        self._has_log = has_log
         self._context = context
         self._source = source
         self._backups = backups
@@ -51,7 +50,7 @@ class ClusterWatch:
 
     @property
     def has_log(self) -> bool:
-        return has_replicas(self._source.view.topology) and not self._fans_out()
+        return self._has_log(self._source.view.topology)
 
     async def own_report(self, *, with_keys: bool = False) -> NodeReport:
         usage, error = await self.datastore.usage.get()

@@ -26,6 +26,7 @@ from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.metrics.node import identity_of
 from dynomite_mp.node.users_in_force import UsersInForce
+from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.admin import http_server as admin_http
 from dynomite_mp.workers.admin.backup_service import BackupService, has_open_client_port, has_public_client_port
 from dynomite_mp.workers.admin.cluster_watch import ClusterWatch
@@ -121,7 +122,7 @@ class AdminWorker(Worker):
         backups = BackupService(self.context)
         self._watch = ClusterWatch(
             self.context, self._source, backups, self.proxies.replication,
-            fans_out=lambda: stored_phase.read(self.context.data_dir).fans_out,
+            has_log=lambda topology: has_replicas(topology) and not stored_phase.read(self.context.data_dir).fans_out,
         )  # fmt: skip
         service = RestService(self._source, self.settings, self.link, backups, self._watch)
         service.ask_topology = self._topology.ask

@@ -3,7 +3,7 @@
 import pytest
 
 from dynomite_mp.protocol.redis.field_expiry import _fields, converted
-from dynomite_mp.protocol.redis.plain_values import fitted
+from dynomite_mp.protocol.redis.plain_values import fitted, listpack_elements
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.snapshot import crc64
 from tests.kit.scenarios.field_expiries import EXPIRIES, REDIS_LONG, REDIS_SHORT, VALKEY_LONG, VALKEY_SHORT
@@ -14,20 +14,21 @@ DUMPS = [(REDIS_SHORT, b"x"), (VALKEY_SHORT, b"x"), (REDIS_LONG, b"x" * 70), (VA
 @pytest.mark.parametrize(("dump", "last"), DUMPS, ids=range(4))
 @pytest.mark.parametrize(("for_valkey", "kind", "version"), [(True, 22, 80), (False, 24, 12)])
 def test_every_format_becomes_each_of_the_two_with_the_same_fields(dump, last, for_valkey, kind, version):
-    other = converted(dump, for_valkey=for_valkey)
+    other = converted(dump, listpack_elements, for_valkey=for_valkey)
     assert (other[0], other[-10]) == (kind, version)
-    assert sorted(_fields(other[:-10])) == [(b"a", b"1", EXPIRIES[0]), (b"b", b"two", 0), (b"c", last, EXPIRIES[2])]
+    fields = sorted(_fields(other[:-10], listpack_elements))
+    assert fields == [(b"a", b"1", EXPIRIES[0]), (b"b", b"two", 0), (b"c", last, EXPIRIES[2])]
 
 
 def test_a_datastore_that_has_refused_one_format_is_sent_the_other():
     for dump, refused, for_valkey in ((REDIS_SHORT, 14, True), (VALKEY_SHORT, 80, False)):
-        wanted = request("RESTORE", "key", 0, converted(dump, for_valkey=for_valkey), "REPLACE")
+        wanted = request("RESTORE", "key", 0, converted(dump, listpack_elements, for_valkey=for_valkey), "REPLACE")
         assert fitted(request("RESTORE", "key", 0, dump, "REPLACE"), refused) == wanted
 
 
 @pytest.mark.parametrize("dump", [dump for dump, _ in DUMPS], ids=range(4))
 def test_a_damaged_payload_is_not_converted(dump):
-    assert converted(dump[:-1] + b"?", for_valkey=True) is None
+    assert converted(dump[:-1] + b"?", listpack_elements, for_valkey=True) is None
     for size in range(len(dump) - 10):
         body = dump[:size] + dump[-10:-8]
-        assert converted(body + crc64(body).to_bytes(8, "little"), for_valkey=True) is None
+        assert converted(body + crc64(body).to_bytes(8, "little"), listpack_elements, for_valkey=True) is None
