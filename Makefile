@@ -25,7 +25,7 @@ TESTS ?= tests/unit tests/property
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z][a-z-]*:.*## /{printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z][a-z-]*:.*## /{printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 # ---- set-up ----------------------------------------------------------------------------------------------------------
 
@@ -105,7 +105,7 @@ image: ## the container image IMAGE, built by docker, podman or buildah (BUILDER
 # ---- tests -----------------------------------------------------------------------------------------------------------
 
 TEST_TOOLS := build $(VENV)/.test-installed $(VENV)/.servers
-NOT_E2E = $(wildcard tests/test_*.py tests/unit tests/property tests/sim tests/kit/tests tests/stress)
+NOT_E2E = $(wildcard tests/test_*.py tests/unit tests/property tests/sim tests/kit/tests tests/stress tests/accept/test_*.py)
 
 .PHONY: tools
 tools: $(TEST_TOOLS) $(OLDEST_REDIS_PY)/.installed $(VENV)/.lint-installed $(VENV)/.docs-installed ## install all that CI needs
@@ -139,6 +139,10 @@ mutants: $(TEST_TOOLS) ## the slow tests of the simulators, which must catch eve
 .PHONY: accept
 accept: $(TEST_TOOLS) ## measure what is promised; TOPIC="a b" picks some, ARGS are passed on
 	$(PY) -m tests.accept $(TOPIC) $(if $(ARGS),-- $(ARGS))
+
+.PHONY: accept-short
+accept-short: $(TEST_TOOLS) ## the short form of every acceptance script, with one line for each; TOPIC="a b" picks some
+	$(PY) -m tests.accept --short $(TOPIC)
 
 .PHONY: model
 model: $(VENV)/.venv-made ## check the model of the replication log with Spin, which is installed when root; ARGS picks some

@@ -17,6 +17,7 @@ from dynomite_mp.config.reading import Config, ConfigErrors, Seed, Server, load
 
 TOPIC = "config"
 TITLE = "example configurations of C Dynomite load unchanged"
+SHORT = ""
 SKIPPED = 77
 
 

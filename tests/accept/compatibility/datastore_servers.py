@@ -20,6 +20,7 @@ from tests.kit.scenarios import datastore_abilities, element_scans, newer_option
 
 TOPIC = "servers"
 TITLE = "each datastore server works as three racks, and a node refuses what its server cannot do"
+SHORT = ""
 WRITES = """
 SET a v EX 1000 ; INCR n ; RENAME a b ; RPUSH l 3 1 2 ; LPOP l ; SADD s 1 2 x ; SPOP s ; SUNIONSTORE u s ; HSET h a 1
 ZADD z 1 a 2 b ; ZPOPMIN z ; MULTI ; INCR n ; SET m 1 ; EXEC ; EVAL return(redis.call('SPOP',KEYS[1])) 1 s

@@ -14,8 +14,8 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.accept.__main__ import SKIPPED
 from tests.accept.faults import chaos
+from tests.kit.one_node import SKIPPED
 
 TOPIC = "datastores"
 TITLE = "datastores of different versions that are full, read-only, killed and upgraded"

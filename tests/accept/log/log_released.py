@@ -28,6 +28,7 @@ from tests.kit.releases import LAST_WITH_FANOUT, RELEASES, earlier_cluster
 
 TOPIC = "log"
 TITLE = "data directories of earlier releases open whole, and the cluster switches to the log"
+SHORT = ""
 SUFFIX = "-data.tar.gz"
 HOST = "127.0.90.{}"
 DATABASES = 16

@@ -17,6 +17,7 @@ from tests.kit.scenarios.rolling_upgrade import MEMCACHED_SETTINGS, SETTINGS, up
 
 TOPIC = "log"
 TITLE = "a rolling upgrade from an earlier release loses no acknowledged write, and ends with the log"
+SHORT = "--layout 1x3 --store lmdb"
 ROUNDS = 300
 STORES = {"redis": SETTINGS, "memcached": MEMCACHED_SETTINGS, "lmdb": {"hash_tag": '"{}"', "datastore_engine": "lmdb"}}
 

@@ -17,6 +17,7 @@ from tests.kit.scenarios import moves
 
 TOPIC = "moves"
 TITLE = "Celery loses no job and runs none twice while the cluster grows"
+SHORT = ""
 SOURCE = ROOT / "tests" / "kit" / "programs_as_written" / "with_celery.py"
 STEPS = {
     "three racks of two nodes": [("dc1", "r1"), *[("dc1", "r2"), ("dc1", "r3")] * 2],

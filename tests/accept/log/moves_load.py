@@ -18,6 +18,7 @@ from tests.kit.scenarios import moves
 
 TOPIC = "moves"
 TITLE = "a cluster grows and shrinks under load without an error, and at most doubles its p99 latency"
+SHORT = "--keys 20000"
 DEPTH, MEASURE_S = 8, 5.0
 BUSY_KEYS = 1000
 

@@ -19,6 +19,7 @@ from tests.kit.scenarios import moves
 
 TOPIC = "moves"
 TITLE = "moving keys takes at most twice as long as Valkey's slot migration"
+SHORT = "--megabytes 100"
 TAGS, LAST_SLOT = 4096, 16383
 
 

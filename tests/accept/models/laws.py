@@ -10,6 +10,7 @@ from tests.property.effort import TIMES
 
 TOPIC = "laws"
 TITLE = "parsers, formats and tables keep their laws"
+SHORT = ""
 
 
 def main(_argv: Sequence[str]) -> int:

@@ -1,4 +1,4 @@
-"""The fields of the original's /info document, by level. Not a script; node_09_metrics reads it."""
+"""The fields of the original's /info document, by level. Not a script; node_metrics reads it."""
 
 
 def words(text: str) -> tuple[str, ...]:

@@ -1,6 +1,6 @@
 """Pairs of write commands race on the same keys through all nodes of three racks; then the replicas become equal.
 
-This is a choice of the pairs, and `tests.accept.queues.queues_02_pairs` runs all of them.
+This is a choice of the pairs, and `tests.accept.queues.queues_pairs` runs all of them.
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""A full disk: the short form of `make accept TOPIC=disk_11_full`."""
+"""A full disk: the short form of `make accept TOPIC=disk_full`."""
 
 import importlib
 import os

@@ -1,6 +1,6 @@
 """The lead, then a node, breaks under pipelines of writes of all kinds; all replicas hold what was acknowledged.
 
-`tests.accept.full_load.full_load_01_faults` has more faults, layouts and clients, and says how long it takes.
+`tests.accept.faults.full_load` has more faults, layouts and clients, and says how long it takes.
 """
 
 import random

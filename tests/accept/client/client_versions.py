@@ -1,0 +1,61 @@
+"""Installs the client beside Celery 5.5, which needs redis-py 5, and runs jobs and the client's tests there."""
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.kit.cluster import running_cluster
+from tests.kit.nodes import CLIENT_PORT
+from tests.kit.one_node import Findings
+
+TOPIC = "client"
+TITLE = "the client works with redis-py 5.2 to 8, and beside celery[redis]==5.5"
+SHORT = "5.2.0"
+ROOT = Path(__file__).parents[3]
+VERSIONS = ("5.2.0", "6.4.0", "7.4.1", "8.0.0")  # the tests' own environment has the newest
+APPLICATION = """
+import sys
+from celery import Celery
+from celery.contrib.testing.worker import start_worker
+
+url = sys.argv[1]
+app = Celery(broker=url, backend=f"dynomite_mp.client.for_celery:Backend+{url}")
+app.conf.broker_transport = "dynomite_mp.client.for_celery:Transport"
+
+@app.task(name="double")
+def double(number):
+    return 2 * number
+
+with start_worker(app, perform_ping_check=False):
+    print(sum(result.get(timeout=60) for result in [double.delay(number) for number in range(100)]))
+"""
+
+
+def main(argv):
+    findings = Findings()
+    plain = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        for part in ("dynomite_mp", "packaging"):  # a build leaves files where it is made
+            shutil.copytree(ROOT / part, folder / "source" / part, ignore=shutil.ignore_patterns("__pycache__", "*.so"))
+        python = folder / "bin" / "python"
+        install = [python, "-m", "pip", "install", "-q"]
+        subprocess.run([sys.executable, "-m", "venv", folder], check=True)
+        subprocess.run([*install, folder / "source/packaging/client", "celery[redis]==5.5"], check=True, env=plain)
+        version = subprocess.check_output([python, "-c", "import redis; print(redis.__version__)"], text=True).strip()
+        with running_cluster({"dc1": {"r1": "o", "r2": "o"}}) as cluster:
+            words = [python, "-c", APPLICATION, f"redis://{cluster.nodes[0].host}:{CLIENT_PORT}/1"]
+            done = subprocess.run(words, cwd=folder, env=plain, stdout=subprocess.PIPE, text=True, timeout=200)
+        findings.check(done.stdout.split() == ["9900"], f"Celery 5.5 with redis-py {version} runs 100 jobs")
+
+        for version in argv or VERSIONS:
+            subprocess.run([*install, "--no-deps", "--target", folder / version, f"redis=={version}"], check=True)
+            words = [sys.executable, "-m", "pytest", "-q", "--tb=short", "tests/unit/client", "tests/e2e/client"]
+            environ = plain | {"PYTHONPATH": str(folder / version)}
+            done = subprocess.run(words, cwd=ROOT, env=environ, stdout=subprocess.PIPE, text=True)
+            said = done.stdout if done.returncode else done.stdout.splitlines()[-1]
+            findings.check(not done.returncode, f"the client's tests with redis-py {version}: {said}")
+    return findings.code
