@@ -2,13 +2,14 @@
 
 import itertools
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from dynomite_mp.backup import scratch_server, values
 from dynomite_mp.backup.change_log import SEGMENT, ChangeLog, span_of
+from dynomite_mp.backup.identity import Identity
 from dynomite_mp.backup.location import Location, LocationError, Missing, Stored
 from dynomite_mp.backup.manifest import (
     BACKUP_NAME,
@@ -57,6 +58,23 @@ def list_backups(location: Location) -> list[Listed]:
     return sorted(found, key=lambda one: (one.manifest is None, one.manifest.started_ms if one.manifest else 0))
 
 
+def _clusters(manifests: Sequence[Manifest]) -> dict[str, str | int]:
+    """Return the cluster of each backup: its name, or else a number. Pass the backups from the oldest to the newest.
+
+    Two backups without a cluster name are of different clusters if their nodes share no address.
+    """
+    found: dict[str, str | int] = {}
+    latest: list[Identity] = []
+    for manifest in manifests:
+        found[manifest.name] = manifest.cluster
+        if not manifest.cluster:
+            own = Identity.of((), manifest.addresses)
+            number = next((at for at, other in enumerate(latest) if not own.differs_from(other)), len(latest))
+            found[manifest.name] = number
+            latest[number : number + 1] = [own if own.addresses or number == len(latest) else latest[number]]
+    return found
+
+
 def choose(location: Location, name: str | None, at_ms: int | None = None) -> Manifest:
     """Return the named backup, or else the newest. With a time, its change log must cover that time."""
     if name is not None:
@@ -68,7 +86,7 @@ def choose(location: Location, name: str | None, at_ms: int | None = None) -> Ma
             raise BackupError(problem, "name the backup that you want")
     if not manifests:
         raise BackupError(f"{location.url} has no complete backup")
-    if len({manifest.cluster for manifest in manifests}) > 1:
+    if len(set(_clusters(manifests).values())) > 1:
         raise BackupError(f"{location.url} has backups of several clusters", "name the backup that you want")
     if at_ms is None:
         return manifests[-1]
@@ -136,22 +154,46 @@ def try_loading(location: Location, manifest: Manifest, server: str | None, work
             progress.advance(sum(file.keys.values()))
 
 
-def prune(location: Location, keep: int, progress: Progress, *, is_dry_run: bool) -> list[str]:
-    """Delete all but the newest complete backups of each cluster, and abandoned ones. Return their names."""
+def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progress: Progress) -> Iterator[str]:
+    """Yield the backups of one cluster that have `keep` intact successors. A stale one succeeds only stale ones."""
+    intact: list[bool] = []  # whether each is stale
+    for manifest in reversed(manifests) if len(manifests) > keep else ():
+        is_stale = any(file.is_stale for file in manifest.files)
+        if sum(is_stale or not other for other in intact) >= keep:
+            yield manifest.name
+            continue
+        try:
+            check_files(location, manifest, progress)
+            intact.append(is_stale)
+        except BackupError as error:
+            if isinstance(error, LocationError) and not isinstance(error, Missing):
+                raise
+            progress.note(f"{manifest.name} cannot be restored, and does not count as kept: {error.detail}")
+
+
+def prune(
+    location: Location, keep: int, progress: Progress, *, is_dry_run: bool,
+    confirm: Callable[[str], None] = lambda _step: None,
+) -> list[str]:  # fmt: skip
+    """Delete all but the newest intact backups of each cluster, and abandoned ones. Return their names."""
     assert keep >= 1
-    newer, doomed = Counter[str](), []
-    for one in reversed(list_backups(location)):
-        if one.manifest:
-            newer[one.manifest.cluster] += 1
+    listed, surplus, doomed = list_backups(location), set[str](), []
+    manifests = [one.manifest for one in listed if one.manifest]
+    clusters = _clusters(manifests)
+    for cluster in set(clusters.values()):
+        surplus.update(_surplus(location, [one for one in manifests if clusters[one.name] == cluster], keep, progress))
+    for one in reversed(listed):
         if one.state == "damaged":
             progress.note(f"{one.name} is kept: {one.problem}")
-        elif one.manifest is None or newer[one.manifest.cluster] > keep:
+        elif one.manifest is None or one.name in surplus:
             objects = _own_objects(location, one.name)
             idle_ms = now_ms() - max((stored.modified_ms for stored in objects), default=0)
             if one.manifest and idle_ms < one.manifest.follow_interval_s * RECORDING_INTERVALS * 1000:
                 progress.note(f"{one.name} is kept, because its change log is still being recorded")
             elif one.manifest or idle_ms > ABANDONED_MS:
                 doomed.append((one, [stored.path for stored in objects]))
+    if doomed and not is_dry_run:
+        confirm(f"delete {len(doomed)} of the {len(listed)} backups in {location.url}")
     progress.begin("deleting", sum(len(paths) for _, paths in doomed), "files")
     for one, paths in [] if is_dry_run else reversed(doomed):
         if one.manifest:

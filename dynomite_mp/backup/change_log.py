@@ -19,9 +19,9 @@ from typing import Final
 
 from dynomite_mp.backup.cluster import Access, Cluster, Member
 from dynomite_mp.backup.connection import Unavailable
-from dynomite_mp.backup.create import CreateOptions, Creation, has_other_tokens, objections, record_time
+from dynomite_mp.backup.create import CreateOptions, Creation, doubts, has_other_tokens, objections, record_time
 from dynomite_mp.backup.location import Location
-from dynomite_mp.backup.manifest import BackupFile, Manifest
+from dynomite_mp.backup.manifest import BackupFile, Manifest, joined, parsed
 from dynomite_mp.backup.progress import Progress, now_ms, time_text
 from dynomite_mp.backup.rdb_file import compressed, decompressed
 from dynomite_mp.backup.replica import RECONNECT_S, Replica
@@ -30,10 +30,11 @@ from dynomite_mp.errors import BackupError
 
 MARK_S: Final = 0.1
 SEGMENT_BYTES: Final = 16 << 20
+SEGMENT_MOST_BYTES: Final = 2 * SEGMENT_BYTES  # with its marks, and the last read that filled it
 RECONNECTS: Final = 5  # then another rack is a better source
 LAST_MARK_S: Final = 5.0
 WATCH_S: Final = 5.0
-SEGMENT: Final = re.compile(r"changes/(\d+)/(\d+)-(\d+)-(\d+)-(\d+)\.gz")
+SEGMENT: Final = re.compile(r"changes/(\d+)/(\d{1,19})-(\d{1,19})-(\d{1,14})-(\d{1,14})\.gz")
 
 Mark = tuple[int, int]
 """Unix time in ms, and offset."""
@@ -69,17 +70,21 @@ class ChangeLog:
 
     def read(self, segment: Segment) -> tuple[list[Mark], bytes]:
         name = f"{self._location.url}/{segment.path}"
-        line, _, stream = b"".join(decompressed(name, self._location.read(segment.path))).partition(b"\n")
         try:
-            head = json.loads(line)
+            data = joined(decompressed(name, self._location.read(segment.path)), SEGMENT_MOST_BYTES)
+            line, _, stream = data.partition(b"\n")
+            head = parsed(line)
             if (head["file"], head["start"], len(stream)) != (
                 self._file.name,
                 segment.start,
                 segment.end - segment.start,
             ):
                 raise ValueError
-            return [(int(ms), int(offset)) for ms, offset in head["marks"]], stream
-        except (ValueError, KeyError, TypeError):
+            marks = [(int(ms), int(offset)) for ms, offset in head["marks"]]
+            if segment.first_ms != (marks[0][0] if marks else 0):
+                raise ValueError
+            return marks, stream
+        except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
             raise BackupError(f"{name} is damaged or belongs to another backup") from None
 
     def mark_at(self, unix_ms: int) -> Mark:
@@ -253,6 +258,6 @@ class ContinuousBackup:
         reports = self._cluster.reports()
         if any(isinstance(report, dict) and has_other_tokens(manifest, report) for report in reports.values()):
             return "the topology has changed"
-        stale = {} if self._options.allows_stale else objections(reports)
-        sources = (recorder.member for recorder in self._recorders)
+        sources = [recorder.member for recorder in self._recorders]
+        stale = {} if self._options.allows_stale else doubts(self._cluster, sources) | objections(reports)
         return next((f"{member.address} is stale: {stale[member]}" for member in sources if member in stale), "")

@@ -13,6 +13,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from dynomite_mp.backup.connection import Connection, Unavailable, is_error, open_socket
+from dynomite_mp.backup.currency import doubt_in
+from dynomite_mp.backup.identity import Identity, check_configured
 from dynomite_mp.config.credentials import trusting
 from dynomite_mp.config.values import Address
 from dynomite_mp.errors import BackupError
@@ -45,6 +47,10 @@ class Access:
     """The contact node's client port, if its configuration file was read."""
     is_password_optional: bool = False
     """The password is the datastore's, which a node may or may not ask clients for."""
+    expected: Identity = field(default_factory=Identity)
+    """The cluster that a configuration file describes, if that file names the contact node."""
+    spare_admin: Destination | None = None
+    """The admin port of a file that only gives credentials. It is used only if it belongs to the same cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,16 +68,26 @@ class Cluster:
     def __init__(self, access: Access) -> None:
         self._access = access
         self._admins: dict[str, Destination] = {}
-        reports, errors = [], []
-        for admin in access.admins:
+        answers: list[tuple[Destination, Report]] = []
+        errors = []
+        for admin in filter(None, (*access.admins, access.spare_admin)):
             try:
-                reports.append(admin_document(self._access, admin, "GET", "/backup/node"))
-                self._admins[reports[-1]["id"]] = admin
+                answers.append((admin, admin_document(self._access, admin, "GET", "/backup/node")))
             except BackupError as error:
                 errors.append(error)
-        if not reports:
+        if not answers or answers[0][0] not in access.admins:
             raise BackupError(errors[0].detail, errors[0].hint or "name a running node with --node or --conf")
-        self.settings: Report = reports[0]
+        first, self.settings = answers[0]
+        self.known_as = Identity.of_report(self.settings, first.address.host)
+        check_configured(access.expected, self.known_as, first.address)
+        for admin, report in answers:
+            if not (other := Identity.of_report(report, admin.address.host)).differs_from(self.known_as):
+                self._admins.setdefault(report["id"], admin)
+            elif admin in access.admins:
+                raise BackupError(
+                    f"{first.address} belongs to {self.known_as}, but {admin.address} belongs to {other}",
+                    "name nodes of one cluster",
+                )
         self.members = members_of(self.settings)
         self.contact = next(member for member in self.members if member.id == self.settings["id"])
         self.is_memcached: bool = self.settings["data_store"] == "memcache"
@@ -79,7 +95,12 @@ class Cluster:
     def rediscovered(self) -> "Cluster":
         """Read the topology again. Any known node will do if the contact node is gone."""
         others = [self._admin(member) for member in self.neighbours() if member.id not in self._admins]
-        return Cluster(replace(self._access, admins=[*self._access.admins, *others]))
+        return Cluster(replace(self._access, admins=[*self._admins.values(), *others], expected=self.known_as))
+
+    def __str__(self) -> str:
+        name = f"the cluster {self.settings['cluster_name']!r}" if self.settings["cluster_name"] else "the cluster"
+        count = f"{len(self.members)} node{'s' * (len(self.members) > 1)}"
+        return f"{name} at {self._admins[self.contact.id].address} ({count})"
 
     @property
     def identity(self) -> str:
@@ -91,8 +112,9 @@ class Cluster:
         return sorted(near, key=lambda member: member != self.contact)
 
     def report(self, member: Member) -> Report:
-        report: Report = admin_document(self._access, self._admin(member), "GET", "/backup/node")
-        if report["id"] != member.id:
+        admin = self._admin(member)
+        report: Report = admin_document(self._access, admin, "GET", "/backup/node")
+        if report["id"] != member.id or Identity.of_report(report, admin.address.host).differs_from(self.known_as):
             raise BackupError(f"the admin port of {member.address} is not known", "name it with one more --node")
         return report
 
@@ -105,6 +127,10 @@ class Cluster:
 
         with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
             return dict(zip(self.members, pool.map(ask, self.members), strict=True))
+
+    def doubt(self, member: Member) -> str:
+        """Return why the node may be missing acknowledged writes, or "". Raise BackupError if it does not say."""
+        return doubt_in(admin_document(self._access, self._admin(member), "GET", "/health/cluster"))
 
     def record_progress(self, done: int, total: int) -> None:
         admin_document(self._access, self._admin(self.contact), "POST", f"/backup/progress/{done}/{total}")

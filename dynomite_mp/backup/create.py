@@ -1,4 +1,4 @@
-"""Takes a backup: one healthy replica of every token range is read, and stored as an RDB file.
+"""Takes a backup: one current replica of every token range is read, and stored as an RDB file.
 
     node's admin port --> snapshot or scan --> keys of the ranges --> RDB --> gzip --> location
 
@@ -15,12 +15,12 @@ import secrets
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dynomite_mp.backup.cluster import Cluster, Member, Report, members_of
+from dynomite_mp.backup.cluster import ASKED_AT_ONCE, Cluster, Member, Report, members_of
 from dynomite_mp.backup.connection import Connection
 from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.location import Location, LocationError
@@ -38,6 +38,8 @@ log = logging.getLogger(__name__)
 
 PROGRESS_EVERY_S: Final = 1.0
 STALE_MS: Final = 5000  # a node is stale if a write has waited this long for it
+CURRENT_S: Final = 5.0  # an election or a short catch-up ends within this time
+RETRY_S: Final = 0.5
 PAUSE_MS: Final = 30_000  # ends by itself if this process dies
 
 
@@ -63,6 +65,19 @@ def objections(reports: Mapping[Member, Report | BackupError]) -> dict[Member, s
                 found[member] = "its datacenter has missed writes and needs a repair"
     found |= {member: f"it is {report['state']}" for member, report in answered.items() if report["state"] != "NORMAL"}
     return found
+
+
+def doubts(cluster: Cluster, members: Collection[Member]) -> dict[Member, str]:
+    """Return why each of these nodes that cannot show that it has all acknowledged writes should not be a source."""
+
+    def ask(member: Member) -> str:
+        try:
+            return cluster.doubt(member)
+        except BackupError as error:
+            return str(error)
+
+    with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
+        return {member: why for member, why in zip(members, pool.map(ask, members), strict=True) if why}
 
 
 def plan(
@@ -104,6 +119,7 @@ class Creation:
             FORMAT, self._name(), settings["cluster_name"], now_ms(), 0, settings["data_store"], settings["databases"],
             settings["hash"], settings["hash_tag"], settings["has_local_tags"], datacenter,
             {member.id: list(member.tokens) for member in cluster.members}, options.follow_interval_s, [], [],
+            sorted(cluster.known_as.addresses),
         )  # fmt: skip
 
     def _name(self) -> str:
@@ -169,9 +185,31 @@ class Creation:
         return [pair for member in sources if member in self._failed for pair in sources[member]]
 
     def _choose(self, ranges: Ranges) -> tuple[dict[Member, Ranges], dict[Member, str]]:
-        """Prefer the rack that was asked for, then whole healthy racks, then the contact node's."""
+        """Return the sources, and the stale nodes. Wait a moment for a current replica if there is none."""
+        end_s = time.monotonic() + CURRENT_S
+        while True:
+            try:
+                return self._choose_now(ranges)
+            except _OnlyStale:
+                if time.monotonic() > end_s:
+                    raise
+                self._progress.wait(RETRY_S)
+
+    def _choose_now(self, ranges: Ranges) -> tuple[dict[Member, Ranges], dict[Member, str]]:
+        """Ask only the best nodes whether they are current, because each of them asks the whole cluster in turn."""
         reports = self._cluster.reports()
-        stale = objections(reports)
+        stale, asked = objections(reports), set[Member]()
+        while unasked := (sources := self._best(ranges, reports, stale)).keys() - asked - stale.keys():
+            stale |= doubts(self._cluster, unasked)
+            asked |= unasked
+        for member in sources.keys() & stale.keys():
+            self._progress.note(f"the keys of {member.address} may be stale: {stale[member]}")
+        return sources, stale
+
+    def _best(
+        self, ranges: Ranges, reports: Mapping[Member, Report | BackupError], stale: dict[Member, str]
+    ) -> dict[Member, Ranges]:
+        """Prefer the rack that was asked for, then whole healthy racks, then the contact node's."""
         unusable = {member: str(report) for member, report in reports.items() if isinstance(report, BackupError)}
         unusable |= self._failed | ({} if self._options.allows_stale else stale)
         troubled = {member.rack for member in self._members if member in unusable or member in stale}
@@ -197,10 +235,9 @@ class Creation:
                 if has_stale
                 else "every stats_listen must be reachable"
             )
-            raise BackupError(f"no usable replica has the tokens from {chosen[None][0][0]} on ({reasons})", hint)
-        for member in filter(None, chosen.keys() & stale.keys()):
-            self._progress.note(f"the keys of {member.address} may be stale: {stale[member]}")
-        return {member: part for member, part in chosen.items() if member is not None}, stale
+            kind = _OnlyStale if has_stale else BackupError
+            raise kind(f"no usable replica has the tokens from {chosen[None][0][0]} on ({reasons})", hint)
+        return {member: part for member, part in chosen.items() if member is not None}
 
     @contextlib.contextmanager
     def _paused(self) -> Iterator[None]:
@@ -274,6 +311,10 @@ def record_time(cluster: Cluster, unix_ms: int, progress: Progress) -> None:
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(tell, cluster.members))
+
+
+class _OnlyStale(BackupError):
+    """Some token range has no replica that is known to be current."""
 
 
 class _Unsuitable(BackupError):

@@ -8,18 +8,21 @@ A source that forbids PSYNC is compared with the cluster again and again, and wh
 
 import contextlib
 import functools
+import itertools
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from dynomite_mp.backup.checkpoint import Checkpoint
 from dynomite_mp.backup.compare import Comparison
+from dynomite_mp.backup.connection import Connection
+from dynomite_mp.backup.identity import Identity
 from dynomite_mp.backup.load import Loader, Outcome, checked_file
 from dynomite_mp.backup.rdb_file import Batch
-from dynomite_mp.backup.replay import Replay
+from dynomite_mp.backup.replay import Replay, VolatileKeys
 from dynomite_mp.backup.replica import HistoryLost, PsyncRefused
 from dynomite_mp.backup.servers import RedisServer, fetched
 from dynomite_mp.backup.source import Endpoint, Source, find_sources
@@ -51,7 +54,20 @@ class Importer:
         self._target = loader.target
         self._endpoint, self._loader, self._cut_over = endpoint, loader, cut_over
         self._options, self._progress = loader.options, loader.progress
-        self._sources = find_sources(endpoint, self._progress)
+        reports = [one for one in self._target.cluster.reports().values() if isinstance(one, dict)]
+        self._own_ids = self._target.datastore_ids.union(*(report.get("datastore_ids", ()) for report in reports))
+        self._sources = find_sources(replace(endpoint, check=self._refuse_the_target), self._progress)
+
+    def _refuse_the_target(self, connection: Connection) -> None:
+        """Refuse a node of the cluster, one of its datastores, and a replica of those."""
+        cluster = self._target.cluster
+        shared = cluster.known_as.addresses & Identity.of_client_port(connection).addresses
+        # Two single nodes may both have the default address, but each has its own datastore.
+        if (shared and len(cluster.members) > 1) or self._own_ids & RedisServer(connection).run_ids():
+            raise BackupError(
+                f"{connection.name} is a part of {cluster}, which cannot be imported into itself",
+                "name the old server by its own address",
+            )
 
     def run(self) -> Outcome:
         try:
@@ -59,6 +75,8 @@ class Importer:
             self._loader.check_databases(database for one in sizes for database in one)
             if self._options.writes:
                 self._import()
+            elif not self._options.verifies:
+                return self._loader.count(self._scanned(), self._libraries())
             return self._loader.outcome(self._verify() if self._options.verifies else None)
         finally:
             for source in self._sources:
@@ -96,13 +114,30 @@ class Importer:
                 stack.callback(spools[-1].stop)
             self._wait_for_snapshots(spools)
             pairs = list(zip(self._sources, spools, strict=True))
+            volatile = VolatileKeys(is_complete=not checkpoint.has_begun)
+
+            def adapted(source: Source, batch: Batch) -> Batch:
+                return volatile.noted(source.owned(batch))
+
             if not checkpoint.get("is_loaded"):
-                parts = [checked_file(spool.snapshot, self._progress, source.owned) for source, spool in pairs]
+                parts = [
+                    checked_file(spool.snapshot, self._progress, functools.partial(adapted, source))
+                    for source, spool in pairs
+                ]
+                if not checkpoint.has_begun and self._loader.first_key():
+                    self._check_source_rights()
                 self._loader.load(parts, checkpoint)
                 checkpoint.save("is_loaded", True)
             for spool in spools:
                 spool.snapshot.unlink(missing_ok=True)
-            self._follow([Replay(source, spool, self._loader, checkpoint) for source, spool in pairs], spools)
+            self._follow([Replay(*pair, self._loader, checkpoint, volatile) for pair in pairs], spools)
+
+    def _check_source_rights(self) -> None:
+        """Read a key of each source as Replay does when it copies by value."""
+        for source in self._sources:
+            databases = self._options.databases(source.ask(RedisServer.sizes))[:1]
+            groups = [(one, list(itertools.islice(self._keys_of(source, one), 1))) for one in databases]
+            source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups or [(0, [])]))
 
     def _wait_for_snapshots(self, spools: list[Spool]) -> None:
         self._progress.begin("receiving the snapshot", unit="bytes")
@@ -166,7 +201,14 @@ class Importer:
             cursor, keys = source.ask(page)
             yield from filter(source.owns, keys)
 
-    def _expected(self, phase: str) -> Iterator[tuple[Source, Batch]]:
+    def _scanned(self) -> Iterator[Batch]:
+        return (batch for _, batch in self._expected("checking", with_extra_keys=False))
+
+    def _libraries(self) -> list[bytes]:
+        sources = self._sources if self._options.selects_all else []
+        return [code for source in sources for code in source.ask(RedisServer.libraries)]
+
+    def _expected(self, phase: str, *, with_extra_keys: bool = True) -> Iterator[tuple[Source, Batch]]:
         """Yield the source's keys. Then yield an empty entry for each extra key of the cluster, unless we merge."""
         sizes = [source.ask(RedisServer.sizes) for source in self._sources]
         self._loader.check_databases(database for one in sizes for database in one)
@@ -179,8 +221,10 @@ class Importer:
                 ):
                     yield source, batch
                     self._progress.advance(len(batch))
+        if self._options.merges or not with_extra_keys:
+            return
         self._progress.begin(f"{phase}: looking for extra keys", total)
-        for database in [] if self._options.merges else self._options.databases(range(self._target.databases)):
+        for database in self._options.databases(range(self._target.databases)):
             keys = self._target.keys(database, self._options.pattern)
             while page := [key for _, key in zip(range(most), keys, strict=False)]:
                 yield from (
@@ -197,26 +241,26 @@ class Importer:
         for source, batch in self._expected("verifying"):
             comparison.check(batch, functools.partial(self._fetch, source))
         if self._options.selects_all:
-            wanted = {code for source in self._sources for code in source.ask(RedisServer.libraries)}
-            for code in sorted(wanted.difference(self._target.libraries())):
+            for code in sorted(set(self._libraries()).difference(self._target.libraries())):
                 comparison.differences.add(f"function library {code.splitlines()[0][:100]!r}: it is missing or differs")
         return comparison
 
     def _copy_by_scans(self, checkpoint: Checkpoint) -> None:
         """This saves no checkpoint: a restarted importer must not overwrite a cluster whose clients have moved."""
-        self._loader.prepare_cluster(checkpoint)
+        self._loader.prepare_cluster(checkpoint, self._scanned(), self._libraries())
         comparison, changed_s, is_last = self._comparison(), time.monotonic(), False
         while not is_last:
             began_s, idle_s = time.monotonic(), self._cut_over.idle_s
             is_last = self._cut_over.requested.is_set() or (idle_s is not None and began_s - changed_s >= idle_s)
             self._target.tally.failed.count, self._target.tally.failed.first = 0, []  # each pass tries them again
-            written = self._target.tally.written
+            differing = 0
             for _, batch in self._expected("copying"):
-                self._target.write([[entry for entry, _ in comparison.differing(batch)]])
+                self._target.write([entries := [entry for entry, _ in comparison.differing(batch)]])
+                differing += len(entries)
             for source in self._sources:
                 source.check_slots()
                 self._target.load_libraries(source.ask(RedisServer.libraries) if self._options.selects_all else ())
-            changed_s = time.monotonic() if self._target.tally.written > written else changed_s
+            changed_s = time.monotonic() if differing > self._target.tally.failed.count else changed_s
             self._progress.begin("following", unit="writes")
             self._progress.details = {
                 "lag_s": round(time.monotonic() - began_s, 1), "idle_s": round(time.monotonic() - changed_s, 1)

@@ -1,8 +1,9 @@
 """Loads RDB files into a cluster. This is the common part of restore and import.
 
-    check every file --> refuse or clear the target --> write, with checkpoints --> compare
+    check every file --> refuse the target, or rehearse, confirm and clear --> write, with checkpoints --> compare
 
-Invariants: nothing is written before every file has been checked. Keys are deleted only with `--replace`.
+Invariants: nothing is written before every file has been checked. Keys are deleted only with `--replace`. No key of the
+cluster is deleted or overwritten before a rehearsal has shown that every key can be written.
 """
 
 import functools
@@ -21,6 +22,7 @@ from dynomite_mp.backup.checkpoint import Checkpoint, default_work_dir
 from dynomite_mp.backup.compare import Comparison
 from dynomite_mp.backup.progress import Problems, Progress, now_ms
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
+from dynomite_mp.backup.rehearsal import Rehearsal
 from dynomite_mp.backup.target import Tally, Target, without_expired
 from dynomite_mp.errors import BackupError
 from dynomite_mp.protocol.redis import patterns
@@ -107,7 +109,12 @@ def checked_file(path: Path, progress: Progress, adapt: Callable[[Batch], Batch]
 
 
 class Loader:
-    def __init__(self, target: Target, options: LoadOptions, progress: Progress) -> None:
+    """`confirm` gets each step that deletes or overwrites keys of the cluster, and may refuse it by an exception."""
+
+    def __init__(
+        self, target: Target, options: LoadOptions, progress: Progress, confirm: Callable[[str], None] = lambda _: None
+    ) -> None:
+        self._confirm = confirm
         self.target, self.options, self.progress = target, options, progress
         self.is_resumed = False
 
@@ -166,8 +173,50 @@ class Loader:
             for count in self.target.delete(database, keys):
                 self.progress.advance(count)
 
-    def prepare_cluster(self, checkpoint: Checkpoint) -> None:
+    def _rehearse(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> tuple[Tally, str]:
+        """Return what would be written, and the step that would cost keys of the cluster, or ""."""
+        rehearsal, options, existing = Rehearsal(self.target), self.options, 0
+        for batch in batches:
+            rehearsal.write(without_expired(batch, rehearsal.tally))
+        rehearsal.load_libraries(libraries if options.selects_all else ())
+        rehearsal.check_memory()
+        self.progress.begin("counting the cluster's keys")
+        for database in options.databases(range(self.target.databases)):
+            keys = self.target.keys(database, options.pattern)
+            while page := list(itertools.islice(keys, self.progress.batch_keys)):
+                if options.replaces:
+                    rehearsal.delete(database, page)
+                existing += len(page)
+                self.progress.advance(len(page))
+        there, new = f"{existing:,} keys of {self.target.cluster}", f"{rehearsal.tally.written:,}"
+        step = f"delete {there}, and write {new}" if options.replaces else f"write {new} keys over the {there}"
+        return rehearsal.tally, step if existing else ""
+
+    def _contents(self, parts: Sequence[Part]) -> tuple[Iterator[Batch], Iterator[bytes]]:
+        """Return the selected entries, and the libraries, which are known after the last entry."""
+        self.check_databases(number for part in parts for number in part.keys)
+        readers = [RdbReader() for _ in parts]
+
+        def batches() -> Iterator[Batch]:
+            self.progress.begin("checking", sum(part.keys.total() for part in parts))
+            for size, batch in itertools.chain.from_iterable(map(self._batches, parts, readers)):
+                yield batch
+                self.progress.advance(size)
+
+        return batches(), (code for reader in readers for code in reader.libraries)
+
+    def prepare_cluster(self, checkpoint: Checkpoint, batches: Iterable[Batch], libraries: Iterable[bytes]) -> None:
         """Delete the keys that are to be replaced. An earlier transfer cannot resume once its keys are gone."""
+        if self.first_key():
+            tally, step = self._rehearse(batches, libraries)
+            if tally.failed.count:
+                raise BackupError(
+                    f"nothing was changed, because {tally.failed.count:,} keys cannot be written, such as"
+                    f" {tally.failed.first[0]}",
+                    "--dry-run lists them, and --match or --database can leave them out",
+                )
+            if step:
+                self._confirm(step)
         if self.options.replaces or not (self.options.merges or self.options.pattern):
             checkpoint.discard_others()
         if self.options.replaces:
@@ -178,7 +227,7 @@ class Loader:
         """Write the parts, or what an earlier run has left of them."""
         self.check_databases(number for part in parts for number in part.keys)
         if not checkpoint.has_begun:
-            self.prepare_cluster(checkpoint)
+            self.prepare_cluster(checkpoint, *self._contents(parts))
             checkpoint.save("has_begun", True)
         first, skipped = checkpoint.get("position") or (0, 0)
         if first < len(parts) and not parts[first].is_repeatable:
@@ -226,14 +275,12 @@ class Loader:
                 yield len(batch), self.options.selected(part.adapt(batch))
             skipped = max(skipped - len(whole), 0)
 
-    def count(self, parts: Sequence[Part]) -> Outcome:
-        """Return what `load` would write."""
-        self.check_databases(number for part in parts for number in part.keys)
+    def count(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> Outcome:
+        """Make the checks of a real run, and return what it would write."""
         self.refuse_keys(self.first_key())
-        self.progress.begin("counting", sum(part.keys.total() for part in parts))
-        for size, batch in itertools.chain.from_iterable(self._batches(part, RdbReader()) for part in parts):
-            self.target.tally.written += len(without_expired(batch, self.target.tally))
-            self.progress.advance(size)
+        self.target.tally, step = self._rehearse(batches, libraries)
+        if step:
+            self.progress.note(f"a real run would {step}")
         return self.outcome()
 
     def compare(self, parts: Sequence[Part]) -> Comparison:
@@ -254,7 +301,7 @@ class Loader:
         elif self.options.verifies:
             parts = make_parts()
         else:
-            return self.count(make_parts())
+            return self.count(*self._contents(make_parts()))
         return self.outcome(self.compare(parts) if self.options.verifies else None)
 
     def outcome(self, comparison: Comparison | None = None) -> Outcome:

@@ -12,7 +12,7 @@ import json
 import re
 import typing
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import asdict, dataclass, fields, is_dataclass
+from dataclasses import MISSING, asdict, dataclass, field, fields, is_dataclass
 from typing import Any, Final
 
 from dynomite_mp.backup.location import Location, Missing
@@ -24,9 +24,13 @@ from dynomite_mp.protocol.redis.databases import anchor
 
 FORMAT: Final = 1
 MANIFEST: Final = "manifest.json"
-MANIFEST_BYTES: Final = 64 << 20
+MANIFEST_BYTES: Final = 32 << 20
+JSON_VALUES: Final = 1_000_000  # each token of a cluster takes up to four
+LAST_MS: Final = 10**14
+TEXT_BYTES: Final = 1 << 16
 BACKUP_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 FILE_NAME: Final = re.compile(r"\d+-[0-9a-f]{8}\.rdb\.gz")
+DATABASE: Final = re.compile(r"[0-9]{1,9}")
 
 Ranges = list[list[int]]
 """Pairs of the first and the last token, sorted."""
@@ -72,6 +76,8 @@ class Manifest:
     """0: there is no change log."""
     notes: list[str]
     files: list[BackupFile]
+    addresses: list[str] = field(default_factory=list)
+    """Of the cluster's nodes. They tell clusters without a name apart. Backups of 0.3.0 have none."""
 
     @property
     def keys(self) -> int:
@@ -116,12 +122,9 @@ def write_manifest(location: Location, manifest: Manifest) -> None:
 def read_manifest(location: Location, name: str) -> Manifest:
     """Raise Missing if there is none, and BackupError if it cannot be used."""
     check_name(name)
-    where, data = f"{location.url}/{name}/{MANIFEST}", b""
+    where = f"{location.url}/{name}/{MANIFEST}"
     try:
-        for piece in location.read(f"{name}/{MANIFEST}"):
-            if len(data := data + piece) > MANIFEST_BYTES:
-                raise ValueError("it is too large")
-        document = json.loads(data)
+        document = parsed(joined(location.read(f"{name}/{MANIFEST}"), MANIFEST_BYTES))
         if isinstance(document, dict) and isinstance(document.get("format"), int) and document["format"] > FORMAT:
             raise BackupError(f"{where} has format {document['format']}", "use a newer release of dynomite-mp")
         manifest: Manifest = _typed(Manifest, document | {"name": name}, "the manifest")  # a folder may be renamed
@@ -133,14 +136,36 @@ def read_manifest(location: Location, name: str) -> Manifest:
     return manifest
 
 
+def joined(pieces: Iterable[bytes], most_bytes: int) -> bytes:
+    """Raise ValueError as soon as the pieces exceed the limit."""
+    data = bytearray()
+    for piece in pieces:
+        data += piece
+        if len(data) > most_bytes:
+            raise ValueError(f"it is larger than {most_bytes >> 20} MiB")
+    return bytes(data)
+
+
+def parsed(text: bytes) -> Any:
+    """Parse JSON, but count its values first: an empty list takes three bytes of text, and twenty times that memory."""
+    if sum(map(text.count, (b",", b"[", b"{"))) > JSON_VALUES:
+        raise ValueError(f"it has more than {JSON_VALUES:,} values")
+    return json.loads(text)
+
+
 def _typed(kind: Any, value: Any, name: str) -> Any:
     """Build a dataclass of JSON. Unknown fields are ignored, so that later releases can add some."""
     container = typing.get_origin(kind) or kind
     expected: Any = dict if is_dataclass(kind) else int | float if kind is float else container
     if not isinstance(value, expected):
         raise ValueError(f"{name} is missing or has the wrong type")
+    if isinstance(value, int | float) and not 0 <= value < (LAST_MS if name.endswith(("_ms", "_s")) else 1 << 63):
+        raise ValueError(f"{name} is out of range")
+    if isinstance(value, str) and len(value.encode()) > TEXT_BYTES:
+        raise ValueError(f"{name} is too long")
     if isinstance(kind, type) and is_dataclass(kind):
-        return kind(**{row.name: _typed(row.type, value.get(row.name), row.name) for row in fields(kind)})
+        rows = (row for row in fields(kind) if row.name in value or row.default_factory is MISSING)
+        return kind(**{row.name: _typed(row.type, value.get(row.name), row.name) for row in rows})
     if container is list:
         return [_typed(typing.get_args(kind)[0], item, name) for item in value]
     if container is dict:
@@ -149,13 +174,14 @@ def _typed(kind: Any, value: Any, name: str) -> Any:
 
 
 def _check(manifest: Manifest) -> None:
-    if manifest.hash not in HASH_NAMES or len(manifest.hash_tag) not in (0, 2) or not 1 <= manifest.databases <= 16:
+    tag_bytes = len(manifest.hash_tag.encode("latin-1"))
+    if manifest.hash not in HASH_NAMES or tag_bytes not in (0, 2) or not 1 <= manifest.databases <= 16:
         raise ValueError("hash, hash_tag or databases is invalid")
     if not covers_ring(pair for file in manifest.files for pair in file.ranges):
         raise ValueError("its files do not cover all tokens")
     for file in manifest.files:
-        if not FILE_NAME.fullmatch(file.name) or not all(map(str.isdecimal, file.keys)):
-            raise ValueError(f"the entry of the file {file.name!r} is invalid")
+        if not FILE_NAME.fullmatch(file.name) or not all(map(DATABASE.fullmatch, file.keys)):
+            raise ValueError(f"the entry of the file {file.name[:100]!r} is invalid")
 
 
 def checked_pieces(location: Location, manifest: Manifest, file: BackupFile) -> Iterator[bytes]:
@@ -164,8 +190,12 @@ def checked_pieces(location: Location, manifest: Manifest, file: BackupFile) -> 
     for piece in location.read(path):
         digest.update(piece)
         size_bytes += len(piece)
+        if size_bytes > file.size_bytes:
+            break
         yield piece
-    if size_bytes != file.size_bytes:
+    if size_bytes > file.size_bytes:
+        what = f"has more than its {file.size_bytes} bytes"
+    elif size_bytes < file.size_bytes:
         what = f"has {size_bytes} bytes instead of {file.size_bytes}"
     elif digest.hexdigest() != file.sha256:
         what = "has the wrong SHA-256 checksum"

@@ -95,6 +95,7 @@ class Problems:
 
     count: int = 0
     first: list[str] = field(default_factory=list)
+    last_reason: str = ""
 
     def add(self, text: str) -> None:
         self.count += 1
@@ -102,6 +103,7 @@ class Problems:
             self.first.append(text)
 
     def add_key(self, database: int, key: bytes, why: str) -> None:
+        self.last_reason = why
         self.add(f"database {database}, key {repr(key[:NAME_BYTES])[1:]}: {why}")
 
 

@@ -4,17 +4,20 @@ Invariant: a reader that finishes without an exception has seen the whole file, 
 """
 
 import itertools
+import os
 import zlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
 from dynomite_mp.errors import BackupError, StoreError
+from dynomite_mp.node.memory_limit import memory_limit_bytes
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis.snapshot import FLAGS_FIELD, RdbEntry, RdbReader, crc64
 
 PIECE_BYTES: Final = 128 * 1024
 TRAILER_BYTES: Final = 10  # version and checksum of a DUMP payload
+COPIES: Final = 4  # of a value that are in memory while it is written
 GZIP_WINDOW: Final = 31
 GZIP_MAGIC: Final = b"\x1f\x8b"
 VALKEY_VERSIONS: Final = 80  # and higher
@@ -88,13 +91,26 @@ class RdbWriter:
         return data
 
 
+def largest_record_bytes() -> int:
+    """Return how large a record may be. A damaged length would otherwise pull the rest of a file into memory."""
+    machine_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    return min(machine_bytes, memory_limit_bytes() or machine_bytes) // COPIES
+
+
 def read_batches(name: str, pieces: Iterable[bytes], reader: RdbReader | None = None) -> Iterator[Batch]:
     """Yield the keys of a whole file, without reserved ones. Pass a `reader` to get the libraries too."""
-    reader = reader or RdbReader()
+    reader, held_bytes, most_bytes = reader or RdbReader(), 0, largest_record_bytes()
     try:
         for piece in decompressed(name, pieces):
+            held_bytes += len(piece)
             if batch := reader.feed(piece):
+                held_bytes = 0
                 yield [entry for entry in batch if not is_reserved(entry.key)]
+            elif held_bytes > most_bytes:
+                raise BackupError(
+                    f"{name} is damaged, or has a value of more than {most_bytes >> 20} MiB",
+                    f"a value may take 1/{COPIES} of the memory of the machine or container that reads it",
+                )
             if reader.rest:
                 raise BackupError(
                     f"{name} has data after the end of the RDB", "if it is an append-only file, use SAVE to get an RDB"

@@ -11,11 +11,14 @@ offset are already in those values, and are skipped for those keys.
 
 Invariants:
 - Before a batch is sent, the checkpoint has its end and its keys. A restart copies those keys and continues after it.
-- A command is sent only if the cluster has all of its keys as the source had them just before that command.
+- A command is sent only if the cluster has all of its keys as the source had them just before that command. The
+  cluster expires keys by its own clock, so it may have lost a key that the source still had. So a batch first reads the
+  time to live of each key that has had an expiry. If the key was absent or about to expire, it is copied afterwards.
 """
 
 import functools
 import itertools
+import math
 import time
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
@@ -25,6 +28,8 @@ import hiredis
 from dynomite_mp.backup.checkpoint import Checkpoint, Name
 from dynomite_mp.backup.connection import Words, is_error
 from dynomite_mp.backup.load import Loader
+from dynomite_mp.backup.progress import now_ms
+from dynomite_mp.backup.rdb_file import Batch
 from dynomite_mp.backup.servers import RedisServer
 from dynomite_mp.backup.source import Source, slot_of
 from dynomite_mp.backup.spool import Spool
@@ -38,10 +43,14 @@ from dynomite_mp.protocol.redis.request_writer import request_of
 READ_BYTES: Final = 256 * 1024
 BATCH_COMMANDS: Final = 5000
 COPIED_AT_ONCE: Final = 64
+CLOCK_MARGIN_MS: Final = 1000
+FILTER_BITS: Final = 1 << 26
 
 IGNORED: Final = frozenset({b"ping", b"replconf", b"multi", b"exec", b"publish", b"spublish", b"script"})
 WITHOUT_KEYS: Final = frozenset({b"flushall", b"flushdb", b"swapdb", b"function"})
 EACH_KEY: Final = {b"del": (b"DEL", 1), b"unlink": (b"UNLINK", 1), b"mset": (b"SET", 2), b"msetnx": (b"SET", 2)}
+DELETES: Final = frozenset({b"del", b"unlink", b"hdel"})
+"""A source also sends these when a key or a field expires."""
 MOVES: Final = frozenset({b"lmove", b"rpoplpush", b"smove", b"rename", b"renamenx"})
 """Commands with two keys that fail visibly if the cluster has expired the first one too early."""
 FAILS_WITH_ZERO: Final = frozenset({b"pexpireat", b"persist", b"smove", b"renamenx", b"setnx", b"hsetnx"})
@@ -63,8 +72,33 @@ class _Change(NamedTuple):
     """None: the keys are copied by value."""
 
 
+class VolatileKeys:
+    """A Bloom filter of the keys that have had an expiry. After a restart, every key may have had one."""
+
+    def __init__(self, *, is_complete: bool) -> None:
+        self._bits = bytearray(FILTER_BITS // 8) if is_complete else None
+
+    def add(self, name: Name) -> None:
+        if self._bits is not None:
+            at = hash(name) % FILTER_BITS
+            self._bits[at >> 3] |= 1 << (at & 7)
+
+    def noted(self, batch: Batch) -> Batch:
+        for entry in batch:
+            if entry.expires_ms:
+                self.add((entry.database, entry.key))
+        return batch
+
+    def __contains__(self, name: Name) -> bool:
+        at = hash(name) % FILTER_BITS
+        return self._bits is None or bool(self._bits[at >> 3] & 1 << (at & 7))
+
+
 class Replay:
-    def __init__(self, source: Source, spool: Spool, loader: Loader, checkpoint: Checkpoint) -> None:
+    def __init__(
+        self, source: Source, spool: Spool, loader: Loader, checkpoint: Checkpoint, volatile: VolatileKeys
+    ) -> None:
+        self._volatile = volatile
         assert isinstance(loader.target, RedisTarget)
         self._source, self._spool, self._loader, self._checkpoint = source, spool, loader, checkpoint
         self._target = loader.target
@@ -72,6 +106,7 @@ class Replay:
         self._database: int
         self.offset, self._database, in_doubt = checkpoint.get(source.name) or (spool.snapshot_offset, 0, [])
         self.written_s = time.monotonic()
+        """When a write of the source's clients was last applied. An expiry is none."""
         self._read = self.offset
         self._parser = hiredis.Reader()
         self._copied = checkpoint.copied(source.name)  # in the order of their offsets
@@ -82,6 +117,7 @@ class Replay:
         """Apply the next batch. Return False if the spool has nothing new."""
         progress, changes, count, before = self._loader.progress, list[_Change](), 0, (self.offset, self._read)
         most = BATCH_COMMANDS if progress.batch_keys >= 1000 else progress.batch_keys
+        has_writes = False
         while count < most and self.offset < before[0] + 4 * READ_BYTES and (words := self._next_command()):
             name, end = words[0].lower(), self.offset + len(request_of(tuple(words)))
             if name == b"select":
@@ -95,10 +131,11 @@ class Replay:
                 changes += self._changes(name, words, end)
                 count += 1
             self.offset = end
+            has_writes |= name != b"select" and name not in IGNORED and name not in DELETES
         self._apply(changes)
-        if count:
+        if has_writes:
             self.written_s = time.monotonic()
-            progress.advance(count)
+        progress.advance(count)
         return before != (self.offset, self._read)
 
     def _next_command(self) -> list[bytes] | None:
@@ -164,9 +201,7 @@ class Replay:
             return None
         if name == b"set" and {b"ex", b"px"}.intersection(map(bytes.lower, words[3:])):
             return None
-        # The cluster expires keys by its own clock. If we lag, a key may be gone, or be recreated by a later INCR,
-        # before its expiry is extended. It has no expiry then, so XX fails and the key is copied.
-        return (*words[:3], b"XX") if name == b"pexpireat" else tuple(words)
+        return tuple(words[:3] if name == b"pexpireat" else words)
 
     # ---- applying
 
@@ -198,23 +233,36 @@ class Replay:
     def _send(self, changes: list[_Change]) -> set[Name]:
         """Return the keys that may now differ from the source's."""
         commands, places, largest = list[Words](), [], self._target.cluster.settings["max_value_bytes"]
+        probes: dict[Name, int | None] = {}  # where the reply to PTTL is; None if the key's expiry cannot matter
         for database, group in itertools.groupby(changes, lambda change: change.names[0][0]):
             commands.append((b"SELECT", database))
             for change in group:
                 assert change.words
+                for name in (name for name in change.names if name not in probes):
+                    probes[name] = len(commands) if name in self._volatile and not _is_overwrite(change.words) else None
+                    commands += [] if probes[name] is None else [(b"PTTL", name[1])]
                 fits = all(len(word) <= largest for word in change.words if isinstance(word, bytes))
                 places.append(len(commands) if fits else None)
                 commands += [change.words] if fits else []
+        sent_ms = now_ms()
         replies = self._target.execute(commands) if commands else []
-        wrong = set[Name]()
+        if replies is None:
+            return set(probes)  # copying them shows their expiries
+        unsure_ms, wrong = now_ms() + CLOCK_MARGIN_MS, set[Name]()
+        ends_ms = {name: math.inf if at is None else _end_ms(replies[at], sent_ms) for name, at in probes.items()}
         for change, place in zip(changes, places, strict=True):
-            if (
-                replies is None
-                or place is None
-                or _has_failed(change, replies[place])
-                or wrong.intersection(change.names)
-            ):
+            assert change.words and isinstance(change.words[0], bytes)
+            command, may_have_expired = change.words[0].lower(), any(ends_ms[one] <= unsure_ms for one in change.names)
+            if place is None or _has_failed(change, replies[place]) or wrong.intersection(change.names):
                 wrong.update(change.names)
+            elif command in DELETES:
+                if replies[place] and not may_have_expired:
+                    self.written_s = time.monotonic()
+            elif may_have_expired and not _is_overwrite(change.words):
+                wrong.update(change.names)
+            ends_ms[change.names[-1]] = _end_after(change.words, min(ends_ms[one] for one in change.names))
+            if ends_ms[change.names[-1]] < math.inf:
+                self._volatile.add(change.names[-1])
         return wrong
 
     def _copy(self, names: Iterable[Name]) -> None:
@@ -230,7 +278,7 @@ class Replay:
             found = self._source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups))
             self._target.write([self._loader.options.selected([entry for batch, _ in found for entry in batch])])
             for batch, offset in found:
-                copied = [(entry.database, entry.key) for entry in batch]
+                copied = [(entry.database, entry.key) for entry in self._volatile.noted(batch)]
                 self._checkpoint.add_copied(self._source.name, offset, copied)
                 for name in copied:
                     self._copied.pop(name, None)
@@ -250,6 +298,35 @@ class Replay:
             if words[1].lower() in (b"delete", b"flush"):
                 self._target.call(*words)  # the library may be gone already
             self._target.load_libraries(self._source.ask(lambda server: server.libraries()))
+
+
+def _command_and_options(words: Words) -> tuple[bytes, list[bytes]]:
+    """Return the name in lower case, and the options if it is SET."""
+    assert isinstance(words[0], bytes)
+    command = words[0].lower()
+    return command, [word.lower() for word in words[3:] if isinstance(word, bytes)] if command == b"set" else []
+
+
+def _is_overwrite(words: Words) -> bool:
+    """Return whether the result is the same whatever the key was before."""
+    command, options = _command_and_options(words)
+    return command == b"restore" or (command == b"set" and not {b"keepttl", b"nx", b"xx"}.intersection(options))
+
+
+def _end_ms(ttl_ms: Any, asked_ms: int) -> float:
+    """Return the earliest time at which a key with this reply to PTTL can be gone."""
+    return 0 if is_error(ttl_ms) or ttl_ms == -2 else math.inf if ttl_ms == -1 else asked_ms + int(ttl_ms)
+
+
+def _end_after(words: Words, before_ms: float) -> float:
+    """Return the earliest time at which the key can expire after this command."""
+    command, options = _command_and_options(words)
+    if command == b"pexpireat":
+        return int(words[2])
+    for unit, factor in (b"pxat", 1), (b"exat", 1000):
+        if unit in options:
+            return int(options[options.index(unit) + 1]) * factor
+    return math.inf if command in (b"del", b"unlink") or _is_overwrite(words) else before_ms
 
 
 def _has_failed(change: _Change, reply: Any) -> bool:

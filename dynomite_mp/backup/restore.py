@@ -71,6 +71,9 @@ def restore(backup: Backup, loader: Loader, *, shifts_expiry: bool = False) -> O
         loader.progress.note(
             f"the backup's hash_tag is {manifest.hash_tag!r}; with another one, tagged keys are separated"
         )
+    if manifest.cluster != settings["cluster_name"]:
+        origin = f"the cluster {manifest.cluster!r}" if manifest.cluster else "a cluster without a name"
+        loader.progress.note(f"the backup is of {origin}, and the target is {loader.target.cluster}")
     shift_ms = now_ms() - manifest.started_ms
 
     def shifted(batch: Batch) -> Batch:

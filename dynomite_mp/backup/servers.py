@@ -63,6 +63,12 @@ class RedisServer:
         (text,) = self.ask([("INFO", section)])
         return dict(re.findall(r"^([^#:\r\n]+):([^\r\n]*)", text.decode(errors="replace"), re.MULTILINE))
 
+    def run_ids(self) -> set[str]:
+        """Return the ids of this server and of its primary's stream, or nothing if INFO is refused."""
+        replies = self.connection.pipeline([("INFO", "server"), ("INFO", "replication")])
+        text = b"\n".join(reply for reply in replies if isinstance(reply, bytes)).decode(errors="replace")
+        return set(re.findall(r"^(?:run_id|master_replid):(\w+)", text, re.MULTILINE))
+
     def label(self) -> str:
         """Return the server's name and version, such as `valkey 9.1.2`."""
         info = self.info("server")

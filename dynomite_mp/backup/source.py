@@ -30,9 +30,15 @@ class Endpoint:
     destination: Destination
     user: str | None = None
     password: str | None = field(default=None, repr=False)
+    check: Callable[[Connection], None] = lambda _connection: None
+    """Sees each new connection, because a name can be pointed at another server at any time."""
 
     def connect(self) -> Connection:
-        return Connection.open(f"the source {self.destination.address}", self.destination, self.user, self.password)
+        name = f"the source {self.destination.address}"
+        connection = Connection.open(name, self.destination, self.user, self.password)
+        with connection.closed_on_error():
+            self.check(connection)
+        return connection
 
 
 def endpoint_of(url: str, password: str | None, make_context: Callable[[], ssl.SSLContext]) -> Endpoint:

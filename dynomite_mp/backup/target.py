@@ -159,6 +159,14 @@ class Target(ABC):
             self.write([batch])
             yield len(batch)
 
+    def objection(self, entry: RdbEntry) -> str:
+        """Return why the entry cannot be written, as far as that is known without asking the cluster."""
+        try:
+            self._encode(entry, NATIVE)
+        except (_Unwritable, StoreError) as error:
+            return str(error)
+        return ""
+
     def _encode_all(self, entries: Iterable[tuple[RdbEntry, int]]) -> list[_Write]:
         writes = []
         for entry, form in entries:
@@ -216,11 +224,26 @@ class Target(ABC):
 class RedisTarget(Target):
     def __init__(self, cluster: Cluster, consistency: str, progress: Progress) -> None:
         self._first_forms: dict[int, tuple[int, int]] = {}  # by type: the version that was refused, the form to use
+        self.datastore_ids: set[str] = set()
+        """Of the first node that was written to."""
         super().__init__(cluster, consistency, progress)
+
+    def _check_client_port(self) -> None:
+        """Refuse a client port of another server. Behind a tunnel or NAT, the port that a node names may be one."""
+        found = self._server.run_ids()
+        expected = set(self.cluster.report(self._member).get("datastore_ids", ())) if found else set()
+        if expected and found.isdisjoint(expected):
+            raise BackupError(
+                f"{self._server.connection.name} belongs to another server than {self.cluster}",
+                "run the command where the node's client port has the address that the node itself uses",
+            )
+        self.datastore_ids = found
 
     def _greet(self, connection: Connection) -> None:
         connection.call("dyno_config:conn_consistency", self._consistency)
         self._server = RedisServer(connection)
+        if not self.datastore_ids:
+            self._check_client_port()
         self.expiry_tolerance_ms = 0 if self._server.has_exact_expiry else 1000
 
     def _encode(self, entry: RdbEntry, form: int) -> _Write:
@@ -290,6 +313,10 @@ class RedisTarget(Target):
         except Unavailable:
             self._fail_over()
             return None
+
+    def ask(self, commands: Sequence[Words]) -> list[Any]:
+        """Send commands that are safe to repeat. Error replies are returned."""
+        return self._retrying(lambda: self._link().pipeline(commands))
 
     def call(self, *words: bytes | str | int) -> Any:
         """Send a command that is safe to repeat. An error reply that is not temporary is returned."""

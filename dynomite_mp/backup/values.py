@@ -73,6 +73,8 @@ class Stream:
                 else:
                     end = at + 4 + 2 * int(words[at + 3])
                     fields = words[at + 4 : end]
+                if not at < end < len(words):
+                    raise ValueError("wrong number of fields")
                 if not flags & ENTRY_DELETED:
                     yield ((first_ms + ms) % (1 << 64), (first_sequence + sequence) % (1 << 64)), fields
                 at = end + 1

@@ -25,7 +25,7 @@ class AdminPorts:
             self._access = access_of(options)
         except DynomiteError as error:
             fail(str(error), ExitCode.FAILURE)
-        self._admins = self._access.admins[-len(options["nodes"]) :]
+        self._admins = self._access.admins
 
     def __len__(self) -> int:
         return len(self._admins)

@@ -12,7 +12,7 @@ from dynomite_mp.backup.create import CreateOptions, Creation, record_time
 from dynomite_mp.backup.location import PART_BYTES, Location, open_location
 from dynomite_mp.backup.manifest import Manifest
 from dynomite_mp.backup.progress import time_text
-from dynomite_mp.cli.console import cluster_options
+from dynomite_mp.cli.console import cluster_options, yes_option
 from dynomite_mp.cli.transfer_options import (
     Run,
     access_of,
@@ -130,10 +130,12 @@ def verify(location: str, name: str | None, **options: Any) -> None:
 @click.option("--keep", type=click.IntRange(min=1), required=True, metavar="N", help="Number of backups to keep.")
 @click.option("--dry-run", is_flag=True, help="Only print what would be deleted.")
 @click.option("--rate", type=click.IntRange(min=0), default=0, metavar="N", help="At most N files per second.")
+@yes_option
 @json_option
 def prune(location: str, **options: Any) -> None:
-    """Delete all but the newest backups, and incomplete ones older than a day."""
+    """Delete all but the newest intact backups, and incomplete ones older than a day."""
     with Run(options) as run:
-        names = catalog.prune(open_location(location), options["keep"], run.progress, is_dry_run=options["dry_run"])
+        place = open_location(location)
+        names = catalog.prune(place, options["keep"], run.progress, is_dry_run=options["dry_run"], confirm=run.confirm)
         verb = "would delete" if options["dry_run"] else "deleted"
         run.finish({"deleted": names, "dry_run": options["dry_run"]}, f"{verb} {', '.join(names) or 'nothing'}")

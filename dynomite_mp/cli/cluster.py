@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from dynomite_mp.cli.console import confirm, yes_option
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
 
@@ -314,7 +315,8 @@ def start(directory: Path | None, names: tuple[str, ...]) -> None:
 @cluster.command()
 @directory_option
 @click.option("--purge", is_flag=True, help="Remove the data and everything else of the cluster too.")
-def down(directory: Path | None, purge: bool) -> None:
+@yes_option
+def down(directory: Path | None, purge: bool, yes: bool) -> None:
     """Stop all nodes and free their addresses.
 
     The data stays for the next `up`.
@@ -322,7 +324,10 @@ def down(directory: Path | None, purge: bool) -> None:
     from dynomite_mp.local_cluster.cluster import LocalCluster
 
     with reported():
-        LocalCluster.open(directory_of(directory)).down(purge=purge)
+        made = LocalCluster.open(directory_of(directory))
+        if purge:
+            confirm(f"delete all keys of the {len(made.nodes)} nodes in {made.directory}", is_agreed=yes)
+        made.down(purge=purge)
 
 
 COMMANDS: dict[str, click.Command] = {"cluster": cluster, "tokens": tokens}

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 CONF = click.Path(dir_okay=False, path_type=str)
 conf_option = click.option("--conf", "-c", type=CONF, metavar="FILE", help="Configuration file of the node.")
+yes_option = click.option("--yes", "-y", is_flag=True, help="At a terminal, do not ask before deleting or overwriting.")
 FILE = click.Path(exists=True, dir_okay=False)
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -31,7 +32,8 @@ def together(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
 cluster_options = together(
     conf_option,
     click.option("--node", "nodes", metavar="URL", multiple=True,
-                 help="Admin port of a node: HOST[:PORT], after https:// for TLS. Can be repeated."),
+                 help="Admin port of a node: HOST[:PORT], after https:// for TLS. Can be repeated."
+                      " Beside it, --conf only supplies credentials."),
     click.option("--user", help="ACL user. Default: the user `default`."),
     click.option("--password-file", type=FILE, help="File with the user's password. Default: requirepass."),
     click.option("--token-file", type=FILE, help="File with the admin token. Default: admin_token."),
@@ -49,6 +51,22 @@ def load(conf: str | None) -> "Config":
         return read_config(StartOptions(conf=conf))
     except BootError as error:
         fail(str(error), error.code)
+
+
+def is_confirmed(*, is_agreed: bool) -> bool:
+    """Ask whether to go on with the announced step. A script has agreed by an option such as --replace."""
+    is_terminal = all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr))
+    try:
+        return is_agreed or not is_terminal or click.confirm("Go on?", err=True)
+    except click.Abort:
+        return False
+
+
+def confirm(step: str, *, is_agreed: bool) -> None:
+    """Announce a step that deletes or overwrites. At a terminal, end the command unless the user agrees."""
+    click.echo(f"about to {step}", err=True)
+    if not is_confirmed(is_agreed=is_agreed):
+        fail("cancelled; nothing was changed", ExitCode.FAILURE)
 
 
 def complain(text: str) -> None:

@@ -2,11 +2,12 @@
 
 import json
 import time
+from urllib.parse import quote
 
 import click
 
-from dynomite_mp.cli.console import fail, load
-from dynomite_mp.cli.topology import request
+from dynomite_mp.cli.console import confirm, fail, load, yes_option
+from dynomite_mp.cli.topology import cluster_name, request
 from dynomite_mp.enums import ExitCode
 
 POLL_S = 0.1
@@ -34,12 +35,16 @@ def list_homes(conf: str | None, as_json: bool) -> None:
 @CONF
 @click.option("--force", is_flag=True, help="Do not ask the old home. Use it only if that datacenter is lost.")
 @click.option("--wait", "wait_s", default=15.0, show_default=True, metavar="SECONDS", help="How long to wait.")
-def move(rule: str, datacenter: str, conf: str | None, force: bool, wait_s: float) -> None:
+@yes_option
+def move(rule: str, datacenter: str, conf: str | None, force: bool, wait_s: float, yes: bool) -> None:
     """Make DATACENTER the home of RULE, such as "database 1" or "streams"."""
     config = load(conf)
     rules = [one["rule"] for one in request(config, "GET", "/homes")["homes"]]
     if rule not in rules:
         fail(f"{rule!r} is no rule of `homes`; choose from: {', '.join(rules)}", ExitCode.FAILURE)
+    if force:
+        step = f"make {datacenter} the home of {rule} in {cluster_name(config)}, without the old home's last writes"
+        confirm(step, is_agreed=yes)
     number, end_s, order_s = rules.index(rule), time.monotonic() + wait_s, 0.0
     while request(config, "GET", "/homes")["homes"][number]["datacenter"] != datacenter:
         if time.monotonic() > end_s:
@@ -47,6 +52,6 @@ def move(rule: str, datacenter: str, conf: str | None, force: bool, wait_s: floa
             fail(f"the home of {rule} has not moved within {wait_s:g} s; {advice}", ExitCode.FAILURE)
         if time.monotonic() > order_s:
             order_s = time.monotonic() + ORDER_AGAIN_S
-            request(config, "POST", f"/homes/{'force' if force else 'move'}/{number}/{datacenter}")
+            request(config, "POST", f"/homes/{'force' if force else 'move'}/{number}/{quote(datacenter, safe='')}")
         time.sleep(POLL_S)
     click.echo(f"{rule}: {datacenter}")

@@ -14,7 +14,7 @@ import click
 
 from dynomite_mp.cli.console import fail, load
 from dynomite_mp.enums import ExitCode
-from dynomite_mp.errors import ConfigError
+from dynomite_mp.errors import BackupError, ConfigError
 
 if TYPE_CHECKING:
     from dynomite_mp.config.reading import Config
@@ -52,8 +52,33 @@ class RefusedError(Exception):
     """The node said no."""
 
 
+class UnknownPathError(RefusedError):
+    """The node has no such path."""
+
+
 def ask(config: "Config", method: str, path: str) -> Any:
     """The answer as JSON; of an order that is answered with text, nothing."""
+    if method == "POST":
+        cluster_of(config)
+    return _answer(config, method, path)
+
+
+def cluster_of(config: "Config") -> str:
+    """Name the cluster at the file's admin port. Raise RefusedError if the file is for another cluster."""
+    from dynomite_mp.backup.identity import Identity, check_configured
+
+    try:
+        found = Identity.of_report(_answer(config, "GET", "/backup/node"))
+    except UnknownPathError:  # a release before 0.3.0
+        return "the cluster"
+    try:
+        check_configured(Identity.of_config(config), found, config.stats_listen.from_here)
+    except BackupError as error:
+        raise RefusedError(str(error)) from None
+    return str(found)
+
+
+def _answer(config: "Config", method: str, path: str) -> Any:
     from dynomite_mp.node.connections import admin_port
 
     connection = http.client.HTTPConnection("localhost")
@@ -66,7 +91,7 @@ def ask(config: "Config", method: str, path: str) -> Any:
     finally:
         connection.close()
     if response.status != http.HTTPStatus.OK:
-        raise RefusedError(body.strip())
+        raise (UnknownPathError if response.status == http.HTTPStatus.NOT_FOUND else RefusedError)(body.strip())
     return json.loads(body) if body.startswith("{") else {}
 
 

@@ -3,13 +3,13 @@
 import json
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote
 
 import click
 
-from dynomite_mp.cli.console import fail, load
-from dynomite_mp.cli.repair import RefusedError, ask
+from dynomite_mp.cli.console import confirm, fail, load, yes_option
+from dynomite_mp.cli.repair import RefusedError, ask, cluster_of
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import ConfigError
 
@@ -20,6 +20,8 @@ POLL_S = 0.1
 PROGRESS_S = 1.0
 ABSENT_S = 30.0  # the node that is asked may restart while the change goes on
 MB = 1 << 20
+
+T = TypeVar("T")
 
 conf_option = click.option("--conf", "-c", metavar="FILE", help="Configuration file of any member.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -52,16 +54,23 @@ def topology() -> None:
 @change_options
 def plan(conf: str | None, as_json: bool, **changes: Any) -> None:
     """Show what a change would move, and change nothing."""
-    document = request(load(conf), "GET", f"/topology/plan/{changes_text(**changes)}")
+    document = request(load(conf), "POST", f"/topology/plan/{changes_text(**changes)}")
     click.echo(json.dumps(document) if as_json else plan_text(document))
 
 
 @topology.command()
 @change_options
 @click.option("--no-wait", is_flag=True, help="Return as soon as the change has begun.")
-def apply(conf: str | None, as_json: bool, no_wait: bool, **changes: Any) -> None:
+@yes_option
+def apply(conf: str | None, as_json: bool, no_wait: bool, yes: bool, **changes: Any) -> None:
     """Make a change, and show its progress. It goes on if this command is interrupted."""
-    apply_change(load(conf), changes_text(**changes), as_json=as_json, waits=not no_wait)
+    config, text = load(conf), changes_text(**changes)
+    planned = request(config, "POST", f"/topology/plan/{text}") if changes["remove"] or changes["lost"] else {}
+    if planned.get("changes"):
+        leaving = ", ".join(row["address"] for row in planned["nodes"] if row["action"] in ("leaves", "lost"))
+        keys = f", which has about {planned['keys']:,} keys" if "keys" in planned else ""
+        confirm(f"remove {leaving} from {cluster_name(config)}{keys}", is_agreed=yes)
+    apply_change(config, text, as_json=as_json, waits=not no_wait)
 
 
 @topology.command()
@@ -93,8 +102,16 @@ def changes_text(
 
 
 def request(config: "Config", method: str, path: str) -> Any:
+    return answered(config, lambda: ask(config, method, path))
+
+
+def cluster_name(config: "Config") -> str:
+    return answered(config, lambda: cluster_of(config))
+
+
+def answered(config: "Config", question: Callable[[], T]) -> T:
     try:
-        return ask(config, method, path)
+        return question()
     except OSError as error:
         fail(f"no answer at {config.stats_listen}: {error}", ExitCode.NOT_RUNNING)
     except (RefusedError, ConfigError) as error:

@@ -21,7 +21,7 @@ from dynomite_mp.backup.progress import Problems, time_text
 from dynomite_mp.backup.restore import Backup, restore
 from dynomite_mp.backup.source import endpoint_of
 from dynomite_mp.backup.target import open_target
-from dynomite_mp.cli.console import FILE, cluster_options, together
+from dynomite_mp.cli.console import FILE, cluster_options, together, yes_option
 from dynomite_mp.cli.transfer_options import (
     Moment,
     Options,
@@ -49,6 +49,8 @@ writing_options = together(
     selection_options,
     click.option("--replace", is_flag=True, help="First delete the cluster's keys, or those that are selected."),
     click.option("--merge", is_flag=True, help="Keep the cluster's keys, and overwrite those with the same names."),
+    yes_option,
+    click.option("--dry-run", is_flag=True, help="Make all checks and count the keys, and change nothing."),
     click.option("--restart", is_flag=True, help="Begin again instead of resuming an interrupted run."),
     click.option("--verify", is_flag=True, help="Afterwards, compare every key's value and expiry."),
     click.option("--verify-only", is_flag=True, help="Compare, and write nothing."),
@@ -81,7 +83,7 @@ def load_options(options: Options) -> LoadOptions:
 @contextlib.contextmanager
 def loader_of(options: Options, run: Run) -> Iterator[Loader]:
     with contextlib.closing(open_target(Cluster(access_of(options)), options["consistency"], run.progress)) as target:
-        yield Loader(target, load_options(options), run.progress)
+        yield Loader(target, load_options(options), run.progress, run.confirm)
 
 
 def report(run: Run, outcome: Outcome, verb: str, **more: object) -> None:
@@ -114,7 +116,6 @@ def listed(title: str, problems: Problems) -> list[str]:
 @server_option
 @writing_options
 @click.option("--shift-expiry", is_flag=True, help="Give each key the time to live that it had in the backup.")
-@click.option("--dry-run", is_flag=True, help="Check the backup and the cluster, and count the keys.")
 @output_options
 def restore_command(location: str, name: str | None, **options: Any) -> None:
     """Write a backup into a running cluster of any topology.
@@ -154,6 +155,7 @@ def import_command(source: str, **options: Any) -> None:
     """
     refuse_together(options, "replace", "verify_only")
     refuse_together(options, "replace", "merge")
+    refuse_together(options, "dry_run", "verify", "verify_only")
     with Run(options) as run, loader_of(options, run) as loader:
         if "://" in source:
             tls_files = options["source_cacert"], options["source_cert"], options["source_key"]
@@ -164,7 +166,7 @@ def import_command(source: str, **options: Any) -> None:
                 outcome = Importer(endpoint, loader, cut_over).run()
         else:
             outcome = import_file(Path(source), loader)
-        report(run, outcome, "" if options["verify_only"] else "imported")
+        report(run, outcome, "" if options["verify_only"] else "would import" if options["dry_run"] else "imported")
 
 
 @click.command("export")

@@ -20,8 +20,9 @@ import click
 
 from dynomite_mp.backup.checkpoint import default_work_dir
 from dynomite_mp.backup.cluster import Access
+from dynomite_mp.backup.identity import Identity
 from dynomite_mp.backup.progress import Progress
-from dynomite_mp.cli.console import FILE, complain, fail, load, together
+from dynomite_mp.cli.console import FILE, complain, fail, is_confirmed, load, together
 from dynomite_mp.config.credentials import node_files, trusting
 from dynomite_mp.config.values import Address, ClientAuth
 from dynomite_mp.enums import ExitCode
@@ -81,10 +82,12 @@ def tls_context(cacert: str | None, cert: str | None, key: str | None) -> ssl.SS
 
 
 def access_of(options: Options) -> Access:
-    """Take the addresses and secrets from the options, and what they leave open from the configuration."""
+    """Take the addresses and secrets from the options, and what they leave open from the configuration.
+
+    --node chooses the cluster. Beside it, --conf only supplies credentials.
+    """
     config = load(options["conf"])
     urls = [url if "://" in url else f"http://{url}" for url in options["nodes"]]
-    has_own_node = bool(options["conf"]) or not urls
     context = None
     if options["cacert"] or options["cert"]:
         context = tls_context(options["cacert"], options["cert"], options["key"])
@@ -96,17 +99,18 @@ def access_of(options: Options) -> Access:
         context = trusted.context(is_server=False)
     elif any(url.startswith("https:") for url in urls):
         context = tls_context(None, None, None)
-    admins = [connections.admin_port(config)] if has_own_node else []
     inherited = config.datastore_password if config.inherit_password is not False and not config.aclfile else None
     password = secret_in(options["password_file"])
     return Access(
-        admins=[*admins, *(_admin_at(url, context) for url in urls)],
+        admins=[_admin_at(url, context) for url in urls] or [connections.admin_port(config)],
         user=options["user"],
         password=password or config.requirepass or inherited,
         token=secret_in(options["token_file"]) or config.admin_token,
         context=context,
-        client=connections.client_port(config) if options["conf"] and not options["cert"] else None,
+        client=connections.client_port(config) if options["conf"] and not (urls or options["cert"]) else None,
         is_password_optional=not (password or config.requirepass),
+        expected=Identity() if urls else Identity.of_config(config),
+        spare_admin=connections.admin_port(config) if urls and options["conf"] else None,
     )
 
 
@@ -151,6 +155,8 @@ class Run:
         self.progress = Progress(options.get("rate", 0), self._note)
         self._as_json = options["as_json"]
         self._is_terminal = sys.stderr.isatty() and not self._as_json
+        self._is_agreed = options.get("yes", False)
+        self._output = threading.Lock()  # progress must not overwrite a question
         self._began_s = time.monotonic()
         self._over = threading.Event()
         self._ticker = threading.Thread(target=self._tick, daemon=True)
@@ -167,6 +173,8 @@ class Run:
             self._fail("interrupted", INTERRUPTED)
         elif isinstance(error, OSError):
             self._fail(f"{error.filename}: {error.strerror}" if error.filename else str(error), ExitCode.FAILURE)
+        elif isinstance(error, MemoryError):
+            self._fail("out of memory: a file is damaged, or a value is too large for this machine", ExitCode.FAILURE)
         elif isinstance(error, sqlite3.Error):
             self._fail(f"a checkpoint or temporary file failed: {error}; check --work-dir and TMPDIR", ExitCode.FAILURE)
         elif isinstance(error, DynomiteError):
@@ -178,6 +186,13 @@ class Run:
         else:
             complain(text)
         sys.exit(code)
+
+    def confirm(self, step: str) -> None:
+        """Announce a step that deletes or overwrites. At a terminal, raise BackupError unless the user agrees."""
+        self.progress.note(f"about to {step}")
+        with self._output:
+            if not is_confirmed(is_agreed=self._is_agreed):
+                raise BackupError("cancelled; nothing was changed")
 
     def finish(self, result: Options, text: str, problem: str = "") -> None:
         """Print the result. With a `problem`, exit with an error."""
@@ -200,10 +215,11 @@ class Run:
         ticks = 0
         while not self._over.wait(TICK_S):
             status = self.progress.status()
-            if self._as_json:
-                self._show(json.dumps(status), keeps_line=False)
-            elif self._is_terminal or ticks % TICKS_PER_LOG_LINE == 0:
-                self._show(status_text(status), keeps_line=False)
+            with self._output:
+                if self._as_json:
+                    self._show(json.dumps(status), keeps_line=False)
+                elif self._is_terminal or ticks % TICKS_PER_LOG_LINE == 0:
+                    self._show(status_text(status), keeps_line=False)
             ticks += 1
 
     def _note(self, text: str) -> None:

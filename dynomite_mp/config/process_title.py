@@ -7,6 +7,11 @@ def process_title(name: str, config: Config) -> str:
     return f"dynomite-mp: {name} {config.datacenter}/{config.rack}"
 
 
+def title_template(title: str) -> str:
+    """Return the proc-title-template with which Redis or Valkey shows a title. A brace would begin a variable."""
+    return title.replace("{", "{{")
+
+
 def set_title(title: str) -> None:
     import setproctitle
 

@@ -566,6 +566,12 @@ class Config:
         return accepted(self.cluster_name)
 
     @property
+    def seed_addresses(self) -> tuple[str, ...]:
+        """The peer addresses that the file names, with the node's own if it names any."""
+        others = [*(seed.address for seed in self.dyn_seeds), *self.join]
+        return tuple(map(str, [*others, self.dyn_listen])) if others else ()
+
+    @property
     def cluster_keys(self) -> tuple[str, ...]:
         return accepted(self.cluster_key)
 

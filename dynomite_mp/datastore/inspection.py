@@ -42,6 +42,8 @@ class Usage:
     misses: int = 0
     refusal: str = ""
     """Why it takes no writes, apart from its memory limit."""
+    ids: tuple[str, ...] = ()
+    """What INFO shows of this server only, or also of its replicas."""
 
 
 class SlowEntry(NamedTuple):
@@ -77,6 +79,7 @@ def _redis_usage() -> Question[Usage]:
         hits=number(b"keyspace_hits"),
         misses=number(b"keyspace_misses"),
         refusal=next((why for (name, value), why in REFUSALS.items() if info.get(name) == value), ""),
+        ids=tuple(info[name].decode(errors="replace") for name in (b"run_id", b"master_replid") if info.get(name)),
     )
 
 

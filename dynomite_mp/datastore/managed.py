@@ -29,7 +29,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from dynomite_mp.config.credentials import datastore_paths
-from dynomite_mp.config.process_title import process_title
+from dynomite_mp.config.process_title import process_title, title_template
 from dynomite_mp.config.settings import Config
 from dynomite_mp.datastore.engines import ENGINES, DiskOptions
 from dynomite_mp.errors import StoreError
@@ -265,7 +265,7 @@ def command_line(
         "repl-diskless-sync-delay": "0",  # a backup's snapshot would wait 5 s for other replicas
     }
     if binary.name == "valkey" or binary.version >= (6, 2, 0):
-        settings["proc-title-template"] = f"{title} ({binary.label})"
+        settings["proc-title-template"] = title_template(f"{title} ({binary.label})")
     return [binary.path, *(word for key, value in settings.items() for word in (f"--{key}", value))]
 
 

@@ -22,6 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.config.process_title import title_template
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import layout
 from dynomite_mp.errors import StoreError
@@ -126,7 +127,7 @@ class Workbench:
             first_file.flush()
             _make_directory(directory, {BEGINNING_NAME: first_file.fileno(), LOG_NAME: self._log_fd})
             settings = SETTINGS | {"unixsocket": self._path, "dir": str(directory)}
-            settings["proc-title-template"] = f"{options.title} workbench"
+            settings["proc-title-template"] = title_template(f"{options.title} workbench")
             words = [word for name, value in settings.items() for word in (f"--{name}", value)]
             words += ["--loadmodule", str(MODULE), str(module_end.fileno()), *REPORTED]
             end_with_parent = functools.partial(ctypes.CDLL(None).prctl, PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)

@@ -27,7 +27,7 @@ NODE_KEYS = frozenset(
 DEFAULTS: Mapping[str, str] = {"io_ring_bytes": str(256 * 1024), "replication_ring_bytes": str(1024 * 1024)}
 
 _LAYOUT = re.compile(r"([^=]+)=(\d+(?:,\d+)*)")
-_PLAIN_SCALAR = re.compile(r"[A-Za-z0-9_/.][A-Za-z0-9_/.:,-]*")
+_PLAIN_SCALAR = re.compile(r"[A-Za-z0-9_/.][A-Za-z0-9_/.:,-]*(?<!:)")
 
 
 class LayoutError(DynomiteError):
@@ -132,4 +132,4 @@ def conf_text(settings: Mapping[str, str | Sequence[str]]) -> str:
 
 def scalar(text: str) -> str:
     """A YAML scalar: JSON's quotes are YAML's."""
-    return text if _PLAIN_SCALAR.fullmatch(text) else json.dumps(text)
+    return text if _PLAIN_SCALAR.fullmatch(text) else json.dumps(text, ensure_ascii=not text.isprintable())

@@ -4,11 +4,13 @@ import re
 import tomllib
 from pathlib import Path
 
+import click
 import pytest
 import yaml
 
 from docs import reference_tables
 from dynomite_mp import __version__
+from dynomite_mp.cli import commands
 from dynomite_mp.config.settings import SETTINGS
 from dynomite_mp.datastore.redis.merge import MEANINGS, RULES
 from dynomite_mp.errors import RETIRED_ERRORS, WIRE_ERRORS
@@ -108,3 +110,15 @@ def test_every_alert_has_a_test_and_a_section_of_the_manual():
     assert [rule["annotations"]["manual"] for rule in rules] == [f"docs/alerts.md#{name.lower()}" for name in names]
     cases = (ROOT / "tests/accept/monitoring/alert_cases.yml").read_text()
     assert set(re.findall(r"alertname: (\w+)", cases)) == set(names)
+
+
+def test_every_command_that_asks_before_it_deletes_is_in_the_table_of_safeguards():
+    def asking(command, words):
+        if isinstance(command, click.Group):
+            for name in command.list_commands(None):
+                yield from asking(command.get_command(None, name), [*words, name])
+        elif any(one.name == "yes" for one in command.params):
+            yield " ".join(words)
+
+    names, page = list(asking(commands, [])), (ROOT / "docs/safeguards.md").read_text()
+    assert names and [name for name in names if f"\n| `{name}" not in page] == []

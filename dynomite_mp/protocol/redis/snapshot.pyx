@@ -41,6 +41,7 @@ cdef enum:
     WHOLE = -1                  # a plain length, not a special encoding
 
 cdef uint64_t POLYNOMIAL = 0x95AC9329AC4BC9B5           # of the checksum, lowest bit first
+cdef uint64_t STRING_MOST = 4294967296                  # the highest max_value_bytes
 
 FLAGS_FIELD = b"dynomite-mp-flags"
 
@@ -159,6 +160,8 @@ cdef int take_text(const uint8_t* p, size_t n, size_t* at, Text* text) noexcept 
             return is_read
     elif text.form != WHOLE:
         text.stored = 1 << text.form
+    if text.stored > STRING_MOST or (text.form == 3 and text.size > min(STRING_MOST, (text.stored + 1) * LZF_RATIO)):
+        return -1
     if n - here < text.stored:
         return 0
     text.at = here
@@ -255,8 +258,8 @@ cdef bytes decompressed(const uint8_t* p, size_t n, size_t size):
     """Decompress LZF, which consists of literal runs and back references."""
     if size // LZF_RATIO > n:
         raise StoreError("a compressed string is damaged")
-    cdef bytearray out = bytearray(size)
-    cdef uint8_t* to = <uint8_t*><char*>out
+    cdef bytes out = PyBytes_FromStringAndSize(NULL, size)      # its pages cost memory only when they are written
+    cdef uint8_t* to = <uint8_t*>PyBytes_AS_STRING(out)
     cdef size_t i = 0, at = 0, count, back
     while i < n:
         count = p[i]
@@ -286,7 +289,7 @@ cdef bytes decompressed(const uint8_t* p, size_t n, size_t size):
         at += 1
     if at != size or i != n:
         raise StoreError("a compressed string is damaged")
-    return bytes(out)
+    return out
 
 
 def crc64(bytes data, uint64_t before=0):

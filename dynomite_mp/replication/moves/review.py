@@ -99,6 +99,7 @@ def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str
     cost_bytes *= size_bytes + keys * KEY_BYTES
     return {
         "changes": wanted is not None,
+        "keys": keys,
         "nodes": rows,
         "seconds": round(cost_bytes / wanted.rate, 1) if wanted and wanted.rate else None,
         "warnings": _warnings(wanted, before, after) if wanted else [],

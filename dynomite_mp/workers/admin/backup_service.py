@@ -16,6 +16,7 @@ from typing import Any, Final
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import Address, ClientAuth
 from dynomite_mp.datastore.backup_filters import Forbidden
+from dynomite_mp.datastore.inspection import Usage
 from dynomite_mp.enums import ClusterMode, DataStore
 from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics.health import node_state
@@ -114,7 +115,7 @@ class BackupService:
         self._progress: tuple[int, ...] = ()
         self._progress_s = 0.0
 
-    def report(self, view: ClusterView, figures: NodeMetrics) -> dict[str, Any]:
+    def report(self, view: ClusterView, figures: NodeMetrics, usage: Usage | None) -> dict[str, Any]:
         config, nodes = self._context.config, list(view.topology.nodes())
         stats_ports = {(row.host, row.port): row.stats_port or config.stats_listen.port for row in view.rows}
         ids = {node.address: node_id(node) for node in nodes}
@@ -122,6 +123,10 @@ class BackupService:
             "id": next(node_id(node) for node in nodes if node.is_local),
             "state": node_state(figures).name,
             "cluster_name": config.cluster_names[0],
+            "cluster_names": config.cluster_names,
+            "seeds": config.seed_addresses,
+            "datastore_ids": usage.ids if usage else (),
+            "memory_limit_bytes": usage.max_bytes if usage and not usage.evicts else 0,
             "data_store": "redis" if config.data_store is DataStore.REDIS else "memcache",
             "databases": config.databases if config.data_store is DataStore.REDIS else 1,
             "hash": config.hash,

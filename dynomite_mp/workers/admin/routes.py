@@ -326,7 +326,8 @@ class RestService:
 
     async def backup_node(self, words: Words) -> Answer:
         assert self._backups is not None
-        return Answer.json(self._backups.report(self._source.view, self._source.figures()))
+        usage = (await self._watch.datastore.usage.get())[0] if self._watch else None
+        return Answer.json(self._backups.report(self._source.view, self._source.figures(), usage))
 
     async def backup_datastore(self, words: Words) -> Answer:
         assert self._backups is not None

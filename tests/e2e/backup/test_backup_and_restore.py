@@ -236,7 +236,11 @@ def test_memcached_keeps_flags_and_expiries(nodes, source, tmp_path):
             client.get([b"plain"]) == {b"plain": b"\r\nEND\r\n"} and client.call(b"mg YSBiCg== b v") == b"VA 1\r\nx\r\n"
         )
         assert re.fullmatch(rb"HD f4294967295 t(49\d\d|500\d)\r\n", client.call(b"mg flagged f t"))
-    result = tool("restore", source[2], "--database", 0, "--match", "[lt]*", "--replace", *at(node))
+        client.set(b"text", b"own")
+        selected = "restore", source[2], "--database", 0, "--match", "[lt]*", "--replace", *at(node)
+        assert "nothing was changed" in fails(*selected) and client.get([b"text"]) == {b"text": b"own"}
+        client.call(b"flush_all")
+    result = tool(*selected)
     assert (result["ok"], result["written"], result["failed"]) == (False, 1, 1) and "'list'" in result["failed_keys"][0]
 
 

@@ -156,6 +156,33 @@ def test_commands_that_a_cluster_cannot_run_as_they_are(source, empty, while_fol
     assert_equal(link, empty)
 
 
+def test_a_key_that_expires_while_the_import_lags_is_not_recreated_without_its_expiry(source, empty, while_following):
+    store, link = source
+    # Among so many other expiries, the source does not get to these keys, and sends no DEL for them.
+    kit.run(link, [("SET", f"session:{n}", 1, "EX", 9000) for n in range(3000)])
+
+    def write():
+        for name in (f"counter:{n}" for n in range(20)):
+            kit.run(link, [("MULTI",), ("SET", name, 1, "PX", 200), ("INCR", name), ("EXEC",)])
+        kit.run(link, [("MULTI",), ("RPUSH", "a", 1), ("PEXPIRE", "a", 200), ("RPUSH", "a", 2), ("EXEC",)])
+        kit.run(link, [("MULTI",), ("SET", "kept", 5, "PX", 200), ("INCR", "kept"), ("PERSIST", "kept"), ("EXEC",)])
+        link.call("SET", "last", 1, "PX", 200)
+        wait_for(lambda: not link.call("EXISTS", "last"), 10, "the expiry")
+
+    while_following(write)
+    succeeds("import", url_of(store), "--until-idle", 0, *at(empty))
+    assert empty.call("KEYS", "counter:*") == [] and empty.call("MGET", "kept", "a") == [b"6", None]
+    assert_equal(link, empty)
+
+
+def test_keys_that_expire_do_not_keep_an_import_from_ending(source, empty):
+    store, link = source
+    kit.run(link, [("SET", f"session:{n}", 1, "PX", 100 * n) for n in range(1, 3000)])  # for five minutes
+    with Command("import", url_of(store), "--until-idle", 1.5, *at(empty)) as importer:
+        assert importer.result(120)["ok"]
+    assert empty.call("EXISTS", "session:2999") == 1
+
+
 def test_the_log_position_of_the_source_is_not_imported(source, empty, while_following):
     store, link = source
     link.call("SET", b"\xffdyno:log:0", 1)

@@ -2,6 +2,7 @@
 
 import dataclasses
 import hashlib
+import itertools
 import os
 
 import pytest
@@ -12,7 +13,15 @@ from dynomite_mp.backup.connection import Unavailable
 from dynomite_mp.backup.location import LocationError, Missing, open_location
 from dynomite_mp.backup.manifest import FORMAT, BackupFile, Manifest, write_manifest
 from dynomite_mp.backup.progress import Progress, now_ms
-from dynomite_mp.backup.rdb_file import RdbWriter, compressed, header_of, packed_string, sealed
+from dynomite_mp.backup.rdb_file import (
+    RdbWriter,
+    compressed,
+    header_of,
+    packed_length,
+    packed_string,
+    read_batches,
+    sealed,
+)
 from dynomite_mp.errors import BackupError
 from dynomite_mp.protocol.redis.snapshot import RdbEntry
 from tests.kit.transfers import s3_variables
@@ -103,6 +112,66 @@ def test_prune_deletes_only_old_backups_and_only_their_own_files(location, monke
     monkeypatch.setattr(catalog, "now_ms", lambda: now_ms() + catalog.ABANDONED_MS + 60_000)
     assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["day3", "recording", "running"]
     assert states(location) == [("another", "complete"), ("day4", "complete"), ("damaged", "damaged")]
+
+
+def test_prune_keeps_as_many_backups_as_can_be_restored(location):
+    for number in range(1, 6):
+        manifest = add_backup(location, f"day{number}", number)
+    add_backup(location, "stale", 6, files=[dataclasses.replace(manifest.files[0], is_stale=True)])
+    location.write(f"day5/{FILE}", [bytes(manifest.files[0].size_bytes)])
+    location.delete([f"day3/{FILE}"])
+    assert catalog.prune(location, 2, progress := Progress(), is_dry_run=False) == ["day1"]
+    assert [note.split()[0] for note in progress.notes] == ["day5", "day3"]
+
+
+def test_clusters_without_a_name_do_not_prune_or_replace_each_other(location):
+    add_backup(location, "production", 1, cluster="", addresses=["10.0.0.1:8101", "10.0.0.2:8101"])
+    add_backup(location, "staging1", 2, cluster="", addresses=["10.1.0.1:8101", "10.1.0.2:8101"])
+    add_backup(location, "staging2", 3, cluster="", addresses=["10.1.0.2:8101", "10.1.0.3:8101"])
+    assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["staging1"]
+    with pytest.raises(BackupError, match="several clusters"):
+        catalog.choose(location, None)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        (b'"notes": []', lambda: b'"notes": ["%b"]' % (b"x" * 80_000_000), "larger than 32 MiB"),
+        (b'"notes": []', lambda: b'"notes": [%b[]]' % (b"[]," * 2_000_000), "more than 1,000,000 values"),
+        (b'"notes": []', lambda: b'"notes": ' + b"[" * 100_000, "recursion"),
+        (b'"started_ms": 1', lambda: b'"started_ms": 1' + b"0" * 30, "started_ms is out of range"),
+        (b'"follow_interval_s": 0', lambda: b'"follow_interval_s": NaN', "follow_interval_s is out of range"),
+        (b'"cluster": "shop"', lambda: b'"cluster": "\\ud800"', "surrogates"),
+        (b'"hash_tag": ""', lambda: b'"hash_tag": "\\u20ac\\u20ac"', "latin-1"),
+    ],
+)
+def test_a_manifest_has_limits(tmp_path, old, new, message):
+    add_backup(location := open_location(str(tmp_path)), "a", 1)
+    (tmp_path / "a/manifest.json").write_bytes((tmp_path / "a/manifest.json").read_bytes().replace(old, new()))
+    with pytest.raises(BackupError, match=f"is damaged.*{message}"):
+        catalog.choose(location, "a")
+
+
+def test_a_segment_of_a_change_log_has_a_limit(tmp_path):
+    manifest = add_backup(location := open_location(str(tmp_path)), "a", 1, follow_interval_s=1)
+    location.write("a/changes/0/0-9-5-5.gz", compressed(bytes(1 << 20) for _ in range(40)))
+    with pytest.raises(BackupError, match=r"0-9-5-5\.gz is damaged"):
+        catalog.verify(location, manifest, Progress(), is_deep=False)
+
+
+@pytest.mark.parametrize(
+    ("record", "message"),
+    [
+        (b"\0\1k" + packed_length(1 << 60), "record of type 0 at byte 9 is damaged"),
+        (b"\0\xc3\1" + packed_length(1 << 31), "record of type 0 at byte 9 is damaged"),
+        (b"\0\1k" + packed_length(1 << 31), "damaged, or has a value of more than 2 MiB"),
+        (b"\1\1k" + packed_length(1 << 60), "damaged, or has a value of more than 2 MiB"),
+    ],
+)
+def test_a_damaged_length_does_not_pull_an_endless_file_into_memory(monkeypatch, record, message):
+    monkeypatch.setattr("dynomite_mp.backup.rdb_file.memory_limit_bytes", lambda: 8 << 20)
+    with pytest.raises(BackupError, match=message):
+        list(read_batches("dump.rdb", itertools.chain([header_of(9) + record], itertools.repeat(bytes(1 << 16)))))
 
 
 def test_an_unknown_kind_of_location_is_refused():

@@ -1,0 +1,115 @@
+"""Finds out whether a cluster will take a transfer, before any of its keys is deleted or overwritten.
+
+The cluster itself answers, so the rehearsal needs no copy of the rules for users and for formats. It sends only
+requests that change no key:
+
+    UNLINK of names that do not exist      the user may delete, and every shard has its quorum
+    RESTORE of an invalid payload          the user may write that key; the rights are checked before the payload
+    a value that has expired already       the datastore takes that kind of value; it is sent under a scratch name
+"""
+
+import itertools
+import secrets
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from dynomite_mp.backup import values
+from dynomite_mp.backup.connection import Words, is_error
+from dynomite_mp.backup.progress import Problems
+from dynomite_mp.backup.rdb_file import Batch, version_of
+from dynomite_mp.backup.target import RedisTarget, Tally, Target
+from dynomite_mp.errors import BackupError, StoreError
+from dynomite_mp.protocol.redis.snapshot import RdbEntry
+
+PAST_MS: Final = 1_000_000_000_000
+PROBES_PER_NODE: Final = 64
+KEY_OVERHEAD_BYTES: Final = 16  # less than any server needs, so that no transfer that fits is refused
+MIB: Final = 1 << 20
+OTHER_USER: Final = "name another user with --user and --password-file"
+
+
+class Rehearsal:
+    """Raises BackupError if the whole transfer would fail. `tally` counts the keys that would be written, or not."""
+
+    def __init__(self, target: Target) -> None:
+        self.tally = Tally()
+        self._target = target
+        self._scratch = f":dynomite-mp:{secrets.token_hex(8)}".encode()
+        self._refusals: dict[tuple[int, int, int], str] = {}  # by the type, version and size class of a payload
+        self._size_bytes = 0
+        count = PROBES_PER_NODE * len(target.cluster.neighbours())
+        self._undeletable = self._tried([RdbEntry(0, b"%b:%d" % (self._scratch, n), b"") for n in range(count)])
+        self._has_key_patterns = bool(self._undeletable or self._unwritable(0, [self._scratch]))
+
+    def write(self, batch: Batch) -> None:
+        batch = [entry for entry in batch if entry.dump]
+        for database, group in itertools.groupby(batch if self._has_key_patterns else (), lambda one: one.database):
+            self._check_rights(database, [entry.key for entry in group])
+        for entry in batch:
+            if why := self._objection(entry):
+                self.tally.failed.add_key(entry.database, entry.key, why)
+            else:
+                self.tally.written += 1
+                self._size_bytes += len(entry.key) + len(entry.dump) + KEY_OVERHEAD_BYTES
+
+    def delete(self, database: int, keys: Sequence[bytes]) -> None:
+        if "' command" in self._undeletable:
+            raise BackupError(f"the cluster refuses to delete keys: {self._undeletable}", OTHER_USER)
+        if self._has_key_patterns:
+            self._check_rights(database, keys)
+
+    def load_libraries(self, codes: Iterable[bytes]) -> None:
+        if list(codes) and (why := next(self._denied([("FUNCTION", "LOAD", "no library")]), "")):
+            raise BackupError(f"the cluster refuses function libraries: {why}", OTHER_USER)
+
+    def check_memory(self) -> None:
+        """Refuse keys that cannot fit into some rack whose datastores all have a limit and do not evict."""
+        racks: dict[str, list[int]] = {}
+        for member, report in self._target.cluster.reports().items():
+            limit_bytes = report.get("memory_limit_bytes", 0) if isinstance(report, dict) else 0
+            racks.setdefault(f"{member.datacenter}/{member.rack}", []).append(limit_bytes)
+        for rack, limits in racks.items():
+            if all(limits) and sum(limits) < self._size_bytes:
+                raise BackupError(
+                    f"the keys need at least {self._size_bytes / MIB:.0f} MiB, but the datastores of {rack} have"
+                    f" {sum(limits) / MIB:.0f} MiB",
+                    "raise datastore_maxmemory_bytes, or add nodes",
+                )
+
+    def _objection(self, entry: RdbEntry) -> str:
+        try:
+            values.decoded(entry.dump)
+        except StoreError as error:
+            return str(error)
+        if why := self._target.objection(entry):
+            return why
+        kind = entry.dump[0], version_of(entry.dump), len(entry.dump).bit_length()
+        if kind not in self._refusals:
+            name = entry.key + self._scratch if self._has_key_patterns else self._scratch
+            # A scratch name that is not allowed, or memory that is full now, says nothing about the value.
+            cannot_try = self._unwritable(entry.database, [name], or_full=True)
+            sample = RdbEntry(entry.database, name, entry.dump, PAST_MS, entry.flags)
+            self._refusals[kind] = "" if cannot_try else self._tried([sample])
+        return self._refusals[kind]
+
+    def _tried(self, batch: Batch) -> str:
+        """Write entries in the usual way, without counting them. Return the first refusal, or ""."""
+        counted, self._target.tally = self._target.tally, Tally(failed=(failed := Problems()))
+        try:
+            self._target.write([batch])
+        finally:
+            self._target.tally = counted
+        return failed.last_reason
+
+    def _check_rights(self, database: int, keys: Sequence[bytes]) -> None:
+        if why := self._unwritable(database, keys):
+            raise BackupError(f"the cluster refuses to write some of the keys: {why}", OTHER_USER)
+
+    def _unwritable(self, database: int, keys: Sequence[bytes], *, or_full: bool = False) -> str:
+        commands: list[Words] = [("SELECT", database), *(("RESTORE", key, 0, "no payload") for key in keys)]
+        return next(self._denied(commands, or_full=or_full), "")
+
+    def _denied(self, commands: Sequence[Words], *, or_full: bool = False) -> Iterator[str]:
+        if isinstance(self._target, RedisTarget):  # memcached has no users
+            errors = map(str, filter(is_error, self._target.ask(commands)))
+            yield from (text for text in errors if text.startswith(("NOPERM", "OOM") if or_full else "NOPERM"))

@@ -1,0 +1,213 @@
+"""Every command and route that deletes or overwrites is tried against the wrong cluster, without rights, and with
+damaged input. The data stays as it was. docs/safeguards.md has the table."""
+
+import base64
+import os
+import pty
+import re
+import shutil
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner
+
+from dynomite_mp.cli import commands
+from dynomite_mp.workers.admin.routes import ROUTES
+from tests.kit import rdb_values as kit
+from tests.kit.admin_port import get
+from tests.kit.cluster import LAYOUTS, contents, running_cluster
+from tests.kit.faults import both_ways, running_stage
+from tests.kit.nodes import CLIENT_PORT, PRODUCT, REPO, STATS_PORT, conf_text
+from tests.kit.transfers import at, fails, succeeds, url_of
+
+KEYS = 300
+LEVELS = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
+USERS = {"careful": ("~*", "+@all", "-@dangerous", "+info"), "tenant": ("~key:1*", "+@all"), "viewer": ("+info",)}
+TOKEN = {"Authorization": "Bearer token"}
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory):
+    """Production has keys, and staging has a backup, a file and a Redis with other keys."""
+    folder = tmp_path_factory.mktemp("safeguards")
+    layout = {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o"}}
+    guarded = {"requirepass": "password", "admin_token": "token", "admin_trusts_loopback": False}
+    with (
+        running_cluster(layout, homes=["dc1 database 1"], peer_silence_ms=5000, **LEVELS, **guarded) as production,
+        running_cluster({"dc1": {"r1": "oo"}}, max_value_bytes=20_000) as staging,
+        kit.server() as redis,
+    ):
+        node, other = production.nodes[0], staging.nodes[0]
+        production.wait_leading()
+        with node.connect(30) as link:
+            kit.run(link, [("AUTH", "password"), *(("SET", f"key:{n}", n) for n in range(KEYS))])
+            kit.run(link, [("ACL", "SETUSER", name, "on", ">password", *rules) for name, rules in USERS.items()])
+        production.wait_equal()
+        with other.connect(30) as link, kit.connect(redis) as source:
+            for one in (link, source):
+                kit.run(one, [("SET", "key:1", "other"), ("SET", "more", 1)])
+        succeeds("backup", "create", folder / "backups", *at(other))
+        (folder / "dump.rdb").write_bytes(data := kit.snapshot_of(redis))
+        (folder / "damaged.rdb").write_bytes(data.replace(b"other", b"Other"))
+        next(shutil.copytree(folder / "backups", folder / "damaged").glob("*/*.gz")).write_bytes(b"damaged")
+        (folder / "password").write_text("password")
+        here = {key: node.conf[key] for key in ("listen", "stats_listen")}
+        # As when both files say 0.0.0.0, and staging's file is used on a machine of production.
+        (folder / "staging.yml").write_text(conf_text(other.conf | here | guarded))
+        (folder / "no-token.yml").write_text(conf_text(node.conf | {"admin_token": None, "requirepass": None}))
+        words = {
+            "folder": folder, "conf": node.conf_path, "redis": url_of(redis), "staging": " ".join(at(other)),
+            "production": f"{' '.join(at(node))} --password-file {folder}/password",
+            "second": production.nodes[1].conf["dyn_listen"], "remote": f"{production.nodes[2].host}:{CLIENT_PORT}",
+            "own": f"{node.host}:{CLIENT_PORT}", "socket": node.runtime_dir / "datastore.sock",
+        }  # fmt: skip
+        yield SimpleNamespace(production=production, node=node, other=other, redis=redis, folder=folder, words=words)
+
+
+def state_of(world):
+    paths = "/state/get_state", "/get_consistency", "/homes"
+    answers = [get(world.node, path, **TOKEN) for path in paths]
+    map_version = re.search(r'"version":\d+', get(world.node, "/topology", **TOKEN)[1])[0]
+    files = sorted(path for path in world.folder.rglob("*") if path.is_file())
+    return [contents(node) for node in world.production.nodes], answers, map_version, files
+
+
+@pytest.fixture
+def unchanged(world):
+    before = state_of(world)
+    assert len(before[0][0]) == KEYS
+    yield
+    assert state_of(world) == before
+
+
+def run(world, line):
+    return CliRunner().invoke(commands, line.format(**world.words).split(), catch_exceptions=False)
+
+
+def mistakes_of(command, damaged, message):
+    for how in ("--replace", "--replace --dry-run", "--merge"):
+        yield f"{command} {how} --conf {{folder}}/staging.yml", "--conf is for the cluster of"
+        yield f"{command} {how} {{production}} --user careful", "no permissions to run the 'restore' command"
+    yield f"{command} --replace {{production}} {{staging}}", "name nodes of one cluster"
+    yield f"{command} --replace {{production}} --user tenant", "no permissions to access one of the keys"
+    yield f"{command} --conf {{conf}}", "already has keys"
+    yield f"{damaged} --replace --conf {{conf}}", message
+
+
+MISTAKES = [
+    *mistakes_of("restore {folder}/backups", "restore {folder}/damaged", "is damaged"),
+    *mistakes_of("import {folder}/dump.rdb", "import {folder}/damaged.rdb", "checksum does not match"),
+    *mistakes_of("import {redis} --until-idle 0", "import redis://[", "not a valid URL"),
+    ("import redis://:password@{own} --replace --verify --conf {conf}", "cannot be imported into itself"),
+    ("import redis://:password@{remote} --replace --conf {conf}", "cannot be imported into itself"),
+    ("import unix://{socket} --replace --conf {conf}", "cannot be imported into itself"),
+    ("export {folder}/dump.rdb --overwrite --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("export {folder}/dump.rdb --overwrite {production} --user viewer", "403"),
+    ("export {folder}/damaged {folder}/dump.rdb --overwrite", "is damaged"),
+    ("backup create {folder}/backups --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("backup prune {folder}/backups --keep 0", "not in the range"),
+    ("topology apply --remove {second} --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("topology apply --remove {second} --conf {folder}/no-token.yml", "admin_token"),
+    ("topology apply --remove dc1/r9 --conf {conf}", "dc1/r9"),
+    ("topology apply --lost {second} --conf {conf}", "is running, so it is not lost"),
+    ("topology abort --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("topology abort --conf {folder}/no-token.yml", "admin_token"),
+    ("home move streams dc2 --force --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("home move streams dc2 --force --conf {folder}/no-token.yml", "admin_token"),
+    ("home move streams dc9 --force --conf {conf}", "no such datacenter"),
+    ("repair --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("repair --conf {folder}/no-token.yml", "admin_token"),
+    ("cluster down --purge --directory {folder}", "no cluster"),
+    ("init 10.0.0.1 --directory {folder}", "is not empty"),
+]
+
+
+@pytest.mark.parametrize(("line", "message"), MISTAKES, ids=[line for line, _ in MISTAKES])
+def test_a_mistake_is_refused_and_changes_nothing(world, unchanged, line, message):
+    result = run(world, line)
+    assert result.exit_code and message in result.output, result.output
+
+
+@pytest.mark.parametrize("route", [route for route in ROUTES if route.mutating], ids=lambda route: route.path)
+def test_a_route_refuses_other_credentials_and_bad_words(world, unchanged, route):
+    path = re.sub(r"<([^|>]*)[^>]*>", r"\1", route.shown)
+    viewer = f"Basic {base64.b64encode(b'viewer:password').decode()}"
+    for credentials in ({}, {"Authorization": "Bearer of staging"}, {"Authorization": viewer}):
+        assert get(world.node, path, **credentials)[0] == 403
+    if "{" in route.path:
+        assert 400 <= get(world.node, re.sub(r"\{\w+\}", "%ff%00", route.path), **TOKEN)[0] < 500
+
+
+def test_beside_node_conf_only_supplies_credentials(world, unchanged):
+    both = "--conf", world.node.conf_path, *at(world.other), "--user", "default"
+    result = succeeds("restore", world.folder / "backups", "--replace", *both)
+    target = f"the cluster at {world.other.host}:{STATS_PORT} (2 nodes)"
+    assert result["notes"] == [f"about to delete 2 keys of {target}, and write 2"]
+
+
+def test_keys_that_do_not_fit_are_found_before_any_is_deleted(world, nodes, tmp_path):
+    small = nodes.start(datastore_maxmemory_bytes=4 << 20)
+    small.call("SET", "own", 1)
+    with kit.server() as store, kit.connect(store) as link:
+        kit.run(link, [("RPUSH", "list", os.urandom(30_000))])
+        assert "larger than the cluster's max_value_bytes" in fails(
+            "import", url_of(store), "--replace", *at(world.other)
+        )
+        kit.run(link, [("SET", n, os.urandom(1 << 20)) for n in range(6)])
+        assert "need at least 6 MiB" in fails("import", url_of(store), "--replace", *at(small))
+    assert small.call("KEYS", "*") == [b"own"] and world.other.call("DBSIZE") == 2
+
+
+def at_a_terminal(world, line, answer):
+    ours, theirs = pty.openpty()
+    words = [sys.executable, *PRODUCT, *line.format(**world.words).split()]
+    with subprocess.Popen(words, cwd=REPO, stdin=theirs, stdout=theirs, stderr=theirs) as process:
+        os.close(theirs)
+        shown = b""
+        while b"Go on?" not in shown:
+            shown += os.read(ours, 4096)
+        os.write(ours, answer)
+        code = process.wait(60)
+    os.close(ours)
+    return code, shown.decode()
+
+
+@pytest.mark.parametrize(
+    ("line", "step"),
+    [
+        ("restore {folder}/backups --replace --conf {conf}", f"about to delete {KEYS} keys of the cluster at 127."),
+        ("import {redis} --merge --conf {conf}", f"about to write 2 keys over the {KEYS} keys of the cluster at 127."),
+        ("topology apply --remove {second} --conf {conf}", r"about to remove 127.* which has about 30\d keys"),
+        ("home move streams dc2 --force --conf {conf}", "about to make dc2 the home of streams in the cluster of 127."),
+    ],
+)
+def test_at_a_terminal_a_command_names_its_step_and_asks(world, unchanged, line, step):
+    code, shown = at_a_terminal(world, line, b"\n")
+    assert code == 1 and re.search(step, shown), shown
+
+
+def test_at_a_terminal_yes_goes_on(world):
+    world.other.call("SET", "extra", 1)
+    assert at_a_terminal(world, "restore {folder}/backups --replace {staging}", b"y\n")[0] == 0
+    assert world.other.call("DBSIZE") == 2
+
+
+def test_a_partitioned_node_is_no_source_of_a_backup(tmp_path):
+    # With this patience, the node still believes that it follows a leader.
+    with running_stage(LAYOUTS["1x3"], peer_silence_ms=5000, **LEVELS) as stage:
+        if not stage.cuts.is_usable:
+            pytest.skip("a partition needs root and nftables")
+        stage.cluster.wait_leading()
+        leader = stage.cluster.leader_of(b"key")
+        victim, third = (node for node in stage.cluster.nodes if node is not leader)
+        leader.call("SET", "key", 1)
+        stage.cuts.cut(both_ways([victim], [leader, third]))
+        with leader.connect(30) as link:
+            kit.run(link, [("SET", n, n) for n in range(KEYS)])
+        assert succeeds("backup", "create", tmp_path, *at(victim))["keys"] == KEYS + 1
+        for node in (leader, third):
+            node.destroy()
+        assert "reaches only 1 of the 3 replicas" in fails("backup", "create", tmp_path, *at(victim))
+        assert succeeds("backup", "create", tmp_path, "--allow-stale", *at(victim))["is_stale"]
