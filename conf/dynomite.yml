@@ -23,6 +23,14 @@ dyn_o_mite:
   # address of dyn_listen.
   #advertise: 10.0.0.1:8101
 
+  # Address at which clients reach this node, for the replies to SENTINEL, ROLE and INFO: host or host:port.
+  # Default: the host of advertise, or else of listen, and the port of listen.
+  #client_advertise: 203.0.113.1:8102
+
+  # A port that answers only what a Redis Sentinel answers. It has its own password, sentinel_password. The client
+  # ports answer SENTINEL too. Default: none.
+  #sentinel_listen: 127.0.0.1:26379
+
   # Connections that may wait to be accepted, per listening socket.
   #backlog: 512
 
@@ -139,6 +147,13 @@ dyn_o_mite:
   # Password that clients must send with AUTH or HELLO. Other machines need it at stats_listen too. It does not
   # protect dyn_listen: see peer_tls. Default: none. To read it from a file, add `_file` to the name of the setting.
   #requirepass: secret
+
+  # Password that clients must send at sentinel_listen, with any user name. Default: none, anyone may ask there for
+  # the addresses of the nodes. To read it from a file, add `_file` to the name of the setting.
+  #sentinel_password: secret
+
+  # The name under which Sentinel clients ask for this cluster, or a list of names.
+  #sentinel_masters: mymaster
 
   # Whether clients must send datastore_password if neither requirepass nor aclfile is set. Default: true, except
   # for a data_dir that was created by 0.1.0.
@@ -346,6 +361,10 @@ dyn_o_mite:
   # Which field of a client's certificate logs it in as the ACL user of that name: off, cn (the common name) or uri
   # (a URI among the subject alternative names).
   #tls_client_user: off
+
+  # Whether sentinel_listen uses TLS, with the certificate of tls_listen. Default: true if tls_listen is the only
+  # client port.
+  #sentinel_tls: true
 
   # Whether stats_listen serves HTTPS in place of HTTP.
   #stats_tls: false

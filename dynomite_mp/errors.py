@@ -339,6 +339,12 @@ _LATER: tuple[Row, ...] = (
         "see dynomite-mp topology status",
         NOT_YET | Fate.AWAY,
     ),
+    (
+        "sentinel_subcommand",
+        "-ERR dynomite-mp: SENTINEL {name} is not served, because the nodes elect their own leaders; see SENTINEL HELP",
+    ),
+    ("not_at_sentinel", "-ERR unknown command {name}: this is the Sentinel port; connect to the master that it names"),
+    ("sentinel_subscriptions", "-ERR dynomite-mp: the Sentinel port takes 256 subscriptions of 256 bytes; use fewer"),
 )
 
 

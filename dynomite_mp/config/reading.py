@@ -493,6 +493,7 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
 def check_memcache(config: Config, given: Mapping[str, Given], reading: Reading) -> None:
     """Refuse settings that, with memcached, would only seem to protect the node or would make replicas differ."""
     why = dict.fromkeys(("requirepass", "aclfile", "datastore_password"), "memcached's text protocol has no login")
+    why["sentinel_listen"] = "only Redis clients use Sentinel"
     if config.secure_server_option in (SecureServerOption.RACK, SecureServerOption.ALL) and not config.has_log:
         why["secure_server_option"] = "replicas would differ under fan-out; use datacenter, or replication: log"
     for key in sorted(why.keys() & given.keys()):
@@ -502,8 +503,8 @@ def check_memcache(config: Config, given: Mapping[str, Given], reading: Reading)
 def check_listeners(config: Config, given: Mapping[str, Given], reading: Reading) -> None:
     """Two listeners cannot share an address."""
     taken: dict[str, str] = {}
-    for key in ("listen", "dyn_listen", "stats_listen", "tls_listen"):
-        if key in ("listen", "tls_listen") and key not in given:
+    for key in ("listen", "dyn_listen", "stats_listen", "tls_listen", "sentinel_listen"):
+        if key in ("listen", "tls_listen", "sentinel_listen") and key not in given:
             continue
         address = str(getattr(config, key))
         if address in taken and not reading.broken & {key, taken[address]}:

@@ -124,6 +124,14 @@ class Config:
         "addresses", read.read_advertise, None,
         "Address at which other nodes reach dyn_listen, if it differs (NAT, 0.0.0.0): host or host:port.",
         default_doc="the address of dyn_listen", example="10.0.0.1:8101")
+    client_advertise: Address | None = setting(
+        "addresses", read.read_advertise, None,
+        "Address at which clients reach this node, for the replies to SENTINEL, ROLE and INFO: host or host:port.",
+        default_doc="the host of advertise, or else of listen, and the port of listen", example="203.0.113.1:8102")
+    sentinel_listen: Address | None = setting(
+        "addresses", read.read_listen, None,
+        "A port that answers only what a Redis Sentinel answers. It has its own password, sentinel_password. The client"
+        " ports answer SENTINEL too.", default_doc="none", example="127.0.0.1:26379")
     backlog: int = c_number(
         "addresses", "512", "Connections that may wait to be accepted, per listening socket.")
 
@@ -237,6 +245,12 @@ class Config:
         "clients", read.read_text, None,
         "Password that clients must send with AUTH or HELLO. Other machines need it at stats_listen too. It does not"
         " protect dyn_listen: see peer_tls.", default_doc="none", example="secret", secret=True)
+    sentinel_password: str | None = setting(
+        "clients", read.read_text, None, "Password that clients must send at sentinel_listen, with any user name.",
+        default_doc="none, anyone may ask there for the addresses of the nodes", example="secret", secret=True)
+    sentinel_masters: str | tuple[str, ...] = setting(
+        "clients", read.read_word, "mymaster",
+        "The name under which Sentinel clients ask for this cluster, or a list of names.", shape="several")
     inherit_password: bool | None = setting(
         "clients", read.read_bool, None,
         "Whether clients must send datastore_password if neither requirepass nor aclfile is set.",
@@ -444,6 +458,9 @@ class Config:
         "tls", read.choice(read.ClientUser), "off",
         "Which field of a client's certificate logs it in as the ACL user of that name: off, cn (the common name) or"
         " uri (a URI among the subject alternative names).", live="supervisor")
+    sentinel_tls: bool | None = setting(
+        "tls", read.read_bool, None, "Whether sentinel_listen uses TLS, with the certificate of tls_listen.",
+        default_doc="true if tls_listen is the only client port", example="true")
     stats_tls: bool = setting("tls", read.read_bool, "false", "Whether stats_listen serves HTTPS in place of HTTP.")
     seed_provider_tls: bool = setting(
         "tls", read.read_bool, "false",
@@ -579,6 +596,10 @@ class Config:
     def has_plain_listener(self) -> bool:
         """Whether a client port takes plain text. If none does, `listen` equals `tls_listen`."""
         return self.listen != self.tls_listen
+
+    @property
+    def has_sentinel_tls(self) -> bool:
+        return not self.has_plain_listener if self.sentinel_tls is None else self.sentinel_tls
 
     @property
     def datastore(self) -> Server | None:

@@ -194,6 +194,13 @@ def read_name(text: str) -> str:
     return text
 
 
+def read_word(text: str) -> str:
+    """A name that stands in lines of fields, such as those of INFO."""
+    if not re.fullmatch(r"[^\s,=]+", text) or not text.isprintable():
+        raise InvalidValue(INVALID, "write a name without spaces, commas and equals signs")
+    return text
+
+
 def read_dns_name(text: str) -> str:
     """Name that a certificate must carry."""
     if not re.fullmatch(r"[\w:-]{1,63}(\.[\w-]{1,63})*", text, re.ASCII):

@@ -223,6 +223,8 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _latest("cluster_map_version", "version of the cluster map; 0: there is none yet"),
     _latest("topology_changing", "1 while this node takes part in a topology change or deletes keys after one"),
     _latest("outside_cluster", "1 while this node is no member of the cluster, or is being removed"),
+    _latest("cannot_serve", "1 while this node reaches too few replicas for its clients, or is out of service"),
+    _latest("replicas_synced", "1 while this node's replicas count towards the quorums of their shards"),
     _count("topology_swaps", "topology changes applied", _WORKERS),
     _count("link_state_changes", "link changes reported to gossip", _PEERS),
     _latest("node_state", "state of this node, as in the gossip text", (Role.GOSSIP,)),

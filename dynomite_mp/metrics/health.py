@@ -1,9 +1,10 @@
-"""Is the node alive, ready and settled, and in which state: decisions over one reading of the slab.
+"""Is the node alive, ready, synced and settled, and in which state: decisions over one reading of the slab.
 
 *Live* means that the processes that must answer do: the supervisor's heartbeat is fresh (the admin process shows its
 own life by answering). *Ready* means that a client that connects now can be served: an io worker runs, its heartbeat
-is fresh, and its datastore answers. *Settled* means that the datacenter has all its replicas, so that a rolling restart
-may stop the next rack.
+is fresh, its datastore answers, and it reaches the replicas that its consistency level needs. *Synced* means that it is
+ready and has all writes, so that another node may stop. *Settled* means that the datacenter has all its replicas, so
+that a rolling restart may stop the next rack.
 
 No clock, no socket: `now_ns` is passed in, a verdict is returned.
 """
@@ -16,11 +17,12 @@ from dynomite_mp.enums import NodeState, ProcessState, Role
 from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.metrics.cluster import peers_of
 from dynomite_mp.metrics.node import NodeMetrics, ProcessMetrics
+from dynomite_mp.replication.serving import BRIEF_LAG_MS
 
 HEARTBEAT_STALE_NS: Final = 10_000_000_000
 REPORT_STALE_NS: Final = 3_000_000_000  # an io worker reports on the cluster once a second
-BRIEF_LAG_MS: Final = 1000  # under load, a healthy follower drops out of sync for a moment now and then
 NO_DATASTORE: Final = "has no datastore"
+CANNOT_SERVE: Final = "this node cannot serve clients at its consistency level, or is out of service"
 SAID_BY_GOSSIP: Final = frozenset(NodeState) - {NodeState.INIT, NodeState.NORMAL}
 
 
@@ -36,9 +38,9 @@ def heartbeat_age_ns(process: ProcessMetrics, now_ns: int) -> int:
     return max(0, now_ns - process.heartbeat_ns)
 
 
-def _stale(process: ProcessMetrics, now_ns: int) -> str | None:
+def _stale(process: ProcessMetrics, now_ns: int, limit_ns: int = HEARTBEAT_STALE_NS) -> str | None:
     age_ns = heartbeat_age_ns(process, now_ns)
-    if age_ns <= HEARTBEAT_STALE_NS:
+    if age_ns <= limit_ns:
         return None
     return f"{process.name} has not shown a sign of life for {age_ns / 1e9:.0f} s"
 
@@ -55,7 +57,7 @@ def _io_reason(worker: ProcessMetrics, now_ns: int) -> str | None:
     """Why this io worker cannot serve, or None."""
     if worker.state is not ProcessState.RUNNING:
         return f"{worker.name} is {worker.state.name.lower()}"
-    stale = _stale(worker, now_ns)
+    stale = _stale(worker, now_ns, REPORT_STALE_NS)
     if stale:
         return stale
     if not worker.cell("server_up"):
@@ -64,7 +66,7 @@ def _io_reason(worker: ProcessMetrics, now_ns: int) -> str | None:
 
 
 def ready(node: NodeMetrics, now_ns: int) -> Verdict:
-    """Ready means that an io worker can serve, and the node reaches a peer or holds all keys itself.
+    """Ready means that an io worker can serve, and the node reaches enough peers for its consistency level.
 
     The verdict lists problems even if the node is ready.
     """
@@ -75,13 +77,25 @@ def ready(node: NodeMetrics, now_ns: int) -> Verdict:
         return Verdict(False, ("this node is no member of the cluster, or is being removed; see topology status",))
     reasons = tuple(reason for worker in workers if (reason := _io_reason(worker, now_ns)))
     is_good = len(reasons) < len(workers)
+    if is_good and node.total("cannot_serve"):
+        is_good, reasons = False, (*reasons, CANNOT_SERVE)
     peers = node.cluster.peers
     if not peers or any(peer.links_up and peer.state != NodeState.DOWN for peer in peers):
         return Verdict(is_good, reasons)
     racks = {(member.dc, member.rack) for member in node.cluster.members if not member.is_local}
     has_all = not any(member.is_local and (member.dc, member.rack) in racks for member in node.cluster.members)
     what = "this one serves all keys alone" if has_all else "keys that they own are not served"
+    what = "this one has no majority" if has_all and CANNOT_SERVE in reasons else what
     return Verdict(is_good and has_all, (*reasons, f"none of the other {len(peers)} nodes can be reached; {what}"))
+
+
+def synced(node: NodeMetrics, now_ns: int) -> Verdict:
+    """Synced means that the node is ready, and that its replicas count towards their shards' quorums."""
+    verdict = ready(node, now_ns)
+    is_filling = not node.cluster.replicas and node_state(node) is NodeState.RESUMING  # under fan-out
+    if verdict.good and (is_filling or not node.total("replicas_synced")):
+        return Verdict(False, (*verdict.reasons, "this node is catching up, or is running a full sync"))
+    return verdict
 
 
 def is_current(row: ReplicaRow) -> bool:
@@ -102,8 +116,6 @@ def _own_unrest(node: NodeMetrics, now_ns: int) -> Iterator[str]:
     for process in node.processes:
         if process.state is not ProcessState.RUNNING:
             yield f"{process.name} is {process.state.name.lower()}"
-        elif process.role is Role.IO and heartbeat_age_ns(process, now_ns) > REPORT_STALE_NS:
-            yield f"{process.name} is unresponsive"
     yield from ready(node, now_ns).reasons
     if (state := node_state(node)) is not NodeState.NORMAL:
         yield f"this node is {state.name}"

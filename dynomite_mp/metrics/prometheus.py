@@ -169,6 +169,8 @@ METRICS: Final[Mapping[str, str]] = {
     "cluster_map_version": "cluster_map_version",
     "topology_changing": "topology_changing",
     "outside_cluster": "outside_cluster",
+    "cannot_serve": "cannot_serve",
+    "replicas_synced": "replicas_synced",
     "topology_swaps": "topology_swaps",
     "warm_up_keys": "warm_up_keys",
     "warm_up_copied_keys": "warm_up_copied_keys",

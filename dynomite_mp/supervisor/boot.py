@@ -120,6 +120,7 @@ def prepare(options: StartOptions) -> Boot:
         raise BootError(ExitCode.CONFIG_INVALID, str(error)) from error
     listeners = Listeners(config.listen, config.dyn_listen, config.backlog)
     listeners.tls_listen = config.tls_listen if config.has_plain_listener else None
+    listeners.sentinel_listen = config.sentinel_listen
     boot = Boot(options, config, NodePaths.of(config), Notifier(), listeners, credentials=credentials)
     try:
         raise_file_limit()

@@ -28,7 +28,7 @@ class ListenFailed(DynomiteError):
 
 @dataclass(slots=True)
 class Listeners:
-    """Sockets by use; `clients`, `peers` and `tls_clients` hold one per io worker, which gets them in this order."""
+    """Sockets by use; all but `stats` hold one per io worker, which gets them in this order."""
 
     listen: Address
     dyn_listen: Address
@@ -38,6 +38,8 @@ class Listeners:
     stats: list[socket.socket] = field(default_factory=list)
     tls_listen: Address | None = None  # a second client port
     tls_clients: list[socket.socket] = field(default_factory=list)
+    sentinel_listen: Address | None = None
+    sentinel_clients: list[socket.socket] = field(default_factory=list)
 
     def bind(self, stats_listen: Address, io_workers: int, peer_workers: int | None = None) -> None:
         """If `peer_workers` is given, only so many io workers have a peer socket of their own to accept on.
@@ -48,28 +50,31 @@ class Listeners:
             self.peers = bind_address("dyn_listen", self.dyn_listen, peer_workers or io_workers, self.backlog)
             if self.tls_listen is not None:
                 self.tls_clients = bind_address("tls_listen", self.tls_listen, io_workers, self.backlog)
+            if self.sentinel_listen is not None:
+                self.sentinel_clients = bind_address("sentinel_listen", self.sentinel_listen, io_workers, self.backlog)
             self.stats = bind_address("stats_listen", stats_listen, 1, self.backlog)
         except ListenFailed:
             self.close()
             raise
 
     def of(self, role: Role, index: int) -> list[socket.socket]:
-        """What a worker inherits: io its client socket, its peer socket and any TLS socket; admin its HTTP socket."""
+        """What a worker inherits: io its client, peer, TLS and Sentinel sockets; admin its HTTP socket."""
         if role is Role.IO:
             peers = self.peers[min(index, len(self.peers) - 1)]
-            return [self.clients[index], peers, *self.tls_clients[index : index + 1]]
+            further = (sockets[index] for sockets in (self.tls_clients, self.sentinel_clients) if sockets)
+            return [self.clients[index], peers, *further]
         return list(self.stats) if role is Role.ADMIN else []
 
     def keep_only(self, role: Role, index: int) -> None:
         """Detach the sockets of other workers after a fork. They get closed by number, and must not be closed twice."""
         own = self.of(role, index)
-        for sock in (*self.clients, *self.peers, *self.tls_clients, *self.stats):
+        for sock in (*self.clients, *self.peers, *self.tls_clients, *self.sentinel_clients, *self.stats):
             if sock not in own:
                 sock.detach()
 
     def close_io(self, index: int) -> None:
         """Close an io worker's sockets, so that clients are refused instead of queued. A shared unix socket stays."""
-        for sockets in (self.clients, self.peers, self.tls_clients):
+        for sockets in (self.clients, self.peers, self.tls_clients, self.sentinel_clients):
             if index < len(sockets) and (sockets[index].family != socket.AF_UNIX or len(sockets) == 1):
                 sockets[index].close()
 
@@ -79,12 +84,13 @@ class Listeners:
             ("listen", self.listen, self.clients),
             ("dyn_listen", self.dyn_listen, self.peers),
             ("tls_listen", self.tls_listen, self.tls_clients),
+            ("sentinel_listen", self.sentinel_listen, self.sentinel_clients),
         ):
             if address is not None and index < len(sockets) and sockets[index].fileno() < 0:
                 (sockets[index],) = bind_address(key, address, 1, self.backlog, reuse_port=len(sockets) > 1)
 
     def close(self) -> None:
-        for sock in (*self.clients, *self.peers, *self.tls_clients, *self.stats):
+        for sock in (*self.clients, *self.peers, *self.tls_clients, *self.sentinel_clients, *self.stats):
             if sock.fileno() >= 0 and sock.family == socket.AF_UNIX:
                 with contextlib.suppress(OSError):
                     Path(sock.getsockname()).unlink()

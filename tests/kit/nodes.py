@@ -133,13 +133,13 @@ class Resp:
     Resp("127.1.1.1") or Resp("/path/of/a/socket").
     """
 
-    def __init__(self, host: str | Path, port: int = CLIENT_PORT, timeout_s: float = 5.0) -> None:
+    def __init__(self, host: str | Path, port: int = CLIENT_PORT, timeout_s: float = 5.0, source: str = "") -> None:
         if str(host).startswith("/"):
             self.sock = socket.socket(socket.AF_UNIX)
             self.sock.settimeout(timeout_s)
             self.sock.connect(str(host))
         else:
-            self.sock = socket.create_connection((str(host), port), timeout=timeout_s)
+            self.sock = socket.create_connection((str(host), port), timeout_s, (source, 0) if source else None)
             self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.reader = hiredis.Reader()
 

@@ -26,7 +26,7 @@ LISTED: Final = """
     client|import-source client|info client|kill client|list client|no-evict client|no-touch client|pause client|reply
     client|setinfo client|setname client|tracking client|trackinginfo client|unblock client|unpause command
     command|count command|docs command|getkeys command|getkeysandflags command|help command|info command|list dyno
-    dyno_config:conn_consistency echo hello ping quit readonly readwrite reset select wait waitaof
+    dyno_config:conn_consistency echo hello ping quit readonly readwrite reset select sentinel wait waitaof
 @dangerous acl|deluser acl|dryrun acl|getuser acl|list acl|load acl|log acl|save acl|setuser acl|users bgrewriteaof
     bgsave client|kill client|list client|no-evict client|pause client|unblock client|unpause cluster|addslots
     cluster|addslotsrange cluster|bumpepoch cluster|count-failure-reports cluster|delslots cluster|delslotsrange

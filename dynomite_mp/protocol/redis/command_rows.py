@@ -374,7 +374,8 @@ memory|usage     -3    2:2:1     read  rack_owner -     -     -         -       
 module|help      2     -         -     local_node -     -     -         -                -       always      -
 module|list      2     -         -     local_node -     -     -         -                -       always      maps
 monitor          1     -         -     answered   -     -     -         -                desk    -           -
-role             1     -         -     local_node -     -     -         -                -       always      -
+role             1     -         -     local_node -     -     -         -                desk    always      -
+sentinel         -2    -         -     answered   -     -     -         -                desk    -           -
 slowlog|get      -2    -         -     local_node -     -     -         -                desk    always      -
 slowlog|help     2     -         -     local_node -     -     -         -                -       always      -
 slowlog|len      2     -         -     local_node -     -     -         -                desk    always      -

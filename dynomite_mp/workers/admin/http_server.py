@@ -48,7 +48,7 @@ MAX_BODY_BYTES: Final = 64 * 1024  # no verb reads one
 
 SWITCHING: Final = b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: datastore\r\n\r\n"
 
-OPEN_PATHS: Final = ("/ping", "/health/live", "/health/ready", "/health/settled")  # probes know no password
+OPEN_PATHS: Final = ("/ping", "/health/live", "/health/ready", "/health/synced", "/health/settled")  # for probes
 ASK_FOR_LOGIN: Final = {"WWW-Authenticate": 'Basic realm="dynomite-mp"'}
 KEY_NAMES_REFUSED: Final = (
     "key names need the admin_token, or name and password of a user who may run SLOWLOG GET and read all keys. If"

@@ -142,6 +142,10 @@ class RestService:
         verdict = health.ready(self._source.figures(), self._source.now_ns())
         return Answer.json({"ready": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
 
+    async def health_synced(self, words: Words) -> Answer:
+        verdict = health.synced(self._source.figures(), self._source.now_ns())
+        return Answer.json({"synced": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
+
     async def health_settled(self, words: Words) -> Answer:
         verdict = health.settled(self._source.figures(), self._source.now_ns())
         return Answer.json({"settled": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
@@ -398,6 +402,13 @@ ROUTES: Final[tuple[Route, ...]] = (
     Route("/metrics", RestService.metrics, READ_ONLY, "metrics for Prometheus", methods=GET),
     Route("/health/live", RestService.health_live, READ_ONLY, "200 while the supervisor lives, or 503", methods=GET),
     Route("/health/ready", RestService.health_ready, READ_ONLY, "200 while clients are served, or 503", methods=GET),
+    Route(
+        "/health/synced",
+        RestService.health_synced,
+        READ_ONLY,
+        "200 while the node is ready and has all writes, or 503",
+        methods=GET,
+    ),
     Route(
         "/health/settled",
         RestService.health_settled,

@@ -44,7 +44,7 @@ class Listeners:
         self._sessions = sessions
         self._gates: list[PeerGate] = []
         self._handshakes: dict[ClientConn, float] = {}  # TLS clients, and when they were accepted
-        self._tls_listener: Listener | None = None
+        self._tls_listeners: list[Listener] = []
         self._path = path
         self._gauges = gauges
         self._key = key
@@ -54,12 +54,14 @@ class Listeners:
         self.config = config
 
     def open_to_clients(self, *sockets: socket.socket) -> None:
-        """Listen on the client sockets. If tls_listen is set, the last one is its socket."""
-        for sock in sockets:
-            uses_tls = self.config.tls_listen is not None and sock is sockets[-1]
-            self._listeners.append(Listener(self._path, sock, partial(self._on_client, uses_tls), self._on_exhausted))
-            if uses_tls:
-                self._tls_listener = self._listeners[-1]
+        """Listen on the sockets of `listen`, `tls_listen` and `sentinel_listen`, which come in this order."""
+        config = self.config
+        ports = [(False, False)] * config.has_plain_listener + [(True, False)] * (config.tls_listen is not None)
+        ports += [(config.has_sentinel_tls, True)] * (config.sentinel_listen is not None)
+        for sock, (uses_tls, is_sentinel) in zip(sockets, ports, strict=True):
+            accept = partial(self._on_client, uses_tls, is_sentinel)
+            self._listeners.append(Listener(self._path, sock, accept, self._on_exhausted))
+            self._tls_listeners += self._listeners[-1:] * uses_tls
 
     def open_to_peers(self, sock: socket.socket) -> None:
         self._listeners.append(Listener(self._path, sock, self._on_peer, self._on_exhausted))
@@ -78,21 +80,24 @@ class Listeners:
             elif not tls.is_queued and time.monotonic() > accepted_s + tls.waited_ns / 1e9 + HANDSHAKE_S:
                 _report(client, Refusal(f"it did not finish the TLS handshake within {HANDSHAKE_S:.0f} s", "timeout"))
                 client.close()
-        if self._tls_listener is not None and len(self._handshakes) < HANDSHAKES_MOST:
-            self._tls_listener.restart()
+        for listener in self._tls_listeners if len(self._handshakes) < HANDSHAKES_MOST else ():
+            listener.restart()
 
-    def _on_client(self, uses_tls: bool, fd: int, address: Any) -> None:
+    def _on_client(self, uses_tls: bool, is_sentinel: bool, fd: int, address: Any) -> None:
         if self._path.clients >= _share(self.config.client_connections, self._index, self.config.io_workers):
             (_refuse_tls if uses_tls else _refuse)(fd)
             return
         client = self._path.accept(fd, _text(address) or str(self.config.listen))
         self._path.conversations.receive(client)
+        if is_sentinel:
+            self._sessions.confine_to_sentinel(self._path.conversations.session_of(client))
+            self._path.conversations.follow(client)
         self._gauges.count("client_connections_total")
         if uses_tls:
             client.accept_tls(SECURITY.from_client(self._on_handshake))
             self._handshakes[client] = time.monotonic()
-            if self._tls_listener is not None and len(self._handshakes) >= HANDSHAKES_MOST:
-                self._tls_listener.stop()
+            for listener in self._tls_listeners if len(self._handshakes) >= HANDSHAKES_MOST else ():
+                listener.stop()
 
     def _on_handshake(self, client: ClientConn) -> None:
         self._handshakes.pop(client, None)

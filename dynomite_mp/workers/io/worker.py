@@ -45,6 +45,7 @@ from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.path.shard_link import ShardLink
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 from dynomite_mp.workers.io.peers.mesh import PeerMesh
+from dynomite_mp.workers.io.service_watch import ServiceWatch, Sources
 from dynomite_mp.workers.io.timer import IoTimer
 from dynomite_mp.workers.io.topology_answer import TopologyAnswer
 from dynomite_mp.workers.links.hooks import GROUP_BASIC, GROUP_TYPED
@@ -60,10 +61,6 @@ CALL_ID_BITS = 40  # ids of calls do not repeat after a restart of this process
 COPIES_S = 1.0  # at a drain: for other racks to receive the copies of acknowledged writes
 PART_S = 0.2  # at a drain: for clients to reach a gap between two requests
 FIRST_DATASTORE_S = 2.0  # the longest wait at the start for the datastore to answer
-DISPATCHERS: dict[DataStore, type[Dispatcher | MemcacheDispatcher]] = {
-    DataStore.REDIS: Dispatcher,
-    DataStore.MEMCACHE: MemcacheDispatcher,
-}
 
 
 class IoWorker(Worker):
@@ -135,6 +132,7 @@ class IoWorker(Worker):
         self._path.questions.place = answer_of(place_of(topology.local).encode()) if has_place else None
         self._dispatcher.context.is_member = self._views.is_member
         self._mode.swap(topology)
+        self._watch.swap(topology)
         self._moves.swap(topology, [*self._mesh.links, *self._mode.remote.links])
 
     def _follow_mode(self) -> None:
@@ -145,11 +143,22 @@ class IoWorker(Worker):
     def _serve_clients(self) -> None:
         context = self.context
         self._sessions.has_slots = self.config.cluster_mode is ClusterMode.SLOTS
+        self._sessions.sentinel_password = self.config.sentinel_password
         self._sessions.members = lambda: self._topology_answer.members(self._mesh.links)
         self._listeners = Listeners(self._path, self._gauges, self._key, context.index, self.config, self._sessions)
         self._broadcasts = Broadcasts(self._path, self._on_call, self.config.io_workers)
-        dispatcher = DISPATCHERS[self.config.data_store]
-        self._dispatcher = dispatcher(self._path, self._sessions, self._broadcasts, self.config, context.datastore)
+        sources = Sources(
+            config=lambda: self.config,
+            log_node=lambda: self._log.node,
+            members=self._sessions.members,
+            has_datastore=lambda: not self._links or any(link.is_up for link in self._links),
+            is_member=lambda: self._moves.serves_keys,
+            has_older_nodes=lambda: any(not link.is_ours for link in self._mesh.links if link.is_up),
+        )
+        self._watch = ServiceWatch(sources, self._broadcasts, context.port.slab, is_first=context.index == 0)
+        parts = self._path, self._sessions, self._broadcasts, self.config, context.datastore
+        is_redis = self.config.data_store is DataStore.REDIS
+        self._dispatcher = Dispatcher(*parts, self._watch) if is_redis else MemcacheDispatcher(*parts)
         self._configure(self.config)
 
     def _listen_to_path(self) -> None:
@@ -213,6 +222,7 @@ class IoWorker(Worker):
         self._timer.start()
         await self._mode.start()
         self._path.shards.open()
+        self._watch.look()
         self._listeners.open_to_clients(self.context.sockets[0], *self.context.sockets[2:])
         if self.config.io_uring:
             try:
@@ -227,6 +237,7 @@ class IoWorker(Worker):
         self._mode.close()
         end = self._loop.time() + deadline_s
         await self._log.leave(end)
+        self._watch.stop()
         self._listeners.close()
         self._dispatcher.drain()
         self._path.answers.part()
@@ -271,6 +282,7 @@ class IoWorker(Worker):
         self._mode.tick()
         self._dispatcher.tick()
         self._listeners.tick()
+        self._watch.tick()
         self._broadcasts.expire()
         # All io workers see the same members, so only the first reports them.
         links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._shown_links()))
@@ -305,6 +317,7 @@ class IoWorker(Worker):
         self._path.targets.set_node_state(state)
         self._path.questions.state = answer_of(b"%d" % state)
         self._log.set_state(state)
+        self._watch.state = state
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:
         """Apply a complete new topology. The data path and its links switch over in one step."""
@@ -391,6 +404,7 @@ class IoWorker(Worker):
     def _relieve_pressure(self) -> None:
         self._path.budgets.relieve_pressure()
         self._path.questions.expire()
+        self._watch.poll()
 
     def drain_ring(self, sender: Endpoint, ring: SpscRing) -> int:
         if sender.role is not Role.IO:

@@ -38,8 +38,9 @@ def test_a_wrong_variable_is_named(tmp_path):
 def test_every_secret_can_come_from_a_file(tmp_path, key):
     secret = tmp_path / "secret"
     secret.write_text("${two} words|\n")
-    in_file = loaded(tmp_path, f"  {key}_file: {secret}\n")
-    by_variable = loaded(tmp_path, f"  {key}: old\n", **{variable_of(key) + "_FILE": str(secret)})
+    needed = "  sentinel_listen: 127.0.0.1:26379\n"
+    in_file = loaded(tmp_path, f"{needed}  {key}_file: {secret}\n")
+    by_variable = loaded(tmp_path, f"{needed}  {key}: old\n", **{variable_of(key) + "_FILE": str(secret)})
     assert getattr(in_file, key) == getattr(by_variable, key) == "${two} words|"
     assert not in_file.warnings and "words" not in repr(in_file)
 

@@ -6,7 +6,7 @@ import pytest
 
 from dynomite_mp.enums import NodeState, ProcessState, Role
 from dynomite_mp.ipc.bulletin import Bulletin, MemberRow, PeerRow, ReplicaRow
-from dynomite_mp.metrics.health import live, node_state, ready, settled
+from dynomite_mp.metrics.health import live, node_state, ready, settled, synced
 from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics, ProcessMetrics
 
 NOW_NS = 100_000_000_000
@@ -32,6 +32,14 @@ def test_not_live_when_the_supervisor_is_silent_or_absent() -> None:
 
 def test_a_clock_read_before_the_heartbeat_is_no_silence() -> None:
     assert live(node(replace(SUPERVISOR, heartbeat_ns=NOW_NS + 5)), NOW_NS).good
+
+
+def test_a_node_that_is_catching_up_is_ready_but_not_synced() -> None:
+    assert ready(node(SUPERVISOR, IO), NOW_NS).good and not synced(node(SUPERVISOR, IO), NOW_NS).good
+    current = replace(IO, cells={"server_up": 1, "replicas_synced": 1})
+    assert synced(node(SUPERVISOR, current), NOW_NS).good
+    partitioned = node(SUPERVISOR, replace(IO, cells={**current.cells, "cannot_serve": 1}))
+    assert not ready(partitioned, NOW_NS).good and not synced(partitioned, NOW_NS).good
 
 
 def test_ready_with_one_running_io_worker_and_its_datastore() -> None:
@@ -113,7 +121,7 @@ def test_not_settled_before_the_first_report_on_the_cluster() -> None:
 
 def test_not_settled_while_the_node_catches_up_or_its_report_is_old() -> None:
     assert unrest(replace(IO, cells={"server_up": 1, "catching_up": 1})) == ("this node is RESUMING",)
-    assert unrest(replace(IO, heartbeat_ns=NOW_NS - 4_000_000_000)) == ("io[0] is unresponsive",)
+    assert unrest(replace(IO, heartbeat_ns=NOW_NS - 4_000_000_000)) == ("io[0] has not shown a sign of life for 4 s",)
 
 
 @pytest.mark.parametrize("role", ["catching up", "full sync", "no leader", "no datastore", "unreachable"])

@@ -47,6 +47,19 @@ class Channels:
     def has_subscribers(self) -> bool:
         return any(self._subscribers.values())
 
+    def subscribers_of(self, channel: bytes, *, with_patterns: bool) -> list[Session]:
+        names = self._matching(channel) if with_patterns else ()
+        groups = [self._subscribers[CHANNEL].get(channel, {}), *(self._subscribers[PATTERN][name] for name in names)]
+        return list({session: None for group in groups for session in group})
+
+    def notify(self, session: Session, channel: bytes, message: bytes, *, with_patterns: bool) -> None:
+        """Send one subscriber a message of the node itself."""
+        if channel in session.subscriptions.get(CHANNEL, ()):
+            self._context.push(session, pushed(session.protocol, "message", channel, message))
+        for name in self._matching(channel) if with_patterns else ():
+            if name in session.subscriptions.get(PATTERN, ()):
+                self._context.push(session, pushed(session.protocol, "pmessage", name, channel, message))
+
     def publish(self, words: Sequence[bytes], session: Session | None = None) -> asyncio.Future[list[int]]:
         kind = SHARD if words[0].lower() == b"spublish" else CHANNEL
         return self._context.broadcasts.ask(self._context.whom_to_tell(session), "message", kind, words[1], words[2])
@@ -121,20 +134,27 @@ class Channels:
     # ---- in this io worker
 
     def _names(self, kind: str, pattern: bytes) -> list[bytes]:
-        return list(filter(patterns.compiled(pattern).fullmatch, self._subscribers[kind]))
+        matching = filter(patterns.compiled(pattern).fullmatch, self._subscribers[kind])
+        return [name for name in matching if any(not one.is_at_sentinel for one in self._subscribers[kind][name])]
 
     def _counts(self, kind: str, names: list[bytes]) -> list[int]:
-        return [len(self._subscribers[kind].get(name, ())) for name in names]
+        return [len(self._of_applications(kind, name)) for name in names]
 
     def _deliver(self, kind: str, channel: bytes, message: bytes) -> int:
         count = self._push(kind, channel, message)
         if kind == CHANNEL:
-            matching = [name for name, pattern in self._patterns.items() if pattern.fullmatch(channel)]
-            count += sum(self._push(PATTERN, name, channel, message) for name in matching)
+            count += sum(self._push(PATTERN, name, channel, message) for name in self._matching(channel))
         return count
 
+    def _matching(self, channel: bytes) -> list[bytes]:
+        return [name for name, pattern in self._patterns.items() if pattern.fullmatch(channel)]
+
+    def _of_applications(self, kind: str, name: bytes) -> list[Session]:
+        """Subscribers at the Sentinel port are left out. They get only the messages of `notify`."""
+        return [session for session in self._subscribers[kind].get(name, ()) if not session.is_at_sentinel]
+
     def _push(self, kind: str, name: bytes, *rest: bytes) -> int:
-        sessions = list(self._subscribers[kind].get(name, ()))
+        sessions = self._of_applications(kind, name)
         forms: dict[int, bytes] = {}
         for session in sessions:
             if session.protocol not in forms:

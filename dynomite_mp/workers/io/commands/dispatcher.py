@@ -35,8 +35,11 @@ from dynomite_mp.workers.io.commands.key_events import KeyEvents
 from dynomite_mp.workers.io.commands.keyspace import Keyspace
 from dynomite_mp.workers.io.commands.monitor_pause import MonitorPause
 from dynomite_mp.workers.io.commands.newer_commands import NewerCommands
+from dynomite_mp.workers.io.commands.roles import Roles
 from dynomite_mp.workers.io.commands.running_scripts import RunningScripts
 from dynomite_mp.workers.io.commands.scripts import Scripts
+from dynomite_mp.workers.io.commands.sentinel import Sentinel
+from dynomite_mp.workers.io.commands.sentinel_port import SentinelPort
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 from dynomite_mp.workers.io.commands.slow_log import SlowLog
 from dynomite_mp.workers.io.commands.tracking import TrackedClients
@@ -46,6 +49,7 @@ from dynomite_mp.workers.io.commands.watches import Watches
 from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
+from dynomite_mp.workers.io.service_watch import ServiceWatch
 
 WRONG_ARITY: Final = b"-ERR wrong number of arguments for '%b' command\r\n"
 ALWAYS_ANSWERED: Final = frozenset({"client|reply", "reset"})
@@ -63,6 +67,7 @@ class Dispatcher:
         broadcasts: Broadcasts,
         config: Config,
         store: DatastoreAddress | None,
+        watch: ServiceWatch,
     ) -> None:
         self.context = context = CommandContext(path.conversations, broadcasts, config)
         self._sessions = sessions
@@ -78,6 +83,9 @@ class Dispatcher:
         self._slow = SlowLog(context, self._follow)
         self._administration = Administration(context, self._events, store, self._configured)
         self._cluster = ClusterCommands(context, sessions)
+        self._sentinel = Sentinel(context, watch, self._channels)
+        self._sentinel_port = SentinelPort(sessions, watch, self._sentinel, self._judge)
+        roles = Roles(watch, self._sentinel)
         scripts = Scripts(context, self._functions)
         running = RunningScripts(context, self._functions)
         self._busy = BusyStore(context, path, store, running, self._follow)
@@ -93,7 +101,9 @@ class Dispatcher:
             **CommandInfo(context, self._newer, self._by_table).handlers,
             **self._replicas.handlers,
             **self._tracked.handlers,
-            **Info(context, self._tracked.figures).handlers,
+            **Info(context, self._tracked.figures, roles).handlers,
+            **roles.handlers,
+            **self._sentinel.handlers,
             **self._channels.handlers,
             **self._blocked.handlers,
             **self._functions.handlers,
@@ -137,6 +147,8 @@ class Dispatcher:
         return await self.context.reply_by(session, verdict)
 
     def _attend(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
+        if session.is_at_sentinel:
+            return self._sentinel_port.attend(session, row, words)
         if refusal := self._auth.refusal(session, row, words) or self._busy.refusal(session, row.name):
             if row.name == "exec":
                 self._transactions.forget(session)
@@ -171,6 +183,7 @@ class Dispatcher:
         self._monitor_pause.tick()
         self._functions.tick()
         self._busy.tick()
+        self._sentinel.tick()
 
     def on_slow_store(self) -> None:
         self._busy.on_slow()

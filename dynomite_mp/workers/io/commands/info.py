@@ -1,4 +1,4 @@
-"""INFO: the local datastore's reply, with this node's client counts and the key counts of a whole rack.
+"""INFO: the local datastore's reply, with this node's client counts and replicas, and the key counts of a whole rack.
 
 If a client of a database other than 0 asks for command statistics by section name, the leader of that database answers.
 The client's commands run there, and so does CONFIG RESETSTAT.
@@ -15,15 +15,18 @@ from dynomite_mp.protocol.dnode.questions import OWN_NODE
 from dynomite_mp.protocol.redis.replies import elements_of, is_error, plain_text, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.roles import Roles
 from dynomite_mp.workers.io.commands.sessions import Session
 
 KEYSPACE: Final = re.compile(rb"(?<=# Keyspace\r\n)(db.*\r\n)*")
+REPLICATION: Final = re.compile(rb"(?<=# Replication\r\n)(.+\r\n)*")
 OF_COMMANDS: Final = frozenset({b"commandstats", b"errorstats", b"latencystats"})
 RACK_S: Final = 0.5  # clients send INFO when they connect, so a node that is down must not delay them
 
 
 class Info:
-    def __init__(self, context: CommandContext, tracked: Callable[[], dict[str, int]]) -> None:
+    def __init__(self, context: CommandContext, tracked: Callable[[], dict[str, int]], roles: Roles) -> None:
+        self._roles = roles
         self._context = context
         self._tracked = tracked
         context.broadcasts.handlers["count_clients"] = self._own_clients
@@ -42,6 +45,8 @@ class Info:
             found = await context.broadcasts.ask(OWN_NODE, "count_clients")
             for name in found[0] if found else ():
                 text = re.sub(rb"(?m)(?<=^%b:)\d+" % name.encode(), b"%d" % sum(one[name] for one in found), text)
+        if b"# Replication" in text and (fields := self._roles.info_fields(session)):
+            text = REPLICATION.sub(lambda found: _with_fields(found[0], fields), text)
         if context.config.cluster_mode is ClusterMode.SLOTS:
             text = text.replace(b"_mode:standalone", b"_mode:cluster")
             text = text.replace(b"cluster_enabled:0", b"cluster_enabled:1")
@@ -62,3 +67,10 @@ class Info:
         sessions = self._context.conversations.open_sessions()
         blocked = sum(session.is_blocked for session in sessions)
         return {"connected_clients": len(sessions), "blocked_clients": blocked, **self._tracked()}
+
+
+def _with_fields(section: bytes, fields: dict[str, object]) -> bytes:
+    """Put these fields first. Keep the datastore's other fields, except its own replicas, such as that of a backup."""
+    own = "".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode()
+    lines = ((line.partition(b":")[0].decode(), line) for line in section.splitlines(keepends=True))
+    return own + b"".join(line for name, line in lines if name not in fields and not re.fullmatch(r"slave\d+", name))

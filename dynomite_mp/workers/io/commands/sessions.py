@@ -7,6 +7,7 @@ session, so most connections of a plain benchmark never have one.
 Nothing here reaches a datastore, and nothing here is on the path of a GET.
 """
 
+import hmac
 import itertools
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -70,6 +71,9 @@ class Session:
     no_touch: bool = False
     can_redirect: bool = False
     """The client has sent CLIENT CAPA redirect. Only the CAPA filter of CLIENT LIST and KILL reads this."""
+    is_at_sentinel: bool = False
+    """The client has connected to `sentinel_listen`; see sentinel_port."""
+    knows_sentinel_password: bool = False
     is_closing: bool = False
     queued: Queued | None = None
     tracking: Tracking | None = None
@@ -147,6 +151,7 @@ class Sessions:
         self.resp3 = True
         self.ignores_select = False  # the datastore accepts SELECT and stays in database 0
         self.has_slots = False  # cluster_mode
+        self.sentinel_password: str | None = None
         self.members: Callable[[], list[Member]] = list
         self._topology = topology
         self._databases = databases
@@ -226,19 +231,29 @@ class Sessions:
     def auth(self, session: Session, args: list[bytes]) -> Reply:
         if len(args) > 3:
             return _error("syntax_error")
-        if len(args) == 2 and self.guest:
+        if len(args) == 2 and self.guest and not session.is_at_sentinel:
             return _error("no_password_set")
         return self._log_in(session, args[1] if len(args) == 3 else DEFAULT, args[-1])
 
     def _log_in(self, session: Session, name: bytes, password: bytes) -> Reply:
-        if name not in self.users or not self.users[name].has_password(password):
-            self.on_denied(session, "auth", b"AUTH", name)
-            return _error("wrong_password")
-        session.user = self.users[name]
-        return OK
+        if session.is_at_sentinel:  # it has no users, so any name is accepted
+            if self.sentinel_password is None or hmac.compare_digest(password, self.sentinel_password.encode()):
+                session.knows_sentinel_password = True
+                return OK
+        elif name in self.users and self.users[name].has_password(password):
+            session.user = self.users[name]
+            return OK
+        self.on_denied(session, "auth", b"AUTH", name)
+        return _error("wrong_password")
+
+    def confine_to_sentinel(self, session: Session) -> None:
+        session.is_at_sentinel, session.user = True, None
+        session.knows_sentinel_password = self.sentinel_password is None
 
     def log_in_by_certificate(self, session: Session, names: list[str]) -> None:
         """Log in as the first of these users that is on. If there is none, the client can still send AUTH."""
+        if session.is_at_sentinel:
+            return
         known = (self.users.get(name.encode()) for name in names)
         if user := next((one for one in known if one and one.is_on), None):
             session.user = user
@@ -269,7 +284,7 @@ class Sessions:
                 at += 2
             else:
                 return _error("hello_syntax", name=args[at].decode(errors="replace"))
-        if session.user is None:
+        if session.user is None and not session.knows_sentinel_password:
             return Error(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "
                 "<pass> option can be used to authenticate the client and select the RESP protocol version at the "

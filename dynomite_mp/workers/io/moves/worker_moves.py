@@ -62,6 +62,10 @@ class WorkerMoves:
         if context.index == 0 and obstacle is not None:
             self._keeper = MapKeeper(context, path, mesh, views, logs, follow, obstacle)
 
+    @property
+    def serves_keys(self) -> bool:
+        return self._views.is_member and not (self._keeper is not None and self._keeper.service.refuses)
+
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
         if self._keeper is not None:
             self._keeper.swap(topology, links)

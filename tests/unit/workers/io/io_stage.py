@@ -33,6 +33,7 @@ from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.datastore_link import DatastoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
+from dynomite_mp.workers.io.service_watch import ServiceWatch, Sources
 from dynomite_mp.workers.links.conn import Listener
 
 REDIS = DIALECTS[DataStore.REDIS]
@@ -191,9 +192,10 @@ class Stage:
         await self.store.start()
         self._loop.add_reader(self.path.fd, self._turn)
         address = DatastoreAddress(Address("", 0, str(self.store.path)), managed=False)
-        self.dispatcher = Dispatcher(
-            self.path, self.sessions, Broadcasts(self.path, lambda *_: False, 1), defaults(), address
-        )
+        broadcasts = Broadcasts(self.path, lambda *_: False, 1)
+        sources = Sources(defaults, lambda: None, list, lambda: True, lambda: True, lambda: False)
+        watch = ServiceWatch(sources, broadcasts, self.slab, is_first=True)
+        self.dispatcher = Dispatcher(self.path, self.sessions, broadcasts, defaults(), address, watch)
         for group in (0, 1):
             for index in range(self._connections):
                 link = DatastoreLink(self.path, self._loop, address, REDIS, group, index, self._on_change)

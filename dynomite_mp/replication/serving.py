@@ -1,0 +1,103 @@
+"""Which nodes of a datacenter can serve clients, as one node sees it. Sentinel replies and readiness follow from this.
+
+    the statuses of each shard's replicas, or without the log the connections --> ShardView --> obstacle, masters
+
+Invariants:
+- a node is judged by the consistency level of its clients. At DC_ONE a partitioned node still serves;
+- a shard that is down for every node is no obstacle. Otherwise load balancers would drop all nodes, and with them the
+  shards that work;
+- nodes with the same view choose the same master for a client.
+"""
+
+import hashlib
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from dynomite_mp.protocol.log.messages import Contents, Status
+from dynomite_mp.replication.log.shards import Shard
+
+BRIEF_LAG_MS: Final = 1000  # under load, a healthy follower drops out of sync for a moment now and then
+
+
+class ReplicaView(NamedTuple):
+    member: str
+    is_usable: bool
+    """Its datastore takes writes, and its node is not stopping."""
+    is_in_sync: bool = True
+    is_current: bool = True
+    """It is in sync, or has been behind for only a moment."""
+    lag_ms: int = 0
+    offset: int = 0
+    """The number of its last entry."""
+
+
+class ShardView(NamedTuple):
+    shard: Shard
+    replicas: Sequence[ReplicaView]
+    """Only those that are reachable."""
+    is_served: bool
+    can_elect: bool = False
+    """Enough replicas are reachable for the shard to be served after an election."""
+    leader: str = ""
+    epoch: int = 0
+
+
+class Obstacle(NamedTuple):
+    text: str
+    is_election: bool = False
+
+
+def view_with_log(shard: Shard, statuses: Mapping[str, Status], *, needs_quorum: bool) -> ShardView:
+    """`statuses` are those of the reachable replicas."""
+    leader = max(statuses, key=lambda one: (statuses[one].term > 0, abs(statuses[one].term)), default="")
+    leading = statuses[leader] if leader and statuses[leader].term else None
+    lags_ms = {member: lag_ms for member, _, lag_ms in leading.lags} if leading else {}
+    in_sync = (leader, *leading.in_sync) if leading else ()
+    replicas = []
+    for member, status in sorted(statuses.items()):
+        is_close = status.contents < Contents.LOST and lags_ms.get(member, BRIEF_LAG_MS) < BRIEF_LAG_MS
+        is_usable, is_in_sync = status.is_open and status.can_lead, member in in_sync
+        progress = lags_ms.get(member, 0), status.position[1]
+        replicas.append(ReplicaView(member, is_usable, is_in_sync, is_in_sync or is_close, *progress))
+    can_elect = sum(status.is_open for status in statuses.values()) >= (shard.majority if needs_quorum else 1)
+    if leading is None:
+        return ShardView(shard, replicas, False, can_elect)
+    is_served = not needs_quorum or (leading.term > 0 and leading.has_quorum)
+    return ShardView(shard, replicas, is_served, can_elect, leader, leading.epoch)
+
+
+def view_without_log(shard: Shard, working: Collection[str], *, needs_quorum: bool) -> ShardView:
+    replicas = [ReplicaView(member, True) for member in sorted(shard.members) if member in working]
+    return ShardView(shard, replicas, len(replicas) >= (shard.majority if needs_quorum else 1))
+
+
+def obstacle_of(views: Sequence[ShardView]) -> Obstacle | None:
+    """Return why this node's clients should use another node. None: no other node can serve them better."""
+    unserved = [view for view in views if not view.is_served]
+    members = {member for view in views for member in view.shard.members}
+    reached = {replica.member for view in views for replica in view.replicas}
+    if not unserved or (len(unserved) < len(views) and 2 * len(reached) >= len(members)):
+        return None
+    counts = f"{len(unserved)} of {len(views)} shards"
+    if all(view.can_elect for view in unserved):
+        return Obstacle(f"{counts} have no leader that can commit writes", is_election=True)
+    return Obstacle(f"too few replicas of {counts} are available for the consistency level")
+
+
+def readers_of(views: Sequence[ShardView]) -> list[str]:
+    """Return the nodes whose replicas are all usable and current. Shards that are down do not count against a node."""
+    replicas = [(view, replica) for view in views for replica in view.replicas]
+    unfit = {one.member for view, one in replicas if not one.is_usable or (view.is_served and not one.is_current)}
+    return sorted({one.member for _, one in replicas} - unfit)
+
+
+def masters_of(views: Sequence[ShardView], me: str) -> list[str]:
+    """Return the nodes to which Sentinel clients may be sent. Call it only if this node has no obstacle."""
+    if len(views) == 1 and views[0].leader:
+        return [views[0].leader]
+    return readers_of(views) or [me]
+
+
+def master_for(client_host: str, masters: Sequence[str]) -> str:
+    """Choose by rendezvous hashing, so that a client keeps its master when other nodes come and go."""
+    return max(masters, key=lambda one: hashlib.blake2s(f"{client_host} {one}".encode()).digest(), default="")

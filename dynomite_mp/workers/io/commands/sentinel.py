@@ -1,0 +1,285 @@
+"""Every node is a Redis Sentinel: SENTINEL, `+switch-master`, and the role that ROLE and INFO report.
+
+The "master" is a node that can serve (workers.io.service_watch). A client asks one node and connects to another, so the
+nodes tell each other which hosts use Sentinel.
+
+Invariants:
+- all nodes name the same master for a client host, so a client that listens to several Sentinels sees one history;
+- a node that cannot serve names no master, and closes the connections of the hosts that use Sentinel;
+- every other host sees a master at every node, because some libraries refuse to write to a replica.
+"""
+
+import asyncio
+import hashlib
+import math
+import socket
+from collections.abc import Callable
+from typing import Final
+
+from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
+from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply, error_line, no_array
+from dynomite_mp.replication.serving import master_for
+from dynomite_mp.workers.io.commands.channels import Channels
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.sessions import Session
+from dynomite_mp.workers.io.service_watch import STOPPING, Outlook, Peer, ServiceWatch
+
+SWITCH_MASTER: Final = b"+switch-master"
+NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
+HOSTS_MOST: Final = 65536
+TELL_AGAIN_S: Final = 5.0
+TELL_WAIT_S: Final = 0.05  # clients give a Sentinel as little as 0.1 s
+REPLICA_ROLE_S: Final = 60.0
+SWEEP_S: Final = 0.25
+HELP: Final = (
+    "SENTINEL <subcommand> [<arg> ...]. Subcommands are:", "CKQUORUM <master-name>",
+    "GET-MASTER-ADDR-BY-NAME <master-name>", "MASTER <master-name>", "MASTERS", "MYID", "REPLICAS <master-name>",
+    "SENTINELS <master-name>", "HELP",
+)  # fmt: skip
+
+Answer = Callable[[Session, Outlook, str], Reply]
+
+
+class SentinelHosts:
+    """The client hosts that have asked a Sentinel of this datacenter."""
+
+    def __init__(self, context: CommandContext) -> None:
+        self._context = context
+        self._asked_for_replicas_s: dict[str, float] = {}  # of every such host, the least recent first
+        self._told: dict[tuple[str, bool], tuple[float, asyncio.Future[list[None]]]] = {}
+        context.broadcasts.handlers["sentinel_host"] = self._note
+
+    def __contains__(self, host: str) -> bool:
+        return host in self._asked_for_replicas_s
+
+    def __bool__(self) -> bool:
+        return bool(self._asked_for_replicas_s)
+
+    def expects_replicas(self, host: str) -> bool:
+        return self._context.loop.time() < self._asked_for_replicas_s.get(host, -math.inf) + REPLICA_ROLE_S
+
+    def add(self, host: str, *, wants_replicas: bool = False) -> asyncio.Future[list[None]]:
+        """The future is done when the other nodes know it."""
+        if (host, wants_replicas) not in self._told:
+            told = self._context.broadcasts.ask(OWN_DATACENTER, "sentinel_host", host, wants_replicas)
+            self._told[host, wants_replicas] = self._context.loop.time(), told
+        return self._told[host, wants_replicas][1]
+
+    def tick(self) -> None:
+        since_s = self._context.loop.time() - TELL_AGAIN_S
+        self._told = {key: told for key, told in self._told.items() if told[0] > since_s}
+
+    def _note(self, host: str, wants_replicas: bool) -> None:
+        known = self._asked_for_replicas_s
+        before_s = known.pop(host, -math.inf)
+        known[host] = self._context.loop.time() if wants_replicas else before_s
+        if len(known) > HOSTS_MOST:
+            del known[next(iter(known))]
+
+
+class Sentinel:
+    """The Sentinel of one io worker."""
+
+    def __init__(self, context: CommandContext, watch: ServiceWatch, channels: Channels) -> None:
+        self._context = context
+        self._watch = watch
+        self._channels = channels
+        self._hosts = SentinelHosts(context)
+        self._announced = Outlook()  # the last one that had a master
+        self._sweep: asyncio.Task[None] | None = None
+        self._with_name: dict[bytes, Answer] = {
+            b"get-master-addr-by-name": self._address,
+            b"master": self._master,
+            b"replicas": self._replicas,
+            b"sentinels": self._sentinels,
+            b"ckquorum": _quorum,
+        }
+        self._without_name: dict[bytes, Callable[[Session, Outlook], Reply]] = {
+            b"masters": lambda session, outlook: [self._master(session, outlook, name) for name in self.names],
+            b"myid": lambda _, outlook: _run_id(outlook.me),
+            b"help": lambda *_: [Status(line) for line in HELP],
+        }
+        self.handlers: Handlers = {"sentinel": self._answer}
+        watch.on_change = self._on_change
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        names = self._context.config.sentinel_masters
+        return (names,) if isinstance(names, str) else names
+
+    def tick(self) -> None:
+        self._hosts.tick()
+        for session in self._channels.subscribers_of(SWITCH_MASTER, with_patterns=False):
+            self._hosts.add(_host_of(session))
+        self._close_clients_soon()
+
+    # ---- what ROLE and INFO report
+
+    def is_replica_for(self, session: Session, outlook: Outlook) -> bool:
+        """Return whether this client must not take this node for its master."""
+        host = _host_of(session)
+        if outlook.obstacle:
+            return host in self._hosts
+        return self._hosts.expects_replicas(host) and master_for(host, outlook.masters) != outlook.me
+
+    def master_of(self, session: Session, outlook: Outlook) -> Peer | None:
+        return outlook.peer(master_for(_host_of(session), outlook.masters))
+
+    def address_of(self, session: Session, peer: Peer) -> tuple[str, int]:
+        """A client with TLS gets the TLS port."""
+        contact, has_tls = peer.contact, session.conn is not None and session.conn.tls is not None
+        port = contact.tls_port or contact.port if has_tls else contact.port or contact.tls_port
+        return contact.host or _local_host(session), port
+
+    # ---- SENTINEL
+
+    def _answer(self, session: Session, words: list[bytes]) -> Verdict:
+        verb = words[1].lower().replace(b"primaries", b"masters").replace(b"primary", b"master")
+        verb = b"replicas" if verb == b"slaves" else verb
+        if verb not in self._with_name and verb not in self._without_name:
+            return error_line("sentinel_subcommand", words[1])
+        if len(words) != 2 + (verb in self._with_name):
+            return b"-ERR wrong number of arguments for 'sentinel|%b' command\r\n" % verb
+        outlook = self._watch.look()
+        if verb in self._without_name:
+            if verb == b"masters":
+                self._hosts.add(_host_of(session))
+            return encode_reply(self._without_name[verb](session, outlook), session.protocol)
+        name = words[2].decode(errors="replace")
+        if name not in self.names:
+            return no_array(session.protocol) if verb.startswith(b"get-") else encode_reply(NO_SUCH_MASTER, 2)
+        told = self._hosts.add(_host_of(session), wants_replicas=verb == b"replicas")
+        reply = self._with_name[verb](session, outlook, name)
+        encoded = no_array(session.protocol) if reply is None else encode_reply(reply, session.protocol)
+        return Later(_after(told, encoded)) if verb == b"replicas" and not told.done() else encoded
+
+    def _address(self, session: Session, outlook: Outlook, _name: str) -> Reply:
+        master = self.master_of(session, outlook)
+        return list(map(str, self.address_of(session, master))) if master else None
+
+    def _master(self, session: Session, outlook: Outlook, name: str) -> Reply:
+        """Without a master, this node is listed as one that is down. Clients then ask the next Sentinel."""
+        master = self.master_of(session, outlook)
+        shown = master or outlook.peer(outlook.me)
+        if shown is None:
+            return NO_SUCH_MASTER
+        flags = "master" if master else "s_down,o_down,master"
+        return self._instance(shown, self.address_of(session, shown), flags) | {
+            "name": name,
+            "role-reported": "master",
+            "config-epoch": str(max((shard.epoch for shard in outlook.shards), default=0)),
+            "num-slaves": str(len(self._readers(session, outlook))),
+            "num-other-sentinels": str(len(outlook.peers) - 1),
+            "quorum": str(len(outlook.peers) // 2 + 1),
+            "failover-timeout": str(self._context.config.timeout),
+            "parallel-syncs": "1",
+        }
+
+    def _readers(self, session: Session, outlook: Outlook) -> list[Peer]:
+        master = self.master_of(session, outlook)
+        return [peer for peer in outlook.peers if master and peer.is_reader and peer is not master]
+
+    def _replicas(self, session: Session, outlook: Outlook, _name: str) -> Reply:
+        master = self.master_of(session, outlook)
+        host, port = self.address_of(session, master) if master else ("?", 0)
+        link = {
+            "role-reported": "slave", "master-link-down-time": "0", "master-link-status": "ok", "master-host": host,
+            "master-port": str(port), "slave-priority": "100", "replica-announced": "1",
+        }  # fmt: skip
+        return [
+            self._instance(one, self.address_of(session, one), "slave") | link | {"slave-repl-offset": str(one.offset)}
+            for one in self._readers(session, outlook)
+        ]
+
+    def _sentinels(self, session: Session, outlook: Outlook, _name: str) -> Reply:
+        """The other nodes are listed with the kind of port on which this client has asked."""
+        found = []
+        for peer in outlook.peers:
+            host, port = self.address_of(session, peer)
+            port = peer.contact.sentinel_port if session.is_at_sentinel else port
+            if peer.member != outlook.me and port:
+                flags = "sentinel" if peer.is_reachable else "s_down,sentinel,disconnected"
+                found.append(self._instance(peer, (host, port), flags) | {"name": _run_id(peer.member)})
+        return found
+
+    def _instance(self, peer: Peer, address: tuple[str, int], flags: str) -> dict[str, Reply]:
+        host, port = address
+        return {
+            "name": f"{host}:{port}", "ip": host, "port": str(port), "runid": _run_id(peer.member), "flags": flags,
+            "down-after-milliseconds": str(self._context.config.peer_silence_ms),
+        }  # fmt: skip
+
+    # ---- failover
+
+    def _on_change(self) -> None:
+        outlook, before = self._watch.outlook, self._announced
+        self._close_clients_soon()
+        if not outlook.masters:
+            return
+        self._announced = outlook
+        for session in self._channels.subscribers_of(SWITCH_MASTER, with_patterns=True):
+            old, new = self.master_of(session, before), self.master_of(session, outlook)
+            if new is not None:
+                addresses = self.address_of(session, old or new), self.address_of(session, new)
+                if old is None or addresses[0] != addresses[1]:
+                    self._announce(session, " ".join(str(part) for address in addresses for part in address))
+
+    def _announce(self, session: Session, addresses: str) -> None:
+        """On a client port, an application's pattern may match the channel by chance."""
+        with_patterns = session.is_at_sentinel or _host_of(session) in self._hosts
+        for name in self.names:
+            self._channels.notify(session, SWITCH_MASTER, f"{name} {addresses}".encode(), with_patterns=with_patterns)
+
+    @property
+    def _must_close_clients(self) -> bool:
+        """A node that is stopping closes all its clients anyway, each between two requests."""
+        return bool(self._hosts) and self._watch.outlook.obstacle not in ("", STOPPING)
+
+    def _close_clients_soon(self) -> None:
+        if self._must_close_clients and (self._sweep is None or self._sweep.done()):
+            self._sweep = self._context.spawn(self._close_clients())
+
+    async def _close_clients(self) -> None:
+        """A client first gets the replies that are under way. If it still waits at the next sweep, it is closed."""
+        conversations = self._context.conversations
+        while self._must_close_clients:
+            for session in conversations.open_sessions():
+                if session.conn is None or session.is_at_sentinel or _host_of(session) not in self._hosts:
+                    continue
+                if session.is_closing:
+                    session.close()
+                else:
+                    session.is_closing = True
+                    conversations.follow(session.conn)
+            await asyncio.sleep(SWEEP_S)
+
+
+async def _after(told: asyncio.Future[list[None]], reply: bytes) -> bytes:
+    await asyncio.wait([told], timeout=TELL_WAIT_S)
+    return reply
+
+
+def _quorum(_session: Session, outlook: Outlook, _name: str) -> Reply:
+    usable = sum(peer.is_reachable for peer in outlook.peers)
+    if outlook.obstacle:
+        return Error(f"NOQUORUM {usable} usable Sentinels. {outlook.obstacle.capitalize()}")
+    return Status(f"OK {usable} usable Sentinels. Quorum and failover authorization can be reached")
+
+
+def _run_id(member: str) -> str:
+    return hashlib.sha1(member.encode(), usedforsecurity=False).hexdigest()
+
+
+def _host_of(session: Session) -> str:
+    return session.address.rpartition(":")[0]
+
+
+def _local_host(session: Session) -> str:
+    """Return the address at which the client has reached this node, for a node that listens on all addresses."""
+    if session.conn is None or session.conn.fd < 0:
+        return "localhost"
+    borrowed = socket.socket(fileno=session.conn.fd)
+    try:
+        return "localhost" if borrowed.family == socket.AF_UNIX else str(borrowed.getsockname()[0])
+    finally:
+        borrowed.detach()

@@ -1,0 +1,269 @@
+"""Follows which nodes of the datacenter can serve clients, for Sentinel replies, INFO and the health checks.
+
+    first io worker, ten times a second: replication.serving --> Outlook --> gauges, the other io workers, `on_change`
+
+Each node tells the others at which address its clients reach it. Until it has, its ports are taken to be this node's.
+
+Invariant: an obstacle counts only after it has lasted longer than a failover. Until then the masters stay as they were,
+so a node that has just been partitioned never names itself.
+"""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, replace
+from functools import partial
+from typing import Any, Final
+
+from dynomite_mp.config.reading import Config
+from dynomite_mp.enums import Consistency, NodeState
+from dynomite_mp.ipc.counters import SlabWriter
+from dynomite_mp.membership.gossip.record import is_wildcard
+from dynomite_mp.membership.places import place_of
+from dynomite_mp.membership.slots import Member
+from dynomite_mp.membership.topology import Topology
+from dynomite_mp.metrics.documents import restored
+from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.replication import serving
+from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.log.shards import Shard, member_of, shards_of
+from dynomite_mp.replication.serving import Obstacle, ShardView
+from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
+
+log = logging.getLogger("dynomite_mp.io")
+
+LOOK_S: Final = 0.08  # the worker's timer is a little slower
+ASK_AGAIN_S: Final = 5.0
+START_S: Final = 10.0  # for the other nodes to start too
+ELECTION_SILENCES: Final = 4  # as long as a coordinator holds requests for a leader
+STARTING: Final = "this node is starting"
+STOPPING: Final = "this node is stopping"
+OUTSIDE: Final = "this node is no member of the cluster"
+
+
+@dataclass(frozen=True, slots=True)
+class Contact:
+    """Where clients reach a node. A port that it does not have is 0."""
+
+    host: str
+    port: int = 0
+    tls_port: int = 0
+    sentinel_port: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Peer:
+    """A node of this datacenter, which may be this node."""
+
+    member: str
+    contact: Contact
+    is_reachable: bool = True
+    is_reader: bool = False
+    """It can serve reads from its own datastore."""
+    is_replica: bool = False
+    """It shares a shard with this node."""
+    offset: int = 0
+    lag_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class OwnShard:
+    name: str
+    leader: str
+    epoch: int
+    replicas: int
+    in_sync: int
+
+
+@dataclass(frozen=True, slots=True)
+class Outlook:
+    """What one node knows of the service in its datacenter. Nodes are named as members of the log."""
+
+    me: str = ""
+    obstacle: str = STARTING
+    """Why this node cannot serve clients; empty if it can."""
+    masters: tuple[str, ...] = ()
+    peers: tuple[Peer, ...] = ()
+    shards: tuple[OwnShard, ...] = ()
+    """This node's shards in the replication log."""
+
+    def peer(self, member: str) -> Peer | None:
+        return next((one for one in self.peers if one.member == member), None)
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """The parts of the io worker that the watch reads."""
+
+    config: Callable[[], Config]
+    log_node: Callable[[], LogNode | None]
+    members: Callable[[], list[Member]]
+    has_datastore: Callable[[], bool]
+    is_member: Callable[[], bool]
+    has_older_nodes: Callable[[], bool]
+
+
+class ServiceWatch:
+    """`on_change` is called when the obstacle or the masters have changed."""
+
+    def __init__(self, sources: Sources, broadcasts: Broadcasts, slab: SlabWriter, *, is_first: bool) -> None:
+        self.outlook = Outlook()
+        self.on_change: Callable[[], None] = lambda: None
+        self.state = NodeState.NORMAL
+        self._sources = sources
+        self._broadcasts = broadcasts
+        self._slab = slab
+        self._is_first = is_first
+        self._loop = asyncio.get_running_loop()
+        self._contacts: dict[str, Contact] = {}
+        self._asked_s: dict[str, float] = {}
+        self._me = ""
+        self._shards: Sequence[Shard] = ()
+        self._looked_s = -math.inf
+        self._blocked_s = math.inf  # since when there is an obstacle
+        self._is_stopping = self._is_synced = False
+        broadcasts.handlers |= {"contact": lambda: asdict(own_contact(sources.config())), "outlook": self._receive}
+
+    def swap(self, topology: Topology) -> None:
+        self._me, self._shards = member_of(topology.local), shards_of(topology.local_dc)
+
+    def poll(self) -> None:
+        if self._loop.time() >= self._looked_s + LOOK_S:
+            self.look()
+
+    def tick(self) -> None:
+        """Send the other io workers the lags, and the whole outlook if they have restarted. Call it once a second."""
+        if self._is_first and self._sources.config().io_workers > 1:
+            self._broadcasts.ask(OWN_NODE, "outlook", asdict(self.outlook))
+
+    def stop(self) -> None:
+        self._is_stopping = True
+        self.look()
+
+    def look(self) -> Outlook:
+        """Return the outlook. The first io worker renews it first."""
+        if not (self._is_first and self._me):
+            return self.outlook
+        self._looked_s = self._loop.time()
+        me, members = self._me, {member_of(one.node): one for one in self._sources.members()}
+        views = self._views(me, members)
+        obstacle, masters = self._judge(me, views)
+        own = [view for view in views if me in view.shard.members]
+        outlook = Outlook(me, obstacle, masters, self._peers(members, views, own), tuple(_own_shards(own)))
+        self._note_sync(me, own)
+        self._slab.set_gauge("cannot_serve", bool(obstacle))
+        before = self.outlook.obstacle
+        if obstacle not in (before, STOPPING, OUTSIDE) and (obstacle or before not in (STARTING, OUTSIDE)):
+            log.warning("this node %s", f"cannot serve clients: {obstacle}" if obstacle else "serves clients again")
+        if self._take(outlook):
+            self.tick()
+        return outlook
+
+    def _receive(self, document: dict[str, Any]) -> None:
+        if not self._is_first:
+            self._take(restored(Outlook, document))
+
+    def _take(self, outlook: Outlook) -> bool:
+        before, self.outlook = self.outlook, outlook
+        has_changed = _essence(before) != _essence(outlook)
+        if has_changed:
+            self.on_change()
+        return has_changed
+
+    def _views(self, me: str, members: dict[str, Member]) -> list[ShardView]:
+        config, node = self._sources.config(), self._sources.log_node()
+        needs_quorum = {config.read_consistency, config.write_consistency} != {Consistency.DC_ONE}
+        if node is None:
+            working = {name for name, one in members.items() if one.is_there}
+            working -= set() if self._sources.has_datastore() else {me}
+            return [serving.view_without_log(one, working, needs_quorum=needs_quorum) for one in self._shards]
+        views = []
+        for shard, coordinator in zip(node.shards, node.coordinators, strict=True):
+            view = serving.view_with_log(shard, node.statuses(shard), needs_quorum=needs_quorum)
+            forwarding = coordinator.forwarding  # a sole replica fails over to another datacenter
+            fails_over = len(shard.members) == 1 and forwarding is not None and forwarding.has_stand_in
+            views.append(view._replace(is_served=True) if fails_over else view)
+        return views
+
+    def _judge(self, me: str, views: Sequence[ShardView]) -> tuple[str, tuple[str, ...]]:
+        if self._is_stopping or not self._sources.is_member():
+            return STOPPING if self._is_stopping else OUTSIDE, ()
+        if self.state in (NodeState.STANDBY, NodeState.WRITES_ONLY):
+            return f"this node is {self.state.name}", ()
+        obstacle = serving.obstacle_of(views)
+        if obstacle is None:
+            self._blocked_s = math.inf
+            return "", tuple(serving.masters_of(views, me))
+        self._blocked_s = min(self._blocked_s, self._looked_s)
+        patience_s = self._patience_s(obstacle) if self.outlook.obstacle != STARTING else START_S
+        if self.outlook.obstacle in ("", STARTING) and self._looked_s < self._blocked_s + patience_s:
+            return self.outlook.obstacle, self.outlook.masters
+        return obstacle.text, ()
+
+    def _patience_s(self, obstacle: Obstacle) -> float:
+        return self._sources.config().peer_silence_ms / 1000 * (ELECTION_SILENCES if obstacle.is_election else 1)
+
+    def _note_sync(self, me: str, own: Sequence[ShardView]) -> None:
+        """A node has to catch up completely once. After that, a brief lag or an election does not count."""
+        rows = [(view, next((one for one in view.replicas if one.member == me), None)) for view in own]
+        if self._is_synced:
+            self._is_synced = all(row and row.is_usable and (row.is_current or not view.leader) for view, row in rows)
+        else:
+            self._is_synced = all(row and row.is_usable and row.is_in_sync for _, row in rows)
+        self._slab.set_gauge("replicas_synced", self._is_synced)
+
+    def _peers(
+        self, members: dict[str, Member], views: Sequence[ShardView], own: Sequence[ShardView]
+    ) -> tuple[Peer, ...]:
+        reached = {replica.member for view in views for replica in view.replicas}
+        readers = set(serving.readers_of(views))
+        peers = []
+        for name, member in members.items():
+            rows = [replica for view in own for replica in view.replicas if replica.member == name]
+            is_reachable = name in reached or member.node.is_local
+            contact = self._contact(name, member, is_reachable)
+            offset, lag_ms = sum(row.offset for row in rows), max((row.lag_ms for row in rows), default=0)
+            peers.append(Peer(name, contact, is_reachable, name in readers, bool(rows), offset, lag_ms))
+        return tuple(peers)
+
+    def _contact(self, name: str, member: Member, is_reachable: bool) -> Contact:
+        own = own_contact(self._sources.config())
+        if member.node.is_local:
+            return replace(own, host=own.host or ("" if is_wildcard(member.node.host) else member.node.host))
+        if not is_reachable:  # it may come back with other settings
+            self._asked_s.pop(name, None)
+        elif self._looked_s >= self._asked_s.get(name, -math.inf) + ASK_AGAIN_S and self._can_ask():
+            self._asked_s[name] = self._looked_s
+            self._broadcasts.ask(place_of(member.node), "contact").add_done_callback(partial(self._on_contact, name))
+        assumed = Contact("", member.client_port if own.port else 0, member.tls_port, own.sentinel_port)
+        told = self._contacts.get(name, assumed)
+        return replace(told, host=told.host or member.node.host)
+
+    def _can_ask(self) -> bool:
+        return not self._is_stopping and not self._sources.has_older_nodes()
+
+    def _on_contact(self, name: str, answers: asyncio.Future[list[Any]]) -> None:
+        if answers.result():
+            self._contacts[name], self._asked_s[name] = restored(Contact, answers.result()[0]), math.inf
+
+
+def own_contact(config: Config) -> Contact:
+    """The host is empty if it is the one by which the other nodes know this node."""
+    told = config.client_advertise
+    is_own_host = config.advertise is None and not is_wildcard(config.listen.host)
+    host = told.host if told else config.listen.host if is_own_host else ""
+    port = told.port if told and told.port else config.listen.port
+    sentinel_port = config.sentinel_listen.port if config.sentinel_listen else 0
+    if not config.has_plain_listener:
+        return Contact(host, 0, port, sentinel_port)
+    return Contact(host, port, config.tls_listen.port if config.tls_listen else 0, sentinel_port)
+
+
+def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
+    led = ((view, sum(row.is_in_sync for row in view.replicas)) for view in own if view.leader)
+    return [OwnShard(one.shard.name, one.leader, one.epoch, len(one.shard.members), in_sync) for one, in_sync in led]
+
+
+def _essence(outlook: Outlook) -> object:
+    return outlook.obstacle, outlook.masters, [one.contact for one in outlook.peers if one.member in outlook.masters]

@@ -1,0 +1,91 @@
+"""What Sentinel clients, load balancers and disruption budgets see when a node fails."""
+
+import contextlib
+import random
+
+import pytest
+
+from tests.kit.cluster import LAYOUTS
+from tests.kit.faults import FAULTS, running_stage
+from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
+from tests.kit.sentinel import SENTINEL_PORT, SERVICE, ask, fields, named_master, open_sentinel_ports, passes
+
+QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
+
+
+@pytest.fixture(scope="module")
+def shared_stage():
+    with running_stage(LAYOUTS["1x3"], prepare=open_sentinel_ports, replication="log", **QUORUM) as made:
+        yield made
+        assert not [node.tail(40) for node in made.cluster.nodes if "Traceback" in node.log()]
+
+
+@pytest.fixture
+def stage(shared_stage):
+    nodes = shared_stage.cluster.nodes
+    wait_for(lambda: all(passes(node, "synced") for node in nodes), 60, "all nodes to be synced")
+    wait_for(lambda: len(set(map(named_master, nodes))) == 1, 60, "one master")
+    return shared_stage
+
+
+@contextlib.contextmanager
+def fault(stage, name, victim):
+    if not stage.allows(name):
+        pytest.skip(f"the fault {name} needs root and nftables")
+    strike = FAULTS[name](stage, victim, random.Random(0))
+    try:
+        yield
+    finally:
+        strike.mend()
+        for node in strike.restarted:
+            node.wait_ready(60)
+
+
+def master_first(stage):
+    host = named_master(stage.cluster.nodes[0])
+    return sorted(stage.cluster.nodes, key=lambda node: node.host != host)
+
+
+@pytest.mark.parametrize("name", ["kill-node", "pause-node", "term-node"])
+def test_subscribers_are_told_the_new_master(stage, name):
+    old, witness, third = master_first(stage)
+    with Resp(witness.host, SENTINEL_PORT, 60) as listener:
+        listener.call("SUBSCRIBE", "+switch-master")
+        with fault(stage, name, old):
+            _, _, message = listener.reply()
+            service, old_host, old_port, new_host, new_port = message.decode().split()
+            assert (service, old_host, old_port, new_port) == (SERVICE, old.host, str(CLIENT_PORT), str(CLIENT_PORT))
+            assert new_host in (witness.host, third.host)
+            wait_for(lambda: named_master(witness) == named_master(third) != old.host, 60, "both to agree")
+            wait_for(lambda: len(ask(witness, "SENTINEL", "REPLICAS", SERVICE)) == 1, 60, "one replica")
+            with Resp(new_host, CLIENT_PORT, 60) as client:
+                wait_for(lambda: client.call("SET", "k", name) == b"OK", 60, "a write")
+
+
+def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
+    old, witness, _ = master_first(stage)
+    seeker, stranger = block.take(), block.take()
+    assert named_master(witness, seeker) == old.host
+    with Resp(old.host, CLIENT_PORT, 60, seeker) as found, Resp(old.host, CLIENT_PORT, 60, stranger) as plain:
+        assert found.call("PING") == plain.call("PING") == b"PONG"
+        with Resp(witness.host, CLIENT_PORT, 60, stranger) as barrier:  # broadcasts keep their order
+            barrier.call("PUBLISH", "barrier", "")
+        with fault(stage, "partition", old):
+            assert found.at_eof()
+            assert named_master(old) is None
+            assert "s_down" in fields(ask(old, "SENTINEL", "MASTER", SERVICE))["flags"]
+            assert "NOQUORUM" in str(ask(old, "SENTINEL", "CKQUORUM", SERVICE))
+            assert not passes(old, "ready") and not passes(old, "synced") and passes(old, "live")
+            assert plain.call("PING") == b"PONG"
+            wait_for(lambda: named_master(witness, seeker) not in (None, old.host), 60, "another master")
+            wait_for(lambda: passes(witness, "ready"), 60, "the majority to be ready")
+    wait_for(lambda: passes(old, "ready") and named_master(old), 60, "the node to serve again")
+
+
+def test_a_node_that_is_missing_writes_is_not_synced(stage):
+    leader, behind, _ = master_first(stage)
+    with fault(stage, "pause-datastore", behind):
+        wait_for(lambda: leader.call("INCR", "n") and not passes(behind, "synced"), 60, "the node to fall behind")
+        wait_for(lambda: len(ask(leader, "SENTINEL", "REPLICAS", SERVICE)) == 1, 60, "one replica to be left")
+        wait_for(lambda: passes(leader, "synced"), 60, "the leader to be synced")
+    wait_for(lambda: passes(behind, "synced"), 60, "the node to catch up")

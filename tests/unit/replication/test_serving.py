@@ -1,0 +1,52 @@
+"""When a node can serve, and which nodes it names."""
+
+from collections import Counter
+
+from dynomite_mp.protocol.log.messages import Contents, Status
+from dynomite_mp.replication import serving
+from dynomite_mp.replication.log.shards import Shard
+
+FIRST, SECOND = Shard("first", ("a", "b", "c"), ()), Shard("second", ("d", "e", "f"), ())
+FOLLOWER = Status(1, 1, "", 0, (1, 9), None, (1, 9), Contents.EXACT, False, True, True, 0)
+
+
+def view(shard, reached, *, term=1, needs_quorum=True, **changed):
+    """The first of the reached members leads, unless `term` is 0."""
+    statuses = dict.fromkeys(reached, FOLLOWER) | changed
+    if reached and term:
+        in_sync = [member for member in reached if member not in changed]
+        statuses[reached[0]] = FOLLOWER._replace(term=term, in_sync=in_sync, has_quorum=len(reached) > 1)
+    return serving.view_with_log(shard, statuses, needs_quorum=needs_quorum)
+
+
+def test_an_isolated_leader_serves_only_dc_one():
+    assert serving.obstacle_of([view(FIRST, "a", term=-1, needs_quorum=False)]) is None
+    assert serving.obstacle_of([view(FIRST, "a", term=-1)]).is_election is False
+    assert serving.obstacle_of([view(FIRST, "a")]).is_election is False
+
+
+def test_a_majority_without_a_leader_is_an_election():
+    assert serving.obstacle_of([view(FIRST, "bc", term=0)]).is_election
+
+
+def test_a_shard_that_is_down_stops_only_the_smaller_side():
+    views = [view(FIRST, "abc"), view(SECOND, "d", term=-1)]
+    assert serving.obstacle_of(views) is None
+    assert serving.obstacle_of([view(FIRST, "ab"), view(SECOND, "")]) is not None
+
+
+def test_the_master_of_one_shard_is_its_leader():
+    assert serving.masters_of([view(FIRST, "bac")], "a") == ["b"]
+
+
+def test_a_node_that_is_syncing_or_stopping_is_not_named():
+    syncing, stopping = FOLLOWER._replace(contents=Contents.LOST), FOLLOWER._replace(can_lead=False)
+    views = [view(FIRST, "abc", b=syncing), view(SECOND, "def", f=stopping)]
+    assert serving.masters_of(views, "b") == serving.readers_of(views) == ["a", "c", "d", "e"]
+
+
+def test_clients_are_spread_and_only_those_of_a_lost_node_move():
+    hosts = [f"10.0.{number // 250}.{number % 250}" for number in range(1200)]
+    before = {host: serving.master_for(host, "abcdef") for host in hosts}
+    assert all(150 < count < 250 for count in Counter(before.values()).values())
+    assert {before[host] for host in hosts if serving.master_for(host, "abcde") != before[host]} == {"f"}
