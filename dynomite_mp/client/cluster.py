@@ -18,6 +18,7 @@ from dynomite_mp.client.discovery import Discovery
 from dynomite_mp.client.errors import LOGIN, TRANSPORT, DynoConnectError, NoAvailableHostsError
 from dynomite_mp.client.health import State
 from dynomite_mp.client.hosts import Host, Topology
+from dynomite_mp.client.known_hosts import known_hosts
 from dynomite_mp.client.pool import Connect, HostPool
 from dynomite_mp.client.redis_versions import retries_of
 from dynomite_mp.client.ring import Rack, Ring
@@ -36,6 +37,9 @@ class Cluster:
         self.config = config
         self.stats = Stats()
         self.on_drain: Callable[[HostPool], None] = lambda _pool: None
+        self.on_lost: Callable[[HostPool], None] = lambda _pool: None
+        """Called when a host does not answer a PING."""
+        self._known = known_hosts(config.seeds)
         self._connect = connect
         self._new_runtime = new_runtime
         self._drained: set[str] = set()
@@ -48,7 +52,7 @@ class Cluster:
         self._pid = os.getpid()
         self._ring: Ring | None = None
         self._topology: Topology | None = None
-        self._discovery = Discovery(self.config, self._connect, self.runtime)
+        self._discovery = Discovery(self.config, self._connect, self.runtime, self._known)
         self._finding = self.runtime.gate(1)
         self._refreshed_s = 0.0
 
@@ -124,17 +128,19 @@ class Cluster:
             await self._set_draining(pool, address not in pools or address in self._drained or not pool.host.is_up)
             if pool.is_active and pool.is_home and address not in before:
                 self.runtime.spawn(self._prime(pool))
-            elif pool.is_active and pool.host.is_suspect:
+            elif pool.state is State.DOWN or (pool.is_active and pool.host.is_suspect):
                 self._watch(pool)
 
     def _new_pool(self, host: Host) -> HostPool:
         pool = HostPool(host, self.config, self._connect, self.runtime.gate(self.config.max_connections), self.stats)
         pool.set_draining(host.address in self._drained or not host.is_up)
+        if host.address in self._known.down and host.is_suspect:
+            pool.set_health(State.DOWN)
         return pool
 
     def _home_in(self, topology: Topology) -> Rack:
         """As configured; else where the seed is that has answered."""
-        config, teller = self.config, self._discovery.teller or topology.hosts[0]
+        config, teller = self.config, self._known.teller or topology.hosts[0]
         racks = list(dict.fromkeys((host.datacenter, host.rack) for host in topology.hosts))
         racks.sort(key=lambda rack: (rack[0] != teller.datacenter, rack[1] != teller.rack))
         for place, wanted in enumerate((config.datacenter, config.rack)):
@@ -166,9 +172,9 @@ class Cluster:
     # ---- health
 
     async def note_failure(self, pool: HostPool, problem: Exception) -> None:
-        """Of a connection, or of the attempt to make one."""
+        """Of a connection, or of the attempt to make one. One timeout is enough, or each check would cost another."""
         pool.counts["error"] += 1
-        if isinstance(problem, NoAvailableHostsError) or pool.errors.is_full_with(time.monotonic()):
+        if isinstance(problem, NoAvailableHostsError | redis.TimeoutError) or pool.errors.is_full_with(time.monotonic()):
             await self._take_down(pool, problem)
         self._watch(pool)
         self.refresh_soon()
@@ -176,6 +182,7 @@ class Cluster:
     async def _take_down(self, pool: HostPool, problem: Exception) -> None:
         if pool.is_active:
             log.warning("%s is down: %s", pool.host.address, problem)
+        self._known.down.add(pool.host.address)
         pool.set_health(State.DOWN)
         await pool.recycle()
 
@@ -210,7 +217,9 @@ class Cluster:
         except (*TRANSPORT, redis.ResponseError) as problem:
             if self.is_hosts_fault(problem):
                 await self._take_down(pool, problem)
+                self.on_lost(pool)
                 return False
+        self._known.down.discard(pool.host.address)
         return True
 
     @staticmethod
@@ -231,6 +240,7 @@ class Cluster:
     async def _prime(self, pool: HostPool) -> None:
         try:
             await pool.prime()
+            self._known.down.discard(pool.host.address)
         except redis.RedisError as problem:
             log.debug("%s is not primed: %s", pool.host.address, problem)
             if self.is_hosts_fault(problem):

@@ -15,6 +15,7 @@ import redis
 from dynomite_mp.client.config import DynoConfig
 from dynomite_mp.client.errors import LOGIN, TRANSPORT, NoAvailableHostsError
 from dynomite_mp.client.hosts import Host, Topology, described
+from dynomite_mp.client.known_hosts import KnownHosts
 from dynomite_mp.client.pool import Connect
 from dynomite_mp.client.runtime import Runtime
 from dynomite_mp.client.suppliers import addresses_of, fetch
@@ -23,14 +24,13 @@ log = logging.getLogger("dynomite_mp.client")
 
 
 class Discovery:
-    def __init__(self, config: DynoConfig, connect: Connect, runtime: Runtime) -> None:
+    def __init__(self, config: DynoConfig, connect: Connect, runtime: Runtime, known: KnownHosts) -> None:
         self._config = config
         self._connect = connect
         self._runtime = runtime
         self._is_described = False
         self._listed: Sequence[Host] = ()
-        self.teller: Host | None = None
-        """Who has told it first, as the topology has it."""
+        self._known = known
 
     async def find(self, known: Sequence[Host], left_alone: Collection[str]) -> Topology:
         """`known` are asked first, those at the addresses `left_alone` never."""
@@ -39,7 +39,8 @@ class Discovery:
             return Topology(tuple(listed))
         seeds = [*(host for host in listed if host.is_up), *map(Host.at, self._config.seeds)]
         problems, has_silent = [], False
-        for host in {host.address: host for host in (*known, *seeds) if host.address not in left_alone}.values():
+        asked = (*known, *seeds) if known else self._known.in_order(seeds)
+        for host in {host.address: host for host in asked if host.address not in left_alone}.values():
             try:
                 topology = await self._ask(host)
             except LOGIN:
@@ -48,8 +49,9 @@ class Discovery:
                 problems.append(str(problem))
                 continue
             if topology is not None:
-                self._is_described = True
-                return await self._runtime.blocking(partial(self._matched, topology, host, listed))
+                self._is_described, self._known.hosts = True, topology.hosts
+                is_seed = not known and host in seeds
+                return await self._runtime.blocking(partial(self._matched, topology, host, listed, is_seed))
             has_silent = True
         if has_silent and not self._is_described:  # each is taken to answer everything
             return Topology(tuple(replace(host, rack=host.address, tokens=(0,)) for host in seeds))
@@ -92,12 +94,12 @@ class Discovery:
                 log.debug("%s: %s", url, problem)
         return None
 
-    def _matched(self, topology: Topology, teller: Host, listed: Sequence[Host]) -> Topology:
+    def _matched(self, topology: Topology, teller: Host, listed: Sequence[Host], is_seed: bool) -> Topology:
         """Nodes know each other by their numbers, applications by their names."""
-        if self.teller is None:
+        if is_seed or self._known.teller is None:
             names = _names_of(teller)
             named = (one for one in topology.hosts if names & {(one.host, one.port), (one.host, one.secure_port)})
-            self.teller = next(named, None)
+            self._known.teller = next(named, None)
         are_up = {name: host.is_up for host in listed for name in _names_of(host)}
         if not any((host.host, host.port) in are_up for host in topology.hosts):
             return topology  # it names a load balancer, or nobody

@@ -4,6 +4,7 @@
     broker_transport = "dynomite_mp.client.for_celery:Transport"
     result_backend = "dynomite_mp.client.for_celery:Backend+redis://node:8102/1"
 
+A process that has once reached the cluster needs that node no more (known_hosts).
 Rack and further seeds come from the environment (DynoConfig.from_env).
 """
 

@@ -1,6 +1,6 @@
 """Whether a host gets traffic, by what has happened to its connections. A reply, even an error, is no fault of it.
 
-    ACTIVE --refused, no PING, or errors in a window--> DOWN <--> RECONNECTING --PING--> ACTIVE
+    ACTIVE --refused, timeout, or errors in a window--> DOWN <--> RECONNECTING --PING--> ACTIVE
     any    --drain(), its supplier, standby-----------> DRAINING
 """
 

@@ -1,5 +1,7 @@
 """DynoRedis for applications without an event loop. `client.asyncio.redis_client` is its twin."""
 
+import contextlib
+import socket
 import weakref
 from collections.abc import Sequence
 from typing import Any, Self
@@ -72,6 +74,12 @@ def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type
 
         async def _connect_there(self) -> Any:
             return super()._connect()
+
+        def abort(self) -> None:
+            """End the connection from another thread. Its owner then reads the end of the stream."""
+            if (sock := self._sock) is not None:
+                with contextlib.suppress(OSError):  # it has ended already
+                    socket.socket.shutdown(sock, socket.SHUT_RDWR)  # SSLSocket's own method is not thread-safe
 
         def _log_in(self, *args: Any, **options: Any) -> None:
             getattr(super(), CONNECT_HOOK)(*args, **options)

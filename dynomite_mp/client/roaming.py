@@ -18,6 +18,7 @@ class Roaming:
         self._cluster = cluster
         self._database = database
         self._places: weakref.WeakKeyDictionary[Any, HostPool] = weakref.WeakKeyDictionary()
+        cluster.on_lost = self._abandon
         if MAJOR >= 8:
             cluster.on_drain = self._leave
 
@@ -44,6 +45,12 @@ class Roaming:
         """Return whether the host of this connection is being drained."""
         pool = self._places.get(connection)
         return pool is not None and pool.state is State.DRAINING
+
+    def _abandon(self, lost: HostPool) -> None:
+        """A subscription or a blocking command would wait for ever at a host that hangs or has vanished."""
+        for connection, pool in list(self._places.items()):
+            if pool is lost:
+                connection.abort()
 
     def _leave(self, drained: HostPool) -> None:
         for connection, pool in list(self._places.items()):

@@ -84,6 +84,10 @@ def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type
         async def _connect(self) -> None:
             await roaming.connect(self, super()._connect)
 
+        def abort(self) -> None:
+            if self._writer is not None:
+                self._writer.transport.abort()
+
         async def _log_in(self, *args: Any, **options: Any) -> None:
             await getattr(super(), CONNECT_HOOK)(*args, **options)
             if consistency:

@@ -124,8 +124,9 @@ def test_tls_with_a_separate_password(nodes, tmp_path):
     wait_for(lambda: node.states() == {"running"}, 60, "the node to run")
     tls = {"ssl": True, "ssl_ca_certs": str(ca.file)}
     for wrong in (None, PASSWORD):
-        with redis.Redis(node.host, SENTINEL_PORT, password=wrong, retry=None, **tls) as client:
-            pytest.raises(redis.AuthenticationError, client.sentinel_masters)
+        client = redis.Redis(node.host, SENTINEL_PORT, password=wrong, retry=None, **tls)
+        with client, pytest.raises(redis.AuthenticationError):
+            client.sentinel_masters()
     sentinel = Sentinel([(node.host, SENTINEL_PORT)], sentinel_kwargs={"password": "for-sentinel", **tls})
     assert sentinel.discover_master(SERVICE) == (node.host, TLS_PORT)
     with sentinel.sentinels[0], sentinel.master_for(SERVICE, password=PASSWORD, **tls) as master:

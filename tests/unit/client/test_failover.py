@@ -97,7 +97,32 @@ def test_dyno_16_what_may_have_been_executed_is_repeated_only_if_that_is_harmles
         client.incr("k")
     assert isinstance(caught.value, redis.TimeoutError if fault is SILENCE else redis.ConnectionError)
     assert (played.data, played.asked()) == ({b"k": b"1"}, [own])
+    wait_for(lambda: state_of(client, own) == "ACTIVE", 10, "the host to answer a PING")
     assert client.set("k", 5) and len(played.asked()) == 2
+
+
+def test_one_timeout_takes_a_hanging_host_out(played, connect):
+    client, own = connect(socket_timeout=1), played.owners("k")[0]
+    assert client.get("k") is None
+    own.instead = lambda _words: SILENCE
+    assert client.get("k") is None and state_of(client, own) != "ACTIVE"
+
+
+def test_a_new_client_needs_no_seed_that_an_earlier_one_has_reached(played, connect):
+    """Celery makes a new client after every connection error."""
+    seed = played.owners("k")[0]
+    assert connect(f"dyno://{seed.address}").incr("k") == 1
+    seed.stop()
+    assert connect(f"dyno://{seed.address}").incr("k") == 2
+
+
+def test_a_subscription_leaves_a_host_that_hangs(played, connect):
+    subscriber = connect(socket_timeout=1, health_check_s=0.1, primed_connections=1).pubsub()
+    subscriber.subscribe("news")
+    (first,) = wait_for(played.asked, 10, "the subscription")
+    first.instead = lambda _words: SILENCE
+    wait_for(lambda: (subscriber.parse_response(block=False), played.asked())[1], 30, "the subscription elsewhere")
+    subscriber.reset() if isinstance(subscriber, redis.client.PubSub) else subscriber.aclose()
 
 
 @pytest.mark.parametrize(("policy", "command", "asked"), [("always", "incr", 2), ("never", "delete", 1)])
