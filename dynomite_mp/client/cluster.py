@@ -174,7 +174,8 @@ class Cluster:
     async def note_failure(self, pool: HostPool, problem: Exception) -> None:
         """Of a connection, or of the attempt to make one. One timeout is enough, or each check would cost another."""
         pool.counts["error"] += 1
-        if isinstance(problem, NoAvailableHostsError | redis.TimeoutError) or pool.errors.is_full_with(time.monotonic()):
+        is_gone = isinstance(problem, NoAvailableHostsError | redis.TimeoutError)
+        if is_gone or pool.errors.is_full_with(time.monotonic()):
             await self._take_down(pool, problem)
         self._watch(pool)
         self.refresh_soon()

@@ -1,4 +1,4 @@
-"""Turns a list of hosts into the files of a new cluster. It contacts no host.
+"""Turns a list of hosts into the files of a new cluster, or of nodes that are to be added to one. It contacts no host.
 
     HOST.yml               the configuration of each node, without secrets
     secrets/               cluster.key, admin.token and password: the same for all nodes
@@ -19,7 +19,7 @@ from typing import Final
 from dynomite_mp.config import reading
 from dynomite_mp.config.overrides import SECRET_FILES, entries_of
 from dynomite_mp.config.settings import SETTINGS
-from dynomite_mp.config.values import Address, InvalidValue, read_dns_name, read_name
+from dynomite_mp.config.values import Address, InvalidValue, read_advertise, read_dns_name, read_listen, read_name
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.local_cluster.addresses import CLIENT_PORT, PEER_PORT, STATS_PORT
 from dynomite_mp.local_cluster.layout import conf_text, even_tokens
@@ -28,12 +28,15 @@ UNIT: Final = "dynomite-mp.service"
 SECRETS_FOLDER: Final = "secrets"
 DEFAULT_DATACENTER: Final = "dc1"
 DEFAULT_RACKS: Final = 3
+SENTINEL_PORT: Final = 26379
+LISTENERS: Final = ("listen", "dyn_listen", "stats_listen", "tls_listen", "sentinel_listen")
 SECRET_NAMES: Final = {
     "cluster_key_file": "cluster.key", "admin_token_file": "admin.token", "requirepass_file": "password",
 }  # fmt: skip
 FROM_HOST_LIST: Final = frozenset({"datacenter", "rack", "tokens", "dyn_listen", "advertise", "dyn_seeds", "join"})
 RECOMMENDED: Final = {
     "data_dir": "/var/lib/dynomite-mp",
+    "hash": "redis_slot",  # it can never change, and Redis Cluster clients need this one
     "hash_tag": "{}",
     "replicate_empty_tags": "true",
     "read_consistency": "DC_QUORUM",
@@ -126,14 +129,18 @@ def layout_warnings(hosts: Sequence[Host]) -> list[str]:
     return found
 
 
-def cluster_files(hosts: Sequence[Host], name: str, given: Mapping[str, str], secrets_dir: Path) -> dict[str, str]:
+def cluster_files(
+    hosts: Sequence[Host], name: str, given: Mapping[str, str], secrets_dir: Path, *, has_sentinel: bool = False
+) -> dict[str, str]:
     """Return the text of each file, by its relative path. An empty value in `given` removes that setting."""
     shared = _shared_settings(hosts, name, given, secrets_dir)
-    tokens = tokens_of(hosts, given.get("hash", "murmur"))
+    tokens = tokens_of(hosts, str(shared["hash"] or "murmur"))
     seeds = [seed_of(host, token) for host, token in tokens.items()]
     files = {}
     for host, token in tokens.items():
-        settings = {key: value for key, value in (own_settings(host, token) | shared).items() if value}
+        own = own_settings(host, token)
+        own["sentinel_listen"] = str(Address(_bound_host(host), SENTINEL_PORT)) if has_sentinel else ""
+        settings = {key: value for key, value in (own | shared).items() if value}
         settings["dyn_seeds"] = seeds
         check_settings(settings)
         files[f"{host.name}.yml"] = conf_text(settings)
@@ -141,6 +148,60 @@ def cluster_files(hosts: Sequence[Host], name: str, given: Mapping[str, str], se
         if key in shared and key not in given:
             files[f"{SECRETS_FOLDER}/{file_name}"] = secrets.token_hex(32) + "\n"
     return files | {UNIT: (resources.files(__package__) / UNIT).read_text()}
+
+
+def joining_files(entries: Sequence[str], directory: Path, given: Mapping[str, str]) -> dict[str, str]:
+    """Return the configuration of each host that is to join the cluster whose files are in `directory`.
+
+    It has the settings of a member of its datacenter, and so the cluster's hash.
+    """
+    check_shared(given)
+    members = [_read_settings(path) for path in sorted(directory.glob("*.yml"))]
+    if not members:
+        raise ConfigError(f"{directory} holds no configuration", "name the cluster's files with --directory")
+    if any("/" not in entry for entry in entries):
+        raise ConfigError("a host that is added needs its rack", "write RACK/HOST or DATACENTER/RACK/HOST")
+    datacenters = {str(member.get("datacenter", "localdc")) for member in members}
+    if len(datacenters) > 1 and any(entry.count("/") == 1 for entry in entries):
+        raise ConfigError("the cluster has several datacenters", "write DATACENTER/RACK/HOST")
+    addresses = [_peer_address(member) for member in members]
+    files = {}
+    for host in read_hosts([f"{min(datacenters)}/" * (entry.count("/") == 1) + entry for entry in entries]):
+        if any(address.host == host.name for address in addresses):
+            raise ConfigError(f"{host.name} has a configuration in {directory} already")
+        model = next((member for member in members if member.get("datacenter") == host.datacenter), members[0])
+        shared = {key: value for key, value in model.items() if key not in {*FROM_HOST_LIST, "client_advertise"}}
+        listeners = {key: _moved(str(model[key]), model, host) if key in model else "" for key in LISTENERS}
+        changed = {key: entries_of(key, value) or value for key, value in given.items()}
+        merged = own_settings(host, None) | shared | listeners | changed | {"join": list(map(str, addresses))}
+        settings = {key: value for key, value in merged.items() if value}
+        check_settings(settings)
+        files[f"{host.name}.yml"] = conf_text(settings)
+    return files
+
+
+def _read_settings(path: Path) -> Settings:
+    """Read the texts of a configuration. Its secret files exist only on the nodes, so it cannot be loaded."""
+    found = reading.Reading(str(path))
+    _, given = reading.read_yaml(path.read_bytes(), found)
+    settings: Settings = {key: [one.text for one in raw.items] if raw.items else raw.text for key, raw in given.items()}
+    if found.problems:
+        raise reading.ConfigErrors(found.problems)
+    check_settings(settings)
+    return settings
+
+
+def _peer_address(member: Settings) -> Address:
+    bound = read_listen(str(member["dyn_listen"]))
+    told = read_advertise(str(member["advertise"])) if "advertise" in member else bound
+    return Address(told.host, told.port or bound.port)
+
+
+def _moved(listener: str, model: Settings, host: Host) -> str:
+    """A listener on the host of the model's peer port moves to the new host. Any other, such as loopback, stays."""
+    address = read_listen(listener)
+    is_moved = address.host == read_listen(str(model["dyn_listen"])).host
+    return str(Address(_bound_host(host), address.port)) if is_moved else listener
 
 
 def check_shared(keys: Iterable[str]) -> None:
@@ -165,9 +226,13 @@ def _shared_settings(hosts: Sequence[Host], name: str, given: Mapping[str, str],
     return shared | {key: entries_of(key, value) or value for key, value in given.items()}
 
 
+def _bound_host(host: Host) -> str:
+    """A machine often resolves its own name to a loopback address, so a node with a name listens on all addresses."""
+    return host.name if host.is_address else "0.0.0.0"
+
+
 def own_settings(host: Host, token: int | None) -> Settings:
-    # A machine often resolves its own name to a loopback address, so a node with a name listens on all addresses.
-    bound = host.name if host.is_address else "0.0.0.0"
+    bound = _bound_host(host)
     return {
         "datacenter": host.datacenter,
         "rack": host.rack,
@@ -191,6 +256,10 @@ def write_files(directory: Path, files: Mapping[str, str]) -> None:
         raise ConfigError(f"{directory} is not empty, and may hold a cluster's secrets", "choose another --directory")
     directory.mkdir(parents=True, exist_ok=True)
     (directory / SECRETS_FOLDER).mkdir(mode=0o700)
+    add_files(directory, files)
+
+
+def add_files(directory: Path, files: Mapping[str, str]) -> None:
     for name, text in files.items():
         path = directory / name
         path.touch(0o600 if path.parent != directory else 0o644, exist_ok=False)

@@ -24,6 +24,8 @@ class Release:
     join: list[str]
     """Host names of nodes outside the release, if it is a further datacenter of their cluster."""
     settings: Settings
+    initial_hash: str = ""
+    """The hash if the settings name none. It is empty for a cluster that was installed with the default, murmur."""
 
     @classmethod
     def parse(cls, text: str) -> Self:
@@ -43,9 +45,10 @@ class Release:
         return {pod: Host(f"{pod}.{self.domain}", self.datacenter, rack) for pod, rack in pods.items()}
 
     def with_layout(self, text: str) -> Self:
-        """Return the release with the `racks` and `nodes_per_rack` of a JSON document."""
+        """Return the release with the `racks`, `nodes_per_rack` and `hash` of a JSON document."""
         layout = json.loads(text)
-        return replace(self, racks=layout["racks"], nodes_per_rack=layout["nodes_per_rack"])
+        racks, nodes_per_rack = layout["racks"], layout["nodes_per_rack"]
+        return replace(self, racks=racks, nodes_per_rack=nodes_per_rack, initial_hash=layout.get("hash", ""))
 
     def address_of(self, pod: str) -> str:
         return f"{pod}.{self.domain}:{PEER_PORT}"
@@ -56,11 +59,12 @@ class Release:
         The pods of the initial layout found the cluster, with tokens and seeds that never change. All other pods join
         it. From the first change on, the cluster map overrules both.
         """
-        tokens = tokens_of(list(initial.hosts.values()), str(self.settings.get("hash") or "murmur"))
+        hash_name = str(self.settings.get("hash") or initial.initial_hash)
+        tokens = tokens_of(list(initial.hosts.values()), hash_name or "murmur")
         host = (self.hosts | initial.hosts).get(pod)
         if host is None:
             raise ConfigError(f"{pod} is not in the release's layout", "do not scale a StatefulSet with kubectl")
-        settings = own_settings(host, tokens.get(host)) | self.settings
+        settings = own_settings(host, tokens.get(host)) | self.settings | {"hash": hash_name}
         if host in tokens:
             settings["dyn_seeds"] = [seed_of(other, token) for other, token in tokens.items()]
         else:

@@ -3,6 +3,8 @@
 With `hash: redis_slot` a key's token is its slot. A range's primary is its owner in the caller's rack, the replicas are
 those of the other racks. An unreachable node is left out, and the next rack's owner becomes the primary.
 
+CLUSTER NODES uses the first rack by default, because tools compare its replies between nodes.
+
 No node refuses a key, so these answers affect only the number of hops.
 """
 

@@ -22,6 +22,8 @@ nodesPerRack: 1
 join: []
 # The DNS domain of the Kubernetes cluster. It cannot change after the installation.
 clusterDomain: cluster.local
+# The hash of a new installation, unless settings.hash is set. An upgrade keeps the hash that the cluster has.
+initialHash: redis_slot
 
 # ---- nodes
 
@@ -37,6 +39,12 @@ auth:
   enabled: true
   # A Secret with the keys cluster-key, admin-token and password. Default: the chart generates one.
   existingSecret: ""
+
+sentinel:
+  # Opens port 26379 for Sentinel clients. The setting sentinel_masters has the name for which they ask.
+  enabled: false
+  # Whether that port needs a password: the key sentinel-password of the Secret.
+  auth: false
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. With it, the client port and the admin port accept only TLS.

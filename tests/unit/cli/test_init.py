@@ -37,7 +37,7 @@ def test_six_hosts_become_three_racks_with_the_same_tokens(init, directory):
     assert (result.exit_code, result.stderr) == (0, "")
     found = configs(directory)
     places = [(config.rack, config.tokens) for config in found.values()]
-    assert places == [(f"rack{rack}", (token,)) for token in (0, 2**31) for rack in (1, 2, 3)]
+    assert places == [(f"rack{rack}", (token,)) for token in (0, 8192) for rack in (1, 2, 3)]
     for name, config in found.items():
         seeds = {seed.address.host: (seed.rack, seed.tokens) for seed in config.dyn_seeds}
         assert seeds == {other: (its.rack, its.tokens) for other, its in found.items() if other != name}
@@ -118,3 +118,29 @@ def test_wrong_input_is_refused_and_nothing_is_written(init, directory, words):
     result = init(*words.split())
     assert result.exit_code in (2, 3) and REFUSED[words] in result.stderr
     assert not directory.exists()
+
+
+def test_flags_open_the_sentinel_port_and_turn_on_cluster_mode(init, directory):
+    assert init(*SIX[:3], "--sentinel", "--cluster-mode").exit_code == 0
+    for name, config in configs(directory).items():
+        assert (str(config.sentinel_listen), config.cluster_mode.value) == (f"{name}:26379", "slots")
+
+
+@pytest.mark.parametrize(("given", "hash_name"), [((), "redis_slot"), (("--config", "hash="), "murmur")])
+def test_an_added_node_has_the_settings_of_the_members_and_joins_them(init, directory, given, hash_name):
+    init(*SIX[:3], "--sentinel", "--config", "stats_listen=127.0.0.1:22222", *given)
+    result = init("--add", "rack2/db4.example")
+    assert result.exit_code == 0 and "topology apply --add db4.example:8101" in result.output
+    member, *_, new = configs(directory).values()
+    assert (new.datacenter, new.rack, new.hash, new.cluster_key) == ("dc1", "rack2", hash_name, member.cluster_key)
+    assert [one.host for one in new.join] == SIX[:3] and not new.dyn_seeds
+    addresses = new.advertise, new.listen, new.sentinel_listen, new.stats_listen
+    assert list(map(str, addresses)) == ["db4.example:8101", "0.0.0.0:8102", "0.0.0.0:26379", "127.0.0.1:22222"]
+
+
+@pytest.mark.parametrize(("entry", "complaint"), [("10.0.0.9", "needs its rack"), ("rack1/10.0.0.1", "already")])
+def test_a_host_that_cannot_be_added_changes_no_file(init, directory, entry, complaint):
+    assert "holds no configuration" in init("--add", "rack1/10.0.0.9").stderr
+    init(*SIX[:3])
+    before = configs(directory)
+    assert complaint in init("--add", entry).stderr and configs(directory) == before

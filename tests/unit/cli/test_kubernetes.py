@@ -21,8 +21,8 @@ def release_text(settings=None, **layout):
     return json.dumps({**NAMES, **LAYOUT, "join": [], **layout, "settings": settings or {}})
 
 
-def configure(path, pod, text):
-    variables = {"RELEASE": text, "INITIAL_LAYOUT": json.dumps(LAYOUT)}
+def configure(path, pod, text, **recorded):
+    variables = {"RELEASE": text, "INITIAL_LAYOUT": json.dumps(LAYOUT | recorded)}
     return CliRunner().invoke(commands, ["kubernetes", "configure", "--pod", pod, str(path)], env=variables)
 
 
@@ -33,6 +33,13 @@ def test_a_pod_gets_its_token_and_the_names_of_the_others(tmp_path):
     assert (config.rack, config.tokens, str(config.advertise)) == ("b", (8192,), "eu-b-1.nodes.example:8101")
     assert (config.hash_tag, config.io_uring, config.io_ring_bytes) == (b"{}", False, 2**28)
     assert len(config.dyn_seeds) == 5 and not config.has_plain_listener
+
+
+@pytest.mark.parametrize(("recorded", "hash_name"), [({}, "murmur"), ({"hash": "redis_slot"}, "redis_slot")])
+def test_a_pod_has_the_hash_of_the_first_installation(tmp_path, recorded, hash_name):
+    """`helm template` cannot read the record, and renders the hash of a new installation."""
+    configure(tmp_path / "node.yml", "eu-b-1", release_text(initial_hash="redis_slot"), **recorded)
+    assert reading.load(tmp_path / "node.yml", {}).hash == hash_name
 
 
 def test_a_larger_layout_changes_no_token_and_its_new_pods_join(tmp_path):

@@ -23,7 +23,7 @@ class ClusterCommands:
         self.handlers: Handlers = {
             "cluster|slots": lambda session, _: encode_reply(self._map(session).slots(), session.protocol),
             "cluster|shards": lambda session, _: encode_reply(self._map(session).shards(), session.protocol),
-            "cluster|nodes": lambda session, _: plain_text(self._map(session).nodes().encode(), session.protocol),
+            "cluster|nodes": lambda session, _: plain_text(self._nodes(session), session.protocol),
             "cluster|info": lambda session, _: plain_text(self._map(session).info().encode(), session.protocol),
             "cluster|myid": lambda session, _: encode_reply(self._map(session).local.id, 2),
             "cluster|keyslot": lambda _, words: b":%d\r\n" % slot_of(words[2]),
@@ -36,8 +36,11 @@ class ClusterCommands:
         """A node that is no member refuses these, so that clients ask another one."""
         return self._sessions.has_slots and name in WITH_SLOTS and self._context.is_member
 
-    def _map(self, session: Session) -> SlotMap:
-        rack = session.name.removeprefix(RACK_HINT) if session.name.startswith(RACK_HINT) else b""
+    def _nodes(self, session: Session) -> bytes:
+        return self._map(session, min(node.rack for node in self._context.near)).nodes().encode()
+
+    def _map(self, session: Session, default_rack: str = "") -> SlotMap:
+        rack = session.name.removeprefix(RACK_HINT) if session.name.startswith(RACK_HINT) else default_rack.encode()
         members = self._sessions.members()
         if session.conn is not None and session.conn.tls is not None:  # it can only use nodes that have a TLS port
             members = [

@@ -27,6 +27,12 @@
 {{- $bytes := include "dynomite-mp.bytes" $limit | int64 }}
 {{- $_ := set $own "datastore_maxmemory_bytes" (max (sub (div (mul $bytes 3) 4) 134217728) (div $bytes 4) | toString) }}
 {{- end }}
+{{- if .Values.sentinel.enabled }}
+{{- $_ := set $own "sentinel_listen" "0.0.0.0:26379" }}
+{{- if .Values.sentinel.auth }}
+{{- $_ := set $own "sentinel_password_file" "/run/dynomite-mp/secrets/sentinel-password" }}
+{{- end }}
+{{- end }}
 {{- range $key, $value := .Values.settings }}
 {{- $_ := set $own $key $value }}
 {{- end }}
@@ -41,6 +47,16 @@
 {{- fail (printf "resources.limits.memory is %v; write it in Mi or Gi" .) }}
 {{- end }}
 {{- mulf (trimSuffix $unit (toString .) | float64) (get $units $unit) | int64 }}
+{{- end }}
+
+{{/* The hash if the settings name none: that of the first installation. Empty: the node's default. */}}
+{{- define "dynomite-mp.initialHash" -}}
+{{- $record := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-initial" (include "dynomite-mp.name" .)) }}
+{{- if $record }}
+{{- get (get $record.data "layout.json" | fromJson) "hash" }}
+{{- else if not .Values.settings.hash }}
+{{- .Values.initialHash }}
+{{- end }}
 {{- end }}
 
 {{/* The document that dynomite_mp/deploy/release.py reads. */}}
@@ -61,5 +77,6 @@
   "racks" $racks
   "nodes_per_rack" .Values.nodesPerRack
   "join" .Values.join
+  "initial_hash" (include "dynomite-mp.initialHash" .)
   "settings" (include "dynomite-mp.settings" . | fromJson)) }}
 {{- end }}

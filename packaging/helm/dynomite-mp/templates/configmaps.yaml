@@ -9,13 +9,17 @@ data:
   release.json: {{ quote $release }}
 ---
 {{- /*
-The layout of the first installation decides the tokens of the first nodes. Tokens that followed later values would hide
-keys, so this record is immutable, and it stays as long as the volumes do. A release that joins a cluster has no such nodes.
+The layout of the first installation decides the hash, and the tokens of the first nodes. If they followed later values,
+keys would be hidden. So this record is immutable, and it stays as long as the volumes do.
+A release that joins a cluster has no first nodes.
 */}}
 {{- $placement := merge
   (pick .Values.settings "hash" "hash_tag" "replicate_empty_tags" "data_store")
   (pick .Values.AsMap "datacenter" "clusterDomain") | toJson }}
 {{- $layout := pick (fromJson $release) "racks" "nodes_per_rack" }}
+{{- with include "dynomite-mp.initialHash" . }}
+{{- $_ := set $layout "hash" . }}
+{{- end }}
 {{- if .Values.join }}
 {{- $_ := set $layout "racks" list }}
 {{- end }}

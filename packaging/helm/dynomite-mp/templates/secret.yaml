@@ -9,7 +9,7 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
 data:
-  {{- range list "cluster-key" "admin-token" "password" }}
+  {{- range list "cluster-key" "admin-token" "password" "sentinel-password" }}
   {{ . }}: {{ get $kept . | default (randAlphaNum 48 | b64enc) | quote }}
   {{- end }}
 {{- end }}

@@ -12,6 +12,9 @@ spec:
   selector: {{- include "dynomite-mp.nodeLabels" . | nindent 4 }}
   ports:
     - {name: client, port: 8102, targetPort: client}
+    {{- if .Values.sentinel.enabled }}
+    - {name: sentinel, port: 26379, targetPort: sentinel}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -27,3 +30,6 @@ spec:
     - {name: tcp-peer, port: 8101, targetPort: peer}
     - {name: client, port: 8102, targetPort: client}
     - {name: admin, port: 22222, targetPort: admin}
+    {{- if .Values.sentinel.enabled }}
+    - {name: sentinel, port: 26379, targetPort: sentinel}
+    {{- end }}

@@ -89,6 +89,9 @@ spec:
             - {name: peer, containerPort: 8101}
             - {name: client, containerPort: 8102}
             - {name: admin, containerPort: 22222}
+            {{- if .Values.sentinel.enabled }}
+            - {name: sentinel, containerPort: 26379}
+            {{- end }}
           startupProbe:
             httpGet: {path: /health/live, port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2
@@ -99,9 +102,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # The disruption budget counts ready pods, so a node that is still missing writes must not be ready.
           readinessProbe:
-            httpGet: {path: /health/ready, port: admin, scheme: {{ $scheme }}}
-            periodSeconds: 3
+            httpGet: {path: /health/synced, port: admin, scheme: {{ $scheme }}}
+            periodSeconds: 1
             timeoutSeconds: 3
           lifecycle:
             # New clients still arrive until the Service has dropped the pod.
