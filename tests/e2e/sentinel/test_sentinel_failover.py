@@ -2,12 +2,15 @@
 
 import contextlib
 import random
+import shutil
+import time
 
 import pytest
 
 from tests.kit.cluster import LAYOUTS
 from tests.kit.faults import FAULTS, running_stage
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
+from tests.kit.scenarios.load_balancer import haproxy, writers
 from tests.kit.sentinel import SENTINEL_PORT, SERVICE, ask, fields, named_master, open_sentinel_ports, passes
 
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
@@ -89,3 +92,13 @@ def test_a_node_that_is_missing_writes_is_not_synced(stage):
         wait_for(lambda: len(ask(leader, "SENTINEL", "REPLICAS", SERVICE)) == 1, 60, "one replica to be left")
         wait_for(lambda: passes(leader, "synced"), 60, "the leader to be synced")
     wait_for(lambda: passes(behind, "synced"), 60, "the node to catch up")
+
+
+@pytest.mark.skipif(not shutil.which("haproxy"), reason="needs haproxy")
+def test_haproxy_moves_the_clients_of_a_partitioned_node(stage):
+    with haproxy(stage.cluster.nodes) as host, writers(host, 3, 60) as clients:
+        victim = master_first(stage)[0]
+        with fault(stage, "partition", victim):
+            wait_for(lambda: not passes(victim, "ready"), 60, "the node to be unready")
+            since_s = time.monotonic()
+            wait_for(lambda: all(one.has_written_since(since_s) for one in clients), 60, "every client to write")

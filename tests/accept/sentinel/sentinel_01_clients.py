@@ -1,0 +1,187 @@
+"""Sentinel clients and job queues keep writing while each machine in turn is killed, paused and partitioned.
+
+The same programs run against three nodes at DC_QUORUM, and against Redis with three Sentinels. A partition separates
+one machine from the other two, and clients still reach all three. A pause is the longest time between two acknowledged
+writes of one client. A write is lost if it was acknowledged, and its member is not in the set at the end.
+
+Celery, BullMQ and ioredis are installed into .venv/sentinel. Ruby's clients are Debian's ruby-redis and ruby-sidekiq.
+Jedis runs if --jedis names its class path.
+"""
+
+import argparse
+import contextlib
+import itertools
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.accept.__main__ import SKIPPED
+from tests.accept.sentinel import servers
+from tests.kit.load.bare_store import die_with_parent
+from tests.kit.nodes import CLIENT_PORT, REPO, Resp, wait_for
+from tests.kit.one_node import Findings
+
+TOPIC = "sentinel"
+TITLE = "Sentinel clients go on within 2 s plus their timeouts, and lose no write"
+FOLDER, SOURCES = REPO / ".venv" / "sentinel", Path(__file__).parent / "programs"
+FAULTS = ("kill", "pause", "partition")
+TIMEOUT_S, GAP_S, FAILOVER_S, QUIET_S = 0.5, 0.1, 2.0, 15.0
+PYTHON = str(FOLDER / "bin" / "python")
+
+
+class Program(NamedTuple):
+    runner: str
+    source: str
+    is_queue: bool = False
+    timeouts_s: float = 2 * TIMEOUT_S
+    """It may wait once for the master, and once for the Sentinel on the same machine."""
+    may_drop: int = 0
+    """Jobs for each fault: its worker pops a job and only then notes it, so a lost reply drops the job."""
+
+
+PROGRAMS = {
+    "redis_py": Program(PYTHON, "with_redis_py.py"),
+    "ioredis": Program("node", "with_ioredis.js"),
+    "redis_rb": Program("ruby", "with_redis_rb.rb"),
+    "jedis": Program("java", "WithJedis.java"),
+    "celery": Program(PYTHON, "with_celery.py", True, may_drop=1),
+    "bullmq": Program("node", "with_ioredis.js", True),
+    "sidekiq": Program("ruby", "with_redis_rb.rb", True, may_drop=2),
+    "dyno": Program(PYTHON, "with_dyno.py", timeouts_s=5.0),
+    "dyno_celery": Program(PYTHON, "with_celery.py", True, may_drop=1),
+}
+
+
+def install() -> None:
+    if not (FOLDER / "node_modules" / "bullmq").exists():
+        subprocess.run([sys.executable, "-m", "venv", FOLDER], check=True)
+        subprocess.run([PYTHON, "-m", "pip", "install", "--quiet", "celery", "redis"], check=True)
+        subprocess.run(["npm", "install", "--silent", "--prefix", FOLDER, "bullmq", "ioredis"], check=True)
+
+
+@contextlib.contextmanager
+def running(name: str, hosts: Sequence[str], folder: Path, class_path: str) -> Iterator[None]:
+    program = PROGRAMS[name]
+    told = {"PROGRAM": name, "HOSTS": ",".join(hosts), "TIMEOUT_S": str(TIMEOUT_S), "GAP_S": str(GAP_S)}
+    told |= {"NODE_PATH": str(FOLDER / "node_modules"), "PYTHONPATH": str(REPO), "CLASSPATH": class_path}
+    for ledger in ("SENT", "DONE"):
+        told[ledger] = str(folder / f"{name}.{ledger}")
+        Path(told[ledger]).touch()
+    with contextlib.ExitStack() as stack:
+        for role in ("produce", "work")[: 1 + program.is_queue]:
+            log = stack.enter_context((folder / f"{name}.{role}.log").open("w"))
+            process = subprocess.Popen(
+                [program.runner, SOURCES / program.source, role], env=os.environ | told, stdout=log, stderr=log,
+                preexec_fn=die_with_parent, start_new_session=True,
+            )  # fmt: skip
+            stack.enter_context(process)
+            stack.callback(os.killpg, process.pid, signal.SIGKILL)
+        yield
+
+
+def ledger(folder: Path, name: str, kind: str) -> dict[str, float]:
+    lines = (folder / f"{name}.{kind}").read_text().split("\n")[:-1]
+    return {number: float(at_s) for number, at_s in map(str.split, lines)}
+
+
+def longest_pause(times_s: Sequence[float], begin_s: float, end_s: float) -> float:
+    inside = [begin_s, *sorted(one for one in times_s if begin_s < one < end_s), end_s]
+    return max(later - earlier for earlier, later in itertools.pairwise(inside))
+
+
+def strike_all(system: servers.Nodes | servers.RedisWithSentinels, faults: Sequence[str], fault_s: float) -> dict:
+    """Strike each machine with each fault, the master first. Return the beginning and the end of each strike."""
+    windows: dict[str, list[tuple[float, float]]] = {fault: [] for fault in faults}
+    for fault in faults:
+        left = list(system.hosts)
+        while left:
+            master = servers.master_at(system.hosts[0])
+            left.remove(victim := master if master in left else left[0])
+            begin_s, mend = time.time(), system.strike(fault, victim)
+            time.sleep(fault_s)
+            mend()
+            wait_for(system.is_whole, 120, "all three machines to be back", poll_s=0.3)
+            time.sleep(1)
+            windows[fault].append((begin_s, time.time()))
+    return windows
+
+
+def measure(system, names: Sequence[str], options: argparse.Namespace, folder: Path) -> dict[str, dict]:
+    """Return for each program and fault the pause of its writer, that of its worker, and the lost writes."""
+
+    def has_done(name: str, since_s: float) -> bool:
+        return max(ledger(folder, name, "DONE" if PROGRAMS[name].is_queue else "SENT").values(), default=0) > since_s
+
+    with contextlib.ExitStack() as stack:
+        for name in names:
+            stack.enter_context(running(name, system.hosts, folder, options.jedis))
+            wait_for(lambda name=name: has_done(name, 0), 120, f"{name} to start; see {folder}", poll_s=0.3)
+        windows = strike_all(system, options.faults, options.seconds)
+        sent = {name: ledger(folder, name, "SENT") for name in names}
+        time.sleep(QUIET_S)
+        results = {}
+        for name in names:
+            done = ledger(folder, name, "DONE")
+            with Resp(str(servers.master_at(system.hosts[0])), CLIENT_PORT) as master:
+                kept = done.keys() | map(bytes.decode, master.call("SMEMBERS", name))
+            lost_s = [at_s for number, at_s in sent[name].items() if number not in kept]
+            results[name] = {
+                fault: (
+                    max(longest_pause(list(sent[name].values()), *window) for window in own),
+                    max(longest_pause(list(done.values()), *window) for window in own) if done else None,
+                    sum(begin_s - GAP_S <= at_s < end_s - GAP_S for at_s in lost_s for begin_s, end_s in own),
+                )
+                for fault, own in windows.items()
+            } | {"all": (len(sent[name]), None, len(lost_s))}
+        return results
+
+
+def show(title: str, results: dict[str, dict], faults: Sequence[str]) -> None:
+    def cell(pause_s: float, worker_s: float | None, lost: int) -> str:
+        return f"{pause_s:.1f} s{f' ({worker_s:.1f} s)' if worker_s else ''}, {lost}"
+
+    rows = [(title, *(f"{fault}: pause (worker), lost" for fault in faults), "writes, lost")]
+    for name, row in results.items():
+        rows.append((name, *(cell(*row[fault]) for fault in faults), f"{row['all'][0]}, {row['all'][2]}"))
+    for name, *cells in rows:
+        print(f"{name:<13}" + "".join(f"{one:<33}" for one in cells).rstrip(), flush=True)
+
+
+def main(argv: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
+    parser.add_argument("--systems", nargs="+", choices=("dynomite-mp", "redis"), default=["dynomite-mp", "redis"])
+    parser.add_argument("--only", nargs="+", choices=PROGRAMS, default=list(PROGRAMS))
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS)
+    parser.add_argument("--seconds", type=float, default=8, help="the length of each fault")
+    parser.add_argument("--down-after-ms", type=int, default=500, help="of Redis Sentinel; 500 is peer_silence_ms")
+    parser.add_argument("--jedis", default="", metavar="CLASSPATH")
+    parser.add_argument("--keep", type=Path, help="a directory for the programs' logs")
+    options = parser.parse_args(argv)
+    if os.geteuid() or not all(map(shutil.which, ("nft", "npm", "sidekiq", "redis-server"))):
+        print("this needs root, and Debian's nftables, npm, ruby-sidekiq and redis-server")
+        return SKIPPED
+    install()
+    findings, names = Findings(), [name for name in options.only if name != "jedis" or options.jedis]
+    if names != options.only:
+        print("Jedis is left out, because --jedis is not given")
+    for title in options.systems:
+        is_ours = title == "dynomite-mp"
+        system = servers.dynomite_mp() if is_ours else servers.redis_with_sentinels(options.down_after_ms)
+        with system as started, tempfile.TemporaryDirectory() as scratch:
+            folder = (options.keep or Path(scratch)) / title
+            folder.mkdir(parents=True)
+            results = measure(started, [one for one in names if is_ours or "dyno" not in one], options, folder)
+        show(title, results, options.faults)
+        for name, row in results.items() if is_ours else ():
+            pause_s, program = max(row[fault][0] for fault in options.faults), PROGRAMS[name]
+            findings.check(pause_s <= FAILOVER_S + program.timeouts_s, f"{name} goes on after {pause_s:.1f} s")
+            allowed = program.may_drop * len(options.faults) * len(started.hosts)
+            findings.check(row["all"][2] <= allowed, f"{name} has lost {row['all'][2]} of {row['all'][0]}")
+    return findings.code
