@@ -1,5 +1,6 @@
 # Every setting of dynomite-mp, with its meaning and default. As it stands, this file starts one node with a managed
 # datastore. A commented line shows the default, or an example if there is no default. Numbers are plain decimal digits.
+# # A size in bytes may have a unit, as in redis.conf: 64kb, 512mb or 4gb.
 # `python -m dynomite_mp.settings` generates this file from the table in config/settings.py.
 # An environment variable DYNOMITE_MP_<SETTING> overrides the setting in this file.
 
@@ -95,6 +96,10 @@ dyn_o_mite:
   # What the managed Valkey or Redis does at datastore_maxmemory_bytes: noeviction refuses writes. A cache can use
   # allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl.
   #datastore_eviction_policy: noeviction
+
+  # Further lines of redis.conf for the managed Valkey or Redis. Use the same lines on all nodes. Default: none.
+  #datastore_config:
+  #- hash-max-listpack-entries 256
 
   # Where the managed datastore keeps its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb, berkeleydb
   # or mysql. For mysql, `servers:` names the MySQL server.

@@ -32,10 +32,7 @@ def health(address: tuple[str, ...], as_json: bool, wait_s: float, **options: An
 
     Exit code: 0 healthy, 8 degraded, 9 critical (some requests fail), 5 the node does not answer, 1 it refuses.
     """
-    options["nodes"] += address
-    if not options["nodes"] and not options["conf"]:
-        options["conf"] = _conf_of_a_running_node()
-    ports, end_s = AdminPorts(options), time.monotonic() + wait_s
+    ports, end_s = named_or_local(address, options), time.monotonic() + wait_s
     while True:
         try:
             document = ports.first_answer("/health/cluster")
@@ -47,6 +44,13 @@ def health(address: tuple[str, ...], as_json: bool, wait_s: float, **options: An
         time.sleep(POLL_S)
     click.echo(json.dumps(document, indent=2) if as_json else health_text(document))
     sys.exit(EXIT_CODES[document["verdict"]])
+
+
+def named_or_local(addresses: tuple[str, ...], options: dict[str, Any]) -> AdminPorts:
+    options["nodes"] += addresses
+    if not options["nodes"] and not options["conf"]:
+        options["conf"] = _conf_of_a_running_node()
+    return AdminPorts(options)
 
 
 def _conf_of_a_running_node() -> str | None:

@@ -17,6 +17,8 @@ REPLICA_COLUMNS = ("shard", "replica", "role", "epoch", "entries behind", "lag")
 CONFLICT_COLUMNS = ("latest conflicts", "database", "kind", "outcome", "ago")
 RING_COLUMNS = ("ring", "waiting", "of", "highest", "full", "dropped")
 
+FURTHER_ADDRESSES = {"datastore_socket": "datastore socket", "sentinel_listen": "Sentinel clients"}
+
 
 def node_text(status: NodeStatus, *, all_rings: bool = False) -> str:
     """Who, what is wrong, its processes, what it does, the cluster as it sees it, its rings."""
@@ -58,6 +60,7 @@ def headline(status: NodeStatus) -> str:
         f"  clients {identity.get('listen')}  peers {identity.get('dyn_listen')}"
         f"  {'https' if identity.get('stats_tls') else 'http'} {identity.get('stats_listen')}\n"
         f"  datastore {identity.get('datastore')}  data {identity.get('data_dir')}"
+        + "".join(f"\n  {label} {identity[key]}" for key, label in FURTHER_ADDRESSES.items() if identity.get(key))
     )
 
 

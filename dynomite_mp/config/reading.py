@@ -477,6 +477,9 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
         reading.directive(given.get(key, given["datastore_engine"]), key, "does not go with datastore_engine", why)
     for key, hint in memory_misfits(config).items() if "datastore_maxmemory_bytes" not in reading.broken else ():
         reading.directive(given.get(key, NOWHERE), key, "would have no effect", hint)
+    if config.datastore_config and (config.servers or config.is_on_disk or config.data_store is DataStore.MEMCACHE):
+        hint = "only a managed Valkey or Redis in memory takes these lines"
+        reading.directive(given["datastore_config"], "datastore_config", "would have no effect", hint)
     is_by_slot = (config.hash, config.hash_tag) == ("redis_slot", b"{}") or reading.broken & {"hash", "hash_tag"}
     if config.cluster_mode is ClusterMode.SLOTS and not is_by_slot:
         hint = 'clients hash by slot, so it needs hash: redis_slot and hash_tag: "{}", in a new cluster'

@@ -15,6 +15,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Any
 
+from dynomite_mp.config import datastore_lines
 from dynomite_mp.config import values as read
 from dynomite_mp.config.setting_row import Setting, c_number, c_setting, setting
 from dynomite_mp.config.values import Address, DatastorePersistence, LogFormat, Seed, SeedProvider, Server
@@ -190,6 +191,10 @@ class Config:
         "datastore", read.choice(read.EvictionPolicy), "noeviction",
         "What the managed Valkey or Redis does at datastore_maxmemory_bytes: noeviction refuses writes. A cache can"
         " use allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl.")
+    datastore_config: tuple[str, ...] = setting(
+        "datastore", datastore_lines.read_line, None,
+        "Further lines of redis.conf for the managed Valkey or Redis. Use the same lines on all nodes.",
+        shape="list", default_doc="none", example="hash-max-listpack-entries 256")
     datastore_engine: read.DatastoreEngine = setting(
         "datastore", read.choice(read.DatastoreEngine), "valkey",
         "Where the managed datastore keeps its keys: valkey (in memory), or on disk in leveldb, rocksdb, lmdb,"

@@ -8,6 +8,7 @@ from dynomite_mp.config.settings import DEFAULT_POOL, SECTIONS, SETTINGS
 FILE_HEAD = """\
 Every setting of dynomite-mp, with its meaning and default. As it stands, this file starts one node with a managed
 datastore. A commented line shows the default, or an example if there is no default. Numbers are plain decimal digits.
+# A size in bytes may have a unit, as in redis.conf: 64kb, 512mb or 4gb.
 `python -m dynomite_mp.settings` generates this file from the table in config/settings.py.
 An environment variable DYNOMITE_MP_<SETTING> overrides the setting in this file.
 """

@@ -22,6 +22,11 @@ TOKEN_SPACE = 2**32
 HASH_SPACES = {"crc32": 2**15, "redis_slot": 2**14}  # hash functions whose results do not fill a token
 MAX_C_INT = 2**31 - 1
 MAX_SIZE_BYTES = 2**62
+SIZE_UNITS = {"b": 1} | {  # as in redis.conf, and as in Kubernetes with an i
+    letter + suffix: (1024 if suffix else 1000) ** power
+    for power, letter in enumerate("kmgt", 1)
+    for suffix in ("", "b", "i", "ib")
+}
 MAX_PORT = 65535
 MEMCACHED_PORT = 11211
 
@@ -255,10 +260,15 @@ def read_offset(text: str) -> int:
 
 
 def size_bytes(*, low: int = 0, high: int = MAX_SIZE_BYTES, power_of_two: bool = False) -> Callable[[str], int]:
-    """Reader of a number of bytes."""
+    """Reader of a number of bytes, which may have a unit."""
     read_number = number(low=low, high=high)
 
     def read(text: str) -> int:
+        found = re.fullmatch(r"([0-9]{1,30}) ?([a-z]+)", text, re.IGNORECASE | re.ASCII)
+        if found and found[2].lower() in SIZE_UNITS:
+            text = str(int(found[1]) * SIZE_UNITS[found[2].lower()])
+        elif digits(text, MAX_SIZE_BYTES) is None:
+            raise InvalidValue("is not a number", "write a whole number of bytes, or one with a unit, such as 4gb")
         value = read_number(text)
         if power_of_two and value & (value - 1):
             below = 1 << (value.bit_length() - 1)

@@ -29,6 +29,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from dynomite_mp.config.credentials import datastore_paths
+from dynomite_mp.config.datastore_lines import arguments_of
 from dynomite_mp.config.process_title import process_title, title_template
 from dynomite_mp.config.settings import Config
 from dynomite_mp.datastore.engines import ENGINES, DiskOptions
@@ -98,6 +99,7 @@ def prepare(
     syncs_each: bool = False,
     maxmemory_bytes: int = 0,
     eviction_policy: str = "noeviction",
+    config_lines: Sequence[str] = (),
 ) -> ManagedStore:
     """Choose the server for this data_dir, make its directory, record the choice. Raises StoreError."""
     directory = directory_of(data_dir)
@@ -114,6 +116,7 @@ def prepare(
     )
     argv += ["--appendfsync", "always"] if syncs_each else []
     argv += ["--maxmemory", str(maxmemory_bytes), "--maxmemory-policy", eviction_policy]
+    argv += [word for line in config_lines for word in arguments_of(line)]
     return ManagedStore(binary, tuple(argv), str(directory), str(socket_path), str(log_path))
 
 

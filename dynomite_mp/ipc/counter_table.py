@@ -235,6 +235,7 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _count("key_copies", "obsolete, and always 0; see log_reloaded_keys_total", _REPLICATION),
     _count("key_copies_failed", "obsolete, and always 0", _REPLICATION),
     # the replication log
+    _count("log_executed_requests", "requests that a leader at this node has executed"),
     _count("log_elections", "elections that this node has won"),
     _count("log_unclean_elections", "elections that this node has won although acknowledged writes may be missing"),
     _count("log_followers_dropped", "times a leader at this node has stopped waiting for a late follower"),

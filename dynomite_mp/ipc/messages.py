@@ -108,7 +108,7 @@ _ROWS = (
         REPORT_REQUEST,
         "report_request",
         "admin > replication, replication > admin",
-        ("request_id", "address", "with_keys", "deadline_s"),
+        ("request_id", "address", "subject", "deadline_s"),
         1,
         "asks for the health report of the node at that address; an admin process is asked for its own",
     ),

@@ -170,8 +170,8 @@ class WorkerProxy(Proxy):
     def topology(self, topology_version: int, blob: bytes) -> bool:
         return self._send(messages.TOPOLOGY, topology_version, blob)
 
-    def report_request(self, request_id: int, address: str, with_keys: bool, deadline_s: float) -> bool:
-        return self._send(messages.REPORT_REQUEST, request_id, address, with_keys, deadline_s)
+    def report_request(self, request_id: int, address: str, subject: int, deadline_s: float) -> bool:
+        return self._send(messages.REPORT_REQUEST, request_id, address, subject, deadline_s)
 
     def report_reply(self, request_id: int, error: str, report: bytes) -> bool:
         return self._send(messages.REPORT_REPLY, request_id, error, report)

@@ -162,7 +162,7 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
 # ---- one node
 
 
-def _exit_text(process: ProcessHealth) -> str:
+def exit_text(process: ProcessHealth) -> str:
     number = process.last_exit - 128
     return f"signal {number}" if number in signal.valid_signals() else f"exit code {process.last_exit}"
 
@@ -175,12 +175,12 @@ def _processes(survey: Survey, name: str, report: NodeReport) -> Iterator[Findin
         elif one.state != "running" and not one.last_exit:
             yield Finding(WARNING, "process", f"the process {one.name} is {one.state}", "Wait, or read the node's log.")
         elif one.state != "running":
-            yield Finding(WARNING, "process", f"the process {one.name} has crashed ({_exit_text(one)})", SEE_LOG)
+            yield Finding(WARNING, "process", f"the process {one.name} has crashed ({exit_text(one)})", SEE_LOG)
         elif one.silent_s:
             text = f"the process {one.name} has been unresponsive for {one.silent_s:.0f} s"
             yield Finding(WARNING, "process", text, "Check whether the machine is overloaded or swapping.")
         elif one.restarts and one.uptime_s < REMEMBERED_CRASH_S:
-            text = f"the process {one.name} crashed ({_exit_text(one)}), and was restarted {one.uptime_s:.0f} s ago"
+            text = f"the process {one.name} crashed ({exit_text(one)}), and was restarted {one.uptime_s:.0f} s ago"
             yield Finding(WARNING if one.uptime_s < RECENT_CRASH_S else NOTE, "process", text, SEE_LOG)
     if report.state in ("STANDBY", "WRITES_ONLY"):
         yield Finding(WARNING, "state", f"is in the state {report.state}", "Request /state/normal at that node.")
@@ -245,6 +245,17 @@ def _membership(survey: Survey, name: str, report: NodeReport) -> Iterator[Findi
         yield Finding(CRITICAL, "membership", "is not a working member of the cluster, and serves no keys", advice)
 
 
+def _service(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
+    """A node that is out of service for another reason has a finding of its own."""
+    is_isolated = any(row.address == name and row.role == "isolated" for row in report.replicas)
+    is_explained = report.is_outside or report.datastore is None or report.state in ("STANDBY", "WRITES_ONLY")
+    advice = "Bring back the other replicas, or check this node's network."
+    if report.cannot_serve and not is_explained:
+        yield Finding(CRITICAL, "isolated", "reaches too few replicas to serve its clients", advice)
+    elif is_isolated:
+        yield Finding(WARNING, "isolated", "leads without a majority, and serves only DC_ONE", advice)
+
+
 def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
     if report.unclean_elections:
         text = "has won an unclean election since its start, so acknowledged writes may be lost"
@@ -255,7 +266,7 @@ def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
 
 
 NODE_CHECKS: Final[tuple[Callable[[Survey, str, NodeReport], Iterator[Finding]], ...]] = (
-    _processes, _datastore, _disk, _remote_lag, _security, _membership, _history,
+    _processes, _datastore, _disk, _remote_lag, _security, _membership, _service, _history,
 )  # fmt: skip
 
 

@@ -177,6 +177,7 @@ METRICS: Final[Mapping[str, str]] = {
     "key_copies_pending": "key_copies_pending",
     "key_copies": "key_copies",
     "key_copies_failed": "key_copies_failed",
+    "log_executed_requests": "log_executed_requests",
     "log_elections": "log_elections",
     "log_unclean_elections": "log_unclean_elections",
     "log_followers_dropped": "log_followers_dropped",

@@ -11,6 +11,7 @@ from typing import Final
 from dynomite_mp.datastore.inspection import Usage
 from dynomite_mp.enums import NodeState, Role
 from dynomite_mp.ipc.bulletin import REFUSED, CertificateRow, LagRow, RepairRow, ReplicaRow
+from dynomite_mp.ipc.counter_table import GROUPS
 from dynomite_mp.membership.places import DISAGREES
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.metrics.cluster import peers_of
@@ -23,6 +24,7 @@ BLOCKING: Final = frozenset(row.name for row in COMMANDS if row.tested_by == "bl
     "xread", "xreadgroup", "wait", "waitaof",
 }  # fmt: skip
 """These commands wait on purpose, so they do not count towards a node's overall latency."""
+EXECUTED: Final = "log_executed_requests", *(f"{kind}_requests:{one}" for kind in ("read", "write") for one in GROUPS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +107,10 @@ class NodeReport:
     """The keys done and the total, while a backup or export that has contacted this node is running."""
     last_backup_s: int = 0
     keys: KeyLists | None = None
+    cannot_serve: bool = False
+    full_syncs: int = 0
+    executed: int = 0
+    """The requests of any node's clients that this node has executed, as a leader or at its datastore directly."""
 
 
 def node_id(node: Node) -> str:
@@ -142,6 +148,9 @@ def report_of(node: NodeMetrics, topology: Topology, now_ns: int, now_s: float) 
         ),
         alerts=(*node.cluster.alerts, *(f"replicates by fan-out, because {why}" for why in node.cluster.fanout)),
         unclean_elections=node.total("log_unclean_elections"),
+        cannot_serve=bool(node.total("cannot_serve")),
+        full_syncs=node.total("log_full_syncs"),
+        executed=sum(process.cell(name) for process in node.processes for name in EXECUTED),
         errors=node.total("client_error_responses"),
         repair=next(iter(node.cluster.repairs), None),
     )

@@ -10,7 +10,7 @@ def read(data_dir: Path) -> int:
     """Return the Unix time in seconds, or 0 if no backup is known."""
     try:
         return int((data_dir / FILE_NAME).read_text())
-    except (FileNotFoundError, ValueError):  # the file is not synced, so a loss of power may leave it empty
+    except (OSError, ValueError):  # the file is not synced, so a loss of power may leave it empty
         return 0
 
 

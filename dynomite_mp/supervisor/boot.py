@@ -211,4 +211,5 @@ def _choose_store(boot: Boot) -> ManagedStore:
         syncs_each=boot.config.datastore_sync_ms == 0,
         maxmemory_bytes=boot.config.datastore_maxmemory_bytes,
         eviction_policy=boot.config.datastore_eviction_policy.value,
+        config_lines=boot.config.datastore_config,
     )

@@ -37,6 +37,8 @@ def _make_fabric(parts: Boot) -> Fabric:
         "dyn_listen": str(config.dyn_listen),
         "stats_listen": str(config.stats_listen),
         "tls_listen": str(config.tls_listen or ""),
+        "sentinel_listen": str(config.sentinel_listen or ""),
+        "datastore_socket": parts.store.socket_path if parts.store else "",
         "stats_tls": config.stats_tls,
         "data_dir": str(parts.paths.data_dir),
         "runtime_dir": str(parts.paths.runtime_dir),

@@ -149,6 +149,8 @@ class Batches:
             if work is not None and not batch.admits(work):
                 break
             waiting.popleft()
+            if kind <= BLIND:
+                self._around.host.count("log_executed_requests", 1 if type(payload) is bytes else len(payload))
             first = len(batch.works)
             if work is not None and not work.is_write:
                 batch.add(work, origin, number, 0, None, AT_ONE)

@@ -10,21 +10,23 @@ import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.ipc.proxies import WorkerProxy
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.metrics.documents import restored
+from dynomite_mp.metrics.history import History, history_document
 from dynomite_mp.metrics.report import KeyLists, NodeReport, node_id, with_own_shards_only, with_traffic
 from dynomite_mp.metrics.survey import Response, Survey
 from dynomite_mp.node import last_backup
 from dynomite_mp.workers.admin.backup_service import BackupService
 from dynomite_mp.workers.admin.datastore_watch import LISTED, DatastoreWatch, Shared
 from dynomite_mp.workers.admin.node_source import SlabSource
+from dynomite_mp.workers.admin.recorder import Recorder
 from dynomite_mp.workers.base import WorkerContext
-from dynomite_mp.workers.links.report_channel import NoReport, ReportChannel
+from dynomite_mp.workers.links.report_channel import HEALTH, HISTORY, WITH_KEYS, NoReport, ReportChannel
 
 RELAY_S: Final = 4.0  # longer than the relay's own call
 SKEW_MS_MOST: Final = 1000  # as for the replication log
@@ -45,6 +47,8 @@ class ClusterWatch:
         self._backups = backups
         self.datastore = DatastoreWatch(context)
         self.channel = ReportChannel(replication, self._give, "the asked node's replication process does not answer")
+        self.recorder = Recorder(context.data_dir, source, backups, time.time())
+        self.history = Shared(self._history)
         self.survey = Shared(partial(self._survey, with_keys=False))
         self.survey_with_keys = Shared(partial(self._survey, with_keys=True))
 
@@ -77,14 +81,35 @@ class ClusterWatch:
         slow = await self.datastore.slow_commands() if has_datastore else ((), "a datastore does not answer")
         return KeyLists(tuple(self._source.hot_keys(LISTED)), *self.datastore.big_keys(), *slow)
 
-    async def _give(self, _address: str, with_keys: bool) -> bytes:
-        report = await self.own_report(with_keys=with_keys)
+    async def _give(self, _address: str, subject: int) -> bytes:
+        if subject == HISTORY:
+            return bytes(msgpack.packb(asdict(self.recorder.history())))
+        report = await self.own_report(with_keys=subject == WITH_KEYS)
         return bytes(msgpack.packb(asdict(with_own_shards_only(report, node_id(self._source.view.topology.local)))))
+
+    def _reachable(self, topology: Topology) -> list[Node]:
+        unreached = {one.node for one in self._source.report().unreached}
+        return [node for node in topology.nodes() if not node.is_local and node_id(node) not in unreached]
+
+    async def _history(self) -> dict[str, Any]:
+        topology = self._source.view.topology
+        others = self._reachable(topology)
+        answers = zip(others, await asyncio.gather(*map(self._ask_history, others)), strict=True)
+        found = {topology.local.address: self.recorder.history()} | {node.address: one for node, one in answers if one}
+        missing = [node.address for node in topology.nodes() if node.address not in found]
+        return history_document(found, missing, time.time())
+
+    async def _ask_history(self, node: Node) -> History | None:
+        """The document lists a node that gives none as missing."""
+        try:
+            document = msgpack.unpackb(await self.channel.ask(node.address, HISTORY, RELAY_S))
+            return restored(History, document) if "events" in document else None
+        except (NoReport, TypeError, ValueError):
+            return None
 
     async def _survey(self, *, with_keys: bool) -> Survey:
         topology = self._source.view.topology
-        unreached = {one.node for one in self._source.report().unreached}
-        others = [node for node in topology.nodes() if not node.is_local and node_id(node) not in unreached]
+        others = self._reachable(topology)
         answers = await asyncio.gather(*(self._ask(node, with_keys) for node in others))
         own = await self.own_report(with_keys=with_keys)  # last, so that it knows of a node that has just failed
         responses = dict.fromkeys(map(node_id, topology.nodes()), Response(error="it has only just come back"))
@@ -96,7 +121,7 @@ class ClusterWatch:
     async def _ask(self, node: Node, with_keys: bool) -> Response:
         asked_ms = self._wall_ms()
         try:
-            packed = await self.channel.ask(node.address, with_keys, RELAY_S)
+            packed = await self.channel.ask(node.address, WITH_KEYS if with_keys else HEALTH, RELAY_S)
             return Response(restored(NodeReport, msgpack.unpackb(packed)), "", asked_ms, self._wall_ms())
         except NoReport as failure:
             return Response(error=failure.detail)

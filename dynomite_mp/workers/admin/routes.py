@@ -158,6 +158,10 @@ class RestService:
         assert self._watch is not None
         return Answer.json(hotspots_document(await self._watch.survey_with_keys.get()))
 
+    async def history(self, words: Words) -> Answer:
+        assert self._watch is not None
+        return Answer.json(await self._watch.history.get())
+
     async def status(self, words: Words) -> Answer:
         return Answer.json(await self._source.status())
 
@@ -417,6 +421,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         methods=GET,
     ),
     Route("/health/cluster", RestService.health_cluster, READ_ONLY, "the verdict of `health`, as JSON", methods=GET),
+    Route("/history", RestService.history, READ_ONLY, "events, and the last hour's traffic, as JSON", methods=GET),
     Route("/status", RestService.status, READ_ONLY, "what `status` shows of this node, as JSON", methods=GET),
     Route("/console", RestService.console, READ_ONLY, "the web console", methods=GET),
     Route("/console/{file}", RestService.console, READ_ONLY, "its script and styles", {"file": "file"}, methods=GET),

@@ -153,6 +153,8 @@ class AdminWorker(Worker):
     def tick(self) -> None:
         if self._source is not None and self._http is not None:
             self._source.tick()
+            assert self._watch is not None
+            self._watch.recorder.tick(time.time())
             self._http.sweep(asyncio.get_running_loop().time())
 
     def _count_answer(self, status: int) -> None:

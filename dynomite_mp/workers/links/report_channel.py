@@ -17,15 +17,18 @@ from dynomite_mp.ipc.proxies import WorkerProxy
 
 log = logging.getLogger(__name__)
 
+HEALTH, WITH_KEYS, HISTORY = range(3)
+"""The subjects of a report. Version 0.3 takes HISTORY for WITH_KEYS."""
+
 
 class NoReport(DynomiteError):
     """The detail says why, in words for an operator."""
 
 
 class ReportChannel:
-    """`serve(address, with_keys)` returns a report or raises NoReport. `silence` is the error if `other` is silent."""
+    """`serve(address, subject)` returns a report or raises NoReport. `silence` is the error if `other` is silent."""
 
-    def __init__(self, other: WorkerProxy, serve: Callable[[str, bool], Awaitable[bytes]], silence: str) -> None:
+    def __init__(self, other: WorkerProxy, serve: Callable[[str, int], Awaitable[bytes]], silence: str) -> None:
         self._other = other
         self._serve = serve
         self._silence = silence
@@ -33,11 +36,11 @@ class ReportChannel:
         self._waiting: dict[int, asyncio.Future[tuple[str, bytes]]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def ask(self, address: str, with_keys: bool, timeout_s: float) -> bytes:
+    async def ask(self, address: str, subject: int, timeout_s: float) -> bytes:
         request_id = next(self._ids)
         self._waiting[request_id] = asyncio.get_running_loop().create_future()
         try:
-            if not self._other.report_request(request_id, address, with_keys, time.monotonic() + timeout_s):
+            if not self._other.report_request(request_id, address, subject, time.monotonic() + timeout_s):
                 raise NoReport(self._silence)
             async with asyncio.timeout(timeout_s):
                 error, report = await self._waiting[request_id]
@@ -53,15 +56,15 @@ class ReportChannel:
         if (waiting := self._waiting.get(request_id)) and not waiting.done():
             waiting.set_result((error, report))
 
-    def on_request(self, request_id: int, address: str, with_keys: bool, deadline_s: float) -> None:
+    def on_request(self, request_id: int, address: str, subject: int, deadline_s: float) -> None:
         if time.monotonic() < deadline_s:  # requests pile up while this process is paused
-            task = asyncio.get_running_loop().create_task(self._answer(request_id, address, with_keys))
+            task = asyncio.get_running_loop().create_task(self._answer(request_id, address, subject))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
-    async def _answer(self, request_id: int, address: str, with_keys: bool) -> None:
+    async def _answer(self, request_id: int, address: str, subject: int) -> None:
         try:
-            self._other.report_reply(request_id, "", await self._serve(address, with_keys))
+            self._other.report_reply(request_id, "", await self._serve(address, subject))
         except NoReport as failure:
             self._other.report_reply(request_id, failure.detail, b"")
         except Exception:

@@ -20,10 +20,10 @@ class ReportRelay:
         self.channel = ReportChannel(admin, self._fetch, "its admin process does not answer")
         calls.handlers["report"] = self._give
 
-    async def _fetch(self, address: str, with_keys: bool) -> bytes:
+    async def _fetch(self, address: str, subject: int) -> bytes:
         self._calls.hurry(address, CALLS)  # the connection may be waiting to retry since the node was last down
         try:
-            error, report = await self._calls.call(address, "report", with_keys, timeout_ms=CALL_MS)
+            error, report = await self._calls.call(address, "report", subject, timeout_ms=CALL_MS)
         except (CNodeError, UnknownVerbError):
             raise NoReport("it runs Netflix Dynomite or an earlier release") from None
         except CallError:
@@ -32,8 +32,8 @@ class ReportRelay:
             raise NoReport(error)
         return bytes(report)
 
-    async def _give(self, with_keys: bool) -> tuple[str, bytes]:
+    async def _give(self, subject: int) -> tuple[str, bytes]:
         try:
-            return "", await self.channel.ask("", with_keys, ADMIN_S)
+            return "", await self.channel.ask("", subject, ADMIN_S)
         except NoReport as failure:
             return failure.detail, b""

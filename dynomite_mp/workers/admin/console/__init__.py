@@ -1,4 +1,4 @@
-"""The web console: three static files. The page polls /health/cluster, /topology and /hotspots, and draws them.
+"""The web console: three static files. The page polls /health/cluster, /history, /topology and /hotspots.
 
 Key names come from clients, so the script inserts all data as text. The content security policy is a second defence: it
 allows no inline script, and nothing from another origin.

@@ -4,12 +4,15 @@
 const HEALTH_EVERY_MS = 1000;
 const HOTSPOTS_EVERY_MS = 3000;
 const ANSWER_MS = 12000;
-const PLOTTED_S = 120;
+const HISTORY_EVERY_MS = 3000;
+const LIVE_S = 120;
+const EVENTS_SHOWN = 200;
 const TOKENS = 2 ** 32;
 const LEVELS = { all: "all replicas", majority: "a majority", one: "DC_ONE only", none: "not served" };
 
 const points = []; // one for each pair of surveys, oldest first
-const nodeRates = new Map(); // requests per second, by address
+let pastPoints = []; // one for each period of /history, oldest first
+const nodeRates = new Map(); // requests per second, by address: those of its clients, and those that it executes
 const openTables = new Set(); // the datacenters whose list of nodes is unfolded
 let previous = null; // the last answer of /health/cluster
 let topology = null; // the last answer of /topology
@@ -81,8 +84,9 @@ function addPoint(health) {
     const before = previous.nodes.find((node) => node.address === address)?.report;
     if (!report || report.started_at_s !== before?.started_at_s || report.wall_ms <= before.wall_ms) continue;
     const passed = (report.wall_ms - before.wall_ms) / 1000;
-    nodeRates.set(address, (report.requests - before.requests) / passed);
-    point.requests += nodeRates.get(address);
+    const [received, executed] = ["requests", "executed"].map((name) => (report[name] - before[name]) / passed);
+    nodeRates.set(address, { received, executed });
+    point.requests += received;
     point.errors += (report.errors - before.errors) / passed;
     report.latency.forEach((amount, at) => (buckets[at] += amount - (before.latency[at] ?? 0)));
   }
@@ -93,10 +97,23 @@ function addPoint(health) {
   point.replica = Math.max(0, ...replicas.map((one) => one.lag_ms)) / 1000;
   point.remote = Math.max(0, ...remotes.map((one) => one.oldest_ms)) / 1000;
   points.push(point);
-  while (points[0].time < point.time - PLOTTED_S) points.shift();
+  while (points[0].time < point.time - LIVE_S) points.shift();
+}
+
+function pastPoint(history, period) {
+  const [p50, p99] = [0.5, 0.99].map((share) => quantile(period.latency, history.latency_bounds_s, share));
+  return { time: period.at_s, requests: period.requests / history.period_s, errors: period.errors / history.period_s,
+    p50, p99, replica: period.replica_lag_ms / 1000, remote: period.remote_lag_ms / 1000 };
+}
+
+// The nodes' history has a point every 10 s. The page's own, newer points are closer together.
+function plottedPoints() {
+  const all = [...pastPoints.filter((one) => !points.length || one.time < points[0].time), ...points];
+  return all.filter((one) => one.time >= all.at(-1).time - Number(document.getElementById("plotted").value));
 }
 
 function plot(id, format, smallestTop, series) {
+  const points = plottedPoints();
   const [left, right, top, bottom] = [56, 396, 8, 98];
   const highest = Math.max(smallestTop, ...points.flatMap((point) => Object.keys(series).map((name) => point[name] ?? 0)));
   const power = 10 ** Math.floor(Math.log10(highest));
@@ -110,7 +127,7 @@ function plot(id, format, smallestTop, series) {
     svg.append(element("line", { x1: left, x2: right, y1: y(value), y2: y(value) }));
     svg.append(element("text", { x: left - 6, y: y(value), dy: 4, "text-anchor": "end" }, format(value)));
   }
-  svg.append(element("text", { x: left, y: 113 }, `${Math.round(span)} s ago`));
+  svg.append(element("text", { x: left, y: 113 }, `${age(span)} ago`));
   svg.append(element("text", { x: right, y: 113, "text-anchor": "end" }, "now"));
   const legend = element("p", { class: "legend" });
   Object.entries(series).forEach(([name, label], at) => {
@@ -154,8 +171,8 @@ function memoryText(usage) {
 
 function usageText({ address, report }) {
   if (!report?.datastore) return report ? "the datastore does not answer" : "no report";
-  const rate = count(Math.round(nodeRates.get(address) ?? 0));
-  return `${count(report.datastore.keys)} keys · ${memoryText(report.datastore)} · ${rate} requests/s`;
+  const [received, executed] = ["received", "executed"].map((name) => count(Math.max(Math.round(nodeRates.get(address)?.[name] ?? 0), 0)));
+  return `${count(report.datastore.keys)} keys · ${memoryText(report.datastore)} · requests/s: ${executed} executed, ${received} from clients`;
 }
 
 function nodeTable(name, nodes) {
@@ -271,6 +288,17 @@ function showHealthError(error) {
   showVerdict("critical", "no answer", `This node does not answer: ${error.message}. Open the console of another node.`);
 }
 
+function showHistory(history) {
+  pastPoints = history.traffic.map((period) => pastPoint(history, period));
+  const rows = history.events.slice(-EVENTS_SHOWN).reverse().map(({ at_s, kind, node, text, seen_by }) => {
+    const others = seen_by.filter((one) => one !== node);
+    const witnesses = element("span", { title: others.join(", ") }, others.length > 2 ? `${others.length} nodes` : others.join(", "));
+    return [new Date(at_s * 1000).toLocaleString(), kind, `${node} ${text}`.trim(), witnesses];
+  });
+  const missing = history.nodes_missing.length ? [hint(`Missing from the timeline and the charts: what ${history.nodes_missing.join(", ")} recorded.`)] : [];
+  show("timeline", ...missing, table(["time", "kind", "event", "seen by"], rows));
+}
+
 function showHotspots(found) {
   const list = (id, columns, rows, notes, empty) =>
     show(id, rows.length ? table(columns, rows) : hint(notes.length ? "" : empty),
@@ -313,5 +341,6 @@ document.addEventListener("click", ({ target }) => {
   if (name !== undefined && !openTables.delete(name)) openTables.add(name);
 });
 poll("health/cluster", HEALTH_EVERY_MS, showHealth, showHealthError);
+poll("history", HISTORY_EVERY_MS, showHistory, (error) => show("timeline", hint(error.message)));
 poll("hotspots", HOTSPOTS_EVERY_MS, showHotspots, showHotspotsError);
 poll("topology", HEALTH_EVERY_MS, (answer) => (topology = answer), () => (topology = null));

@@ -80,7 +80,7 @@ class Dispatcher:
         self._newer = NewerCommands(context)
         self._replicas = Wait(context)
         self._tracked = TrackedClients(context, sessions, store)
-        self._slow = SlowLog(context, self._follow)
+        self._slow = SlowLog(context, path.log, self._follow)
         self._administration = Administration(context, self._events, store, self._configured)
         self._cluster = ClusterCommands(context, sessions)
         self._sentinel = Sentinel(context, watch, self._channels)
@@ -122,6 +122,7 @@ class Dispatcher:
     def serve_log(self, service: LogService) -> None:
         service.tell_written, service.publish = self._execution.written, self._execution.publish
         self.context.broadcasts.handlers["copies"] = service.copies
+        self._slow.on_new_datastore()
 
     def attend(self, session: Session, command_id: int, words: list[bytes]) -> Verdict:
         return self._attend(session, COMMANDS[command_id - 1], words)
@@ -184,6 +185,7 @@ class Dispatcher:
         self._functions.tick()
         self._busy.tick()
         self._sentinel.tick()
+        self._slow.tick()
 
     def on_slow_store(self) -> None:
         self._busy.on_slow()
@@ -192,6 +194,7 @@ class Dispatcher:
     def on_new_datastore(self) -> None:
         self._functions.on_new_datastore()
         self._newer.on_new_datastore()
+        self._slow.on_new_datastore()
 
     def drain(self) -> None:
         self._replicas.drain()

@@ -1,5 +1,7 @@
 """SLOWLOG: the local datastore's log, which has the execution times, with the real clients filled in.
 
+With the replication log, datacenter_slow_log adds the entries of the other nodes.
+
     the datastore stalls --> the waiting requests and their clients are recorded --> entries match by arguments and time
 
 A threshold of 0 asks for every command that clients send. The datastore sees different commands, so the node then keeps
@@ -16,17 +18,21 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis import slow_entries
 from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.replies import array_of, elements_of, encode_reply, is_error, text_of
 from dynomite_mp.protocol.redis.requests import integer_of, request
 from dynomite_mp.protocol.redis.shown_words import redacted, shortened
 from dynomite_mp.protocol.redis.transactions import words_of
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.datacenter_slow_log import DatacenterSlowLog
 from dynomite_mp.workers.io.commands.sessions import Session
+from dynomite_mp.workers.io.path.log_path import LogPath
 
 THRESHOLD, LENGTH = b"slowlog-log-slower-than", b"slowlog-max-len"
 STANDSTILL_S: Final = 0.04  # a shorter stall is never noticed
 WAITED_MOST: Final = 16_384
+ENTRIES_MOST: Final = 128  # of each datastore
 SHOWN: Final = 10  # unless the client says how many
 
 Sender = tuple[bytes, bytes]
@@ -40,19 +46,32 @@ Entry = list[Any]
 class SlowLog:
     """The slow log of one io worker. `follow` is called when `logs_all` has changed."""
 
-    def __init__(self, context: CommandContext, follow: Callable[[], None]) -> None:
+    def __init__(self, context: CommandContext, log_path: LogPath, follow: Callable[[], None]) -> None:
         self.logs_all = False
         self._context = context
         self._follow = follow
         self._slow_s = 0.0
         self._waited: deque[tuple[int, float, Sender]] = deque(maxlen=WAITED_MOST)  # hash of the arguments, time
         self._entries: deque[Entry] = deque(maxlen=128)
+        self._datacenter = DatacenterSlowLog(context, log_path, self._read_datastore)
         context.broadcasts.handlers |= {"slow_log": self._own, "empty_slow_log": lambda: self._entries.clear()}
         self.handlers: Handlers = {
             "slowlog|get": lambda session, words: Later(self._get(session, words)),
             "slowlog|len": lambda session, words: Later(self._count(session, words)),
             "slowlog|reset": lambda session, words: Later(self._reset(session, words)),
         }
+
+    def tick(self) -> None:
+        self._datacenter.tick()
+
+    def on_new_datastore(self) -> None:
+        if self._context.conversations.is_logged:
+            self._context.spawn(self._read_threshold())
+
+    async def _read_threshold(self) -> None:
+        reply = await self._context.send(None, request(b"CONFIG", b"GET", THRESHOLD))
+        if not is_error(reply) and (found := elements_of(reply)):
+            self._datacenter.set_threshold(max(int(text_of(found[1])), 1) if text_of(found[1]).isdigit() else -1)
 
     # ---- matching the datastore's entries to clients
 
@@ -85,6 +104,8 @@ class SlowLog:
         """Follow the slow log settings that the datastore has accepted."""
         if LENGTH in settings:
             self._entries = deque(self._entries, int(settings[LENGTH]))
+        if THRESHOLD in settings:
+            self._datacenter.set_threshold(int(settings[THRESHOLD]))
         if THRESHOLD in settings and self.logs_all != (int(settings[THRESHOLD]) == 0):
             self.logs_all = not self.logs_all
             self._follow()
@@ -138,24 +159,48 @@ class SlowLog:
         room = max((self._entries.maxlen or 0) - len(found), 0)
         return found + [encode_reply([at_ns // 1000, at_ns // 10**9, *rest], 2) for at_ns, *rest in own[:room]]
 
+    @property
+    def _covers_datacenter(self) -> bool:
+        return self._context.conversations.is_logged and not self.logs_all
+
+    async def _read_datastore(self, *, with_own: bool = False) -> list[slow_entries.Logged]:
+        reply = await self._context.send(None, request(b"SLOWLOG", b"GET", ENTRIES_MOST))
+        found = [] if is_error(reply) else await self._all(reply)
+        return [_parsed(entry) for entry in found[: None if with_own or is_error(reply) else len(elements_of(reply))]]
+
+    async def _of_datacenter(self) -> list[slow_entries.Logged]:
+        return await self._datacenter.entries(await self._read_datastore(with_own=True))
+
     async def _get(self, session: Session, words: list[bytes]) -> bytes:
         reply = await self._context.ask(session, *words)
         if is_error(reply):
             return reply
         count = integer_of(words[2]) if len(words) > 2 else SHOWN
+        if self._covers_datacenter:
+            return encode_reply((await self._of_datacenter())[: None if count == -1 else count], 2)
         return array_of((await self._all(reply))[: None if count == -1 else count])
 
     async def _count(self, session: Session, words: list[bytes]) -> bytes:
         reply = await self._context.ask(session, *words)
         if is_error(reply):
             return reply
+        if self._covers_datacenter:
+            return b":%d\r\n" % len(await self._of_datacenter())
         own = sum(len(entries) for _, entries in await self._context.broadcasts.ask(OWN_NODE, "slow_log", []))
         count = 0 if self.logs_all else int(reply[1:])
         return b":%d\r\n" % max(count, min(count + own, self._entries.maxlen or 0))
 
     async def _reset(self, session: Session, words: list[bytes]) -> bytes:
         await self._context.broadcasts.ask(OWN_NODE, "empty_slow_log")
+        if self._context.conversations.is_logged:
+            await self._datacenter.reset()
         return await self._context.ask(session, *words)
+
+
+def _parsed(entry: bytes) -> slow_entries.Logged:
+    number, at_s, took_us, words, *sender = elements_of(entry)
+    numbers = int(number[1:]), int(at_s[1:]), int(took_us[1:])
+    return slow_entries.Logged(*numbers, [text_of(word) for word in elements_of(words)], *map(text_of, sender[:2]))
 
 
 def _sender(session: Session) -> Sender:

@@ -54,6 +54,8 @@ class Conversations:
 
         Each comes with its bytes as sent, its session if the client is in this io worker, and its age in nanoseconds.
         """
+    def session_behind(self, source: object) -> Session | None:
+        """Return the session of the client for which a source has sent a request."""
     @property
     def reads_elsewhere(self) -> int:
         """How often another rack was asked for a read that needs one replica."""

@@ -310,7 +310,9 @@ cdef class Conversations:
             request = request.parent
         if request == NULL or request.state != REQUEST_WAITING or request.client == NULL or request.shard:
             return None
-        source = <object>request.client
+        return self.session_behind(<object>request.client)
+
+    def session_behind(self, source):
         if isinstance(source, Asker):
             return (<Asker>source).asking
         return self.session_of(source) if isinstance(source, ClientConn) and (<ClientConn>source).fd >= 0 else None

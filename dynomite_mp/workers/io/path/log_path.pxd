@@ -40,6 +40,9 @@ cdef class LogPath:
     cdef uint64_t reads_seen
     cdef public uint64_t sample_mask  # one of so many + 1 reads is told to the service
     cdef public uint32_t await_id   # the command that asks a replica to report a key's next write
+    cdef public object on_late      # is told each request that the log has answered after `late_ns` or more
+    cdef public uint64_t late_ns
+    cdef public int late_left       # how many more of them are told
     cdef readonly bint has_written  # a client's write has gone to the log
     cdef bint is_due                # act must be called at the end of this turn
 
@@ -48,6 +51,7 @@ cdef class LogPath:
     cdef int serve_peer(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
     cdef int submit(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
+    cdef int tell_late(self, bytes asked, Request* part) except -1
     cdef int take_frame(self, PeerInConn peer, const char* p, RequestScan* scan) except -1
     cdef int act(self) except -1
     cdef bint tick(self) except -1
@@ -57,6 +61,7 @@ cdef class LogPath:
 @cython.no_gc
 cdef class LogAsker(Gathered):
     cdef Request* request
+    cdef bytes asked
 
 
 @cython.final

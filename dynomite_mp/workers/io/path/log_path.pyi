@@ -18,6 +18,10 @@ class LogPath:
     has_written: bool
     sample_mask: int
     await_id: int
+    on_late: Callable[[bytes, object, int], None]
+    """Gets the request, its source or None, and its latency in nanoseconds."""
+    late_ns: int
+    late_left: int
     def connect(
         self,
         service: Any,

@@ -31,7 +31,7 @@ from dynomite_mp.workers.io.path.steps cimport DOWN
 from dynomite_mp.workers.links.conn cimport KEEP_BYTES, Timer
 from dynomite_mp.workers.links.hooks cimport REFUSED, TAKEN, DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
-from dynomite_mp.workers.links.request cimport SLOT_PROBE, Request, Slot, queue_len, request_release
+from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PROBE, Request, Slot, queue_len, request_release
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
@@ -167,11 +167,12 @@ cdef class LogPath:
         self.is_due = True
         asker.shard, asker.token = self.shard_of(request.token), -1 if request.is_wide else <int64_t>request.token
         asker.is_write, asker.level, asker.protocol = request.is_write, LOG_LEVELS[request.level], 2 + request.group
+        asker.asked = p[:n]
         if request.level == LEVEL_ONE and not request.is_write:     # the outbox may have the reply
             self.has_event = True
-            self.coordinators[asker.shard].submit(asker, p[:n], asker.token, False, asker.level, asker.protocol)
+            self.coordinators[asker.shard].submit(asker, asker.asked, asker.token, False, asker.level, asker.protocol)
         else:
-            asker.command = p[:n]
+            asker.command = asker.asked
             asker.is_overwrite = request.level == LEVEL_ONE and row.conflict == CONFLICT_OVERWRITE
             self.gathering.add(
                 asker, <size_t>request.client,
@@ -193,8 +194,17 @@ cdef class LogPath:
         self.gathering.note_reply(asker, self.path.now_ns)
         if self.path.protocol.is_error(reply, len(reply)):
             self.path.slab.add(self.path.cells.error_responses, 1)
+        if self.late_left > 0 and self.path.now_ns - request.started_ns >= self.late_ns:
+            self.tell_late(asker.asked, request)
+        asker.asked = None
         self.answers.complete(request, reply, len(reply))
         request_release(request)
+
+    cdef int tell_late(self, bytes asked, Request* part) except -1:
+        cdef Request* request = part if part.parent == NULL else part.parent
+        cdef bint has_source = request.state == REQUEST_WAITING and request.client != NULL and not request.shard
+        self.late_left -= 1
+        self.on_late(asked, <object>request.client if has_source else None, self.path.now_ns - part.started_ns)
 
     # ---- frames
 

@@ -1,0 +1,67 @@
+"""The events that follow from a node's reports, their merging, and the files that keep them."""
+
+from dynomite_mp.ipc.bulletin import ReplicaRow
+from dynomite_mp.metrics.history import History, Traffic, history_document
+from dynomite_mp.metrics.report import NodeReport, Unreached
+from dynomite_mp.metrics.timeline import Event, Observation, Observer, merged
+from dynomite_mp.workers.admin.recorder import Journal
+
+MEMBERS = {"a": "A", "b": "B"}
+
+
+def seen(role="follower", epoch=1, lag_ms=0, members=MEMBERS, reached="b", **fields):
+    rows = (ReplicaRow("s", "a", role, epoch, 0, lag_ms),)
+    return Observation(NodeReport(started_at_s=1, replicas=rows, **fields), members, frozenset(reached))
+
+
+def story(*observations):
+    observer = Observer(observations[0])
+    return [f"{one.subject} {one.text}".strip() for now in observations[1:] for one in observer.events("a", now, 0)]
+
+
+def test_a_failover_and_the_return():
+    lost = {"unreached": (Unreached("b"),), "reached": ""}
+    assert story(seen(), seen("leader", 2, **lost), seen("leader", 2, **lost), seen("leader", 2)) == [
+        "B is unreachable", "A has become the leader of shard s, in epoch 2", "B is reachable again",
+    ]  # fmt: skip
+
+
+def test_a_node_that_was_never_reached_and_a_brief_lag_are_no_events():
+    assert story(seen(reached=""), seen(reached="", unreached=(Unreached("b"),)), seen("catching up", 1, 20)) == []
+
+
+def test_a_sync_has_a_beginning_and_an_end():
+    assert story(seen(), seen("full sync", full_syncs=1), seen(full_syncs=1), seen(full_syncs=1)) == [
+        "A has begun a full sync", "A is in sync with shard s",
+    ]  # fmt: skip
+
+
+def test_a_resize_and_a_backup():
+    grown = MEMBERS | {"c": "C"}
+    assert story(seen(), seen(is_changing=True), seen(members=grown, last_backup_s=5)) == [
+        "a topology change has begun", "C has joined the cluster", "the topology change has ended",
+        "a backup is complete",
+    ]  # fmt: skip
+
+
+def test_an_event_that_several_nodes_see_is_listed_once_but_its_repetition_is_not_merged():
+    down = [Event(at_s, "node", "is down", "C") for at_s in (1, 2, 5)]
+    assert [one["seen_by"] for one in merged({"A": down[::2], "B": down[1:2]})] == [["A", "B"], ["A"]]
+
+
+def test_the_traffic_of_the_nodes_is_added_up_and_idle_periods_are_zero():
+    first = History(traffic=(Traffic(10, 1), Traffic(5000, 3, 0, (1, 2), 7)))
+    second = History(traffic=(Traffic(5000, 4, 1, (4, 0), 2),))
+    busy, idle = history_document({"A": first, "B": second}, [], 5015)["traffic"]
+    assert (busy["requests"], busy["latency"], busy["replica_lag_ms"], idle["requests"]) == (7, [5, 2], 7, 0)
+
+
+def test_a_journal_is_bounded_and_survives_a_damaged_line(tmp_path):
+    path = tmp_path / "history" / "events.jsonl"
+    journal = Journal(path, Event, 3)
+    for number in range(20):
+        journal.add([Event(number, "node", "text")])
+    assert len(path.read_text().splitlines()) <= 6
+    path.write_text(path.read_text() + '{"at_s":')
+    Journal(path, Event, 3).add([Event(20, "node", "text")])
+    assert [one.at_s for one in Journal(path, Event, 3).records] == [18, 19, 20]
