@@ -61,6 +61,29 @@ def check_failure(stage: Stage, page: Page, findings: Findings, shoot: Callable[
     wait_text(page, "#verdict", "HEALTHY")
 
 
+def check_failover(stage: Stage, page: Page, findings: Findings, shoot: Callable[[str], None]) -> None:
+    """The asked node is partitioned, so its own page has to say so."""
+    asked = stage.cluster.nodes[0]
+    page.resize(1280, 800)
+    page.call("Emulation.setEmulatedMedia", features=[])
+    if stage.allows("partition"):
+        strike = FAULTS["partition"](stage, asked, random.Random(0))
+        wait_text(page, "#findings", "leads without a majority")
+        is_green = page.text(f"[data-node='{asked.conf['dyn_listen']}'].healthy")
+        findings.check(not is_green, "an isolated node is not green")
+        shoot("isolated")
+        strike.mend()
+        wait_text(page, "#verdict", "HEALTHY")
+        wait_text(page, "#timeline", f"{asked.conf['dyn_listen']} is reachable again")
+    page.call("Page.reload")
+    wait_text(page, "#timeline", "has become the leader")
+    wait_text(page, "#requests", " ago")
+    points = page.value("plottedPoints().length - points.length")
+    findings.check(points > 0, f"after a reload, the page has the timeline and {points} earlier points of the charts")
+    wait_for(lambda: page.value("nodeRates.size"), 30, "rates", poll_s=0.2)
+    shoot("failover")
+
+
 def check_progress(page: Page, findings: Findings, shoot: Callable[[str], None], folder: Path) -> None:
     """Slow a backup and a move down, so that the page has the time to show them."""
     with AddressBlock.acquire() as block, contextlib.ExitStack() as stack:
@@ -84,6 +107,9 @@ def check_progress(page: Page, findings: Findings, shoot: Callable[[str], None],
         moves.wait_stable(first, 120)
         wait_text(page, f"[data-node='{moves.address(new)}'].healthy", "keys")
         wait_text(page, "#verdict", "HEALTHY")
+        for text in ("a backup is complete", f"{moves.address(new)} has joined the cluster", "change has ended"):
+            wait_text(page, "#timeline", text)
+        shoot("resized")
         findings.check(not page.reported("Runtime.exceptionThrown"), "after the move, the new node is drawn as healthy")
 
 
@@ -115,6 +141,7 @@ def main(argv: Sequence[str]) -> int:
             time.sleep(options.plot_seconds * 0.7)
             shoot("healthy")
             check_failure(stage, page, findings, shoot, options.plot_seconds * 0.3)
+            check_failover(stage, page, findings, shoot)
         urls = {event["request"]["url"] for event in page.reported("Network.requestWillBeSent")}
         outside = [url for url in urls if not url.startswith((origin, "data:"))]
         findings.check(not outside, f"the page loads {len(urls)} URLs, and from other origins: {outside or 'none'}")

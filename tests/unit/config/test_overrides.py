@@ -18,7 +18,9 @@ def loaded(tmp_path, body, **environ):
 
 def test_every_setting_can_be_given_by_a_variable():
     texts = {key: row.default or row.example.strip('"') for key, row in SETTINGS.items()} | {"replication": "log"}
-    assert defaults({variable_of(key): text for key, text in texts.items()}) == build(texts)
+    for left_out in ("servers", "datastore_config"):  # each excludes the other
+        own = {key: text for key, text in texts.items() if key != left_out}
+        assert defaults({variable_of(key): text for key, text in own.items()}) == build(own)
 
 
 def test_a_variable_overrides_the_file(tmp_path):

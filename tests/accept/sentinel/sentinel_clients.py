@@ -22,14 +22,14 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.accept.__main__ import SKIPPED
 from tests.accept.sentinel import servers
 from tests.kit.load.bare_store import die_with_parent
 from tests.kit.nodes import CLIENT_PORT, REPO, Resp, wait_for
-from tests.kit.one_node import Findings
+from tests.kit.one_node import SKIPPED, Findings
 
 TOPIC = "sentinel"
 TITLE = "Sentinel clients go on within 2 s plus their timeouts, and lose no write"
+SHORT = "--systems dynomite-mp --only redis_py ioredis redis_rb dyno_celery --seconds 4"
 FOLDER, SOURCES = REPO / ".venv" / "sentinel", Path(__file__).parent / "programs"
 FAULTS = ("kill", "pause", "partition")
 TIMEOUT_S, GAP_S, FAILOVER_S, QUIET_S = 0.5, 0.1, 2.0, 15.0

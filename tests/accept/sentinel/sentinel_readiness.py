@@ -12,18 +12,18 @@ import shutil
 import time
 from collections.abc import Sequence
 
-from tests.accept.__main__ import SKIPPED
-from tests.accept.sentinel.sentinel_01_clients import longest_pause
+from tests.accept.sentinel.sentinel_clients import longest_pause
 from tests.accept.sentinel.servers import QUORUM
 from tests.kit.cluster import LAYOUTS, many
 from tests.kit.faults import FAULTS, Stage, running_stage
 from tests.kit.nodes import CLIENT_PORT, REPO, wait_for
-from tests.kit.one_node import Findings
+from tests.kit.one_node import SKIPPED, Findings
 from tests.kit.scenarios.load_balancer import Writer, haproxy, writers
 from tests.kit.sentinel import passes
 
 TOPIC = "sentinel"
 TITLE = "HAProxy moves a partitioned node's clients within 3 s, and evictions fail no write"
+SHORT = "--no-haproxy --keys 5000 --evictions 3"
 MOVED_S, FAULT_S = 3.0, 5.0
 
 
