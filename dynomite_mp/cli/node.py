@@ -165,7 +165,7 @@ def status(as_json: bool, watch: bool, interval: float | None, rings: bool, **op
     Without --conf or --node: all nodes of this user. For a node on this machine it reads only shared memory and /proc,
     so it answers when the node does not. With --node it asks that admin port.
 
-    Exit code: 0 running, 5 not running, 7 its supervisor is gone.
+    Exit code: 0 running, 5 not running, 7 its supervisor is gone, 8 its datastore hangs.
     """
     seconds, conf, remote = interval or (1.0 if watch else 0.25), options["conf"], options["nodes"]
     read = partial(look_remotely, options, seconds if watch else 0) if remote else partial(look, conf, seconds)
@@ -207,7 +207,9 @@ def look_remotely(options: dict[str, Any], pause_s: float) -> "list[NodeStatus]"
 def exit_code_of(nodes: "list[NodeStatus]") -> ExitCode:
     if not nodes:
         return ExitCode.NOT_RUNNING
-    return ExitCode.STALE if all(node.is_stale for node in nodes) else ExitCode.OK
+    if all(node.is_stale for node in nodes):
+        return ExitCode.STALE
+    return ExitCode.DEGRADED if any(node.has_hung_datastore for node in nodes) else ExitCode.OK
 
 
 def show_json(nodes: "list[NodeStatus]", *, single: bool) -> None:

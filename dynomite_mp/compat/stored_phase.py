@@ -1,12 +1,16 @@
 """The file `replication` in data_dir. It keeps the node's phase (compat.switch) across restarts, as one word."""
 
 import json
+import logging
 import os
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp import checked_files
 from dynomite_mp.compat.switch import Phase
 from dynomite_mp.errors import ConfigError
+
+log = logging.getLogger("dynomite_mp.supervisor")
 
 FILE: Final = "replication"
 ADDRESSES: Final = Path("hints", "addresses")  # of the cluster's nodes; only fan-out writes it, in every release
@@ -24,10 +28,14 @@ def prepare(data_dir: Path, *, is_pinned: bool) -> None:
             "start all nodes with `replication: log`, stop the clients, and switch when log_outbox_writes is 0",
         )
     known = _known_nodes(data_dir)
-    if (data_dir / FILE).exists():
+    try:
         phase = read(data_dir)
-    else:
-        phase = Phase.FANOUT if not known and (data_dir / "hints").exists() else Phase.UNDECIDED
+    except ConfigError as damage:
+        kept = checked_files.move_away(data_dir / FILE, data_dir)
+        log.error("%s, and is kept in %s; this node takes the replication mode of its peers", damage.detail, kept)
+    if not (data_dir / FILE).exists():  # under fan-out, a start would delete the log
+        has_hints_only = (data_dir / "hints").exists() and not (data_dir / "log").exists()
+        phase = Phase.FANOUT if not known and has_hints_only else Phase.UNDECIDED
     fans_out = (is_pinned and phase < Phase.SWITCHED) or (known > 1 and phase is not Phase.DRAINED)
     write(data_dir, Phase.FANOUT if fans_out else phase)
 
@@ -36,7 +44,7 @@ def read(data_dir: Path) -> Phase:
     path = data_dir / FILE
     word = path.read_text(errors="replace").strip().upper() if path.exists() else Phase.UNDECIDED.name
     if word not in Phase.__members__:
-        raise ConfigError(f"{path} is damaged", "replace it by that file of another node of the cluster")
+        raise ConfigError(f"{path} is damaged", "restart the node")
     return Phase[word]
 
 
@@ -53,11 +61,7 @@ def write(data_dir: Path, phase: Phase) -> None:
         file.flush()
         os.fsync(file.fileno())
     path.with_suffix(".new").replace(path)
-    directory = os.open(data_dir, os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    checked_files.sync_directory(data_dir)
 
 
 def _known_nodes(data_dir: Path) -> int:

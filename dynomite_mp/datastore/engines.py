@@ -40,6 +40,8 @@ class DiskOptions:
     """For MySQL: the paths `ca`, `cert` and `key`, and the key's `password`. None: no TLS is required."""
     value_bytes_max: int = 1 << 30
     """Commands that add to a larger collection are refused."""
+    has_replicas: bool = True
+    """Other nodes have the keys, so the store may give up the writes behind a damaged part of its journal."""
 
     @property
     def engine_directory(self) -> Path:

@@ -4,9 +4,12 @@
     none             none, or a later segment            is new
     of segment N     from N on                           is complete, unless the machine failed before a sync
     of segment N     none, another one's, or after N     is what the engine has; its keys are counted again
+    N, a part of M   ends before M                       is the same, and has no valid position (stored_positions.py)
 
-Invariant: the data set keeps its identity if and only if it has every acknowledged write. When the identity changes,
-the node runs a full sync.
+Invariants:
+- The data set keeps its identity if and only if it has every acknowledged write.
+- A stored position describes the records exactly, or calls for a full sync.
+- Parts of the journal that are not replayed are kept (checked_files.py). A node without replicas gives up only a tail.
 """
 
 import errno
@@ -19,8 +22,9 @@ import time
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp import checked_files
 from dynomite_mp.datastore.engines import ENGINES, DiskOptions
-from dynomite_mp.disk import free_space, journal, layout
+from dynomite_mp.disk import free_space, journal, layout, stored_positions
 from dynomite_mp.disk.engines import Engine
 from dynomite_mp.disk.journal import Journal
 from dynomite_mp.disk.layout import Record, State
@@ -28,6 +32,7 @@ from dynomite_mp.disk.loans import Loans, Replay, Versions
 from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.value_limit import ValueLimit
 from dynomite_mp.disk.workbench import Workbench
+from dynomite_mp.errors import StoreError
 from dynomite_mp.protocol.redis.replies import text_of
 from dynomite_mp.protocol.redis.requests import request
 
@@ -44,13 +49,15 @@ class DataSet:
         self.options = options
         self.engine: Engine = importlib.import_module(ENGINES[options.engine].module).Opened(options)
         shutil.rmtree(options.directory / "workbench", ignore_errors=True)  # of release 0.2; it held no data
-        self.state = self._stored_state()
         self._has_new_identity = False
-        self.records = Records(self.engine, self.state.seed)
-        self.records.arrange(self.state.spaces, self.state.tallies)
-        self.records.value_bytes_most = options.value_bytes_max
-        replay = Replay(self.records)
-        number, end = self._replay(replay)
+        self._boot = boot
+        (begun,) = self.engine.get([layout.BEGUN_ROW])
+        self._begun = None if begun is None else int.from_bytes(begun, "little")  # earlier releases have none
+        replay = self._start_from_engine()
+        place = self._replay(replay)
+        if place is None or self.state.segment < (self._begun or 0):
+            replay = self._start_from_engine()
+            place = self._begin_journal()
         if self.state.boot not in ("", boot):
             self._is_another("the machine has failed, and the last writes may be lost")
         functions = [request("FUNCTION", "RESTORE", self.state.functions)] if self.state.functions else []
@@ -60,10 +67,17 @@ class DataSet:
         self.state.boot = boot if options.sync_ms else ""
         self.records.now_ms = int(time.time() * 1000)
         self.settle()
-        self.journal = Journal(options.directory, number, end, options.sync_ms)  # only now is damage cut off
+        self.journal = Journal(options.directory, *place, options.sync_ms)  # only now is damage cut off
         if not self.journal.write(self.records.take_notes()) and self._has_new_identity:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self.journal.sync()
+
+    def _start_from_engine(self) -> Replay:
+        self.state = self._stored_state()
+        self.records = Records(self.engine, self.state.seed)
+        self.records.arrange(self.state.spaces, self.state.tallies)
+        self.records.value_bytes_most = self.options.value_bytes_max
+        return Replay(self.records)
 
     def _stored_state(self) -> State:
         (stored,) = self.engine.get([layout.STATE_ROW])
@@ -78,17 +92,24 @@ class DataSet:
         self.state.identity, self._has_new_identity = secrets.token_hex(20), True
         log.warning("%s; the data set gets another identity", why)
 
-    def _replay(self, replay: Replay) -> tuple[int, int]:
-        """Replay the journal. Return the segment and the offset at which writing continues."""
+    def _replay(self, replay: Replay) -> tuple[int, int] | None:
+        """Replay the journal. Return the segment and the offset at which writing continues, or None if none fits."""
         directory, number = self.options.directory, self.state.segment
         if not (end := self._replay_segment(number, replay, is_first=True)):
-            return self._begin_journal()
+            return None
         while self.state.segment > number:  # it was sealed
             number, end = number + 1, self._replay_segment(number + 1, replay)
         for later in (other for other in journal.segments_in(directory) if other > number):
-            self._is_another(f"segment {number} of the journal lacks its end")
-            journal.segment_path(directory, later).unlink()
+            path, why = journal.segment_path(directory, later), f"segment {number} of the journal lacks its end"
+            if self.state.boot in ("", self._boot):  # otherwise that end was not synced yet
+                self._refuse_if_alone(why, f"move {path} away")
+            self._is_another(f"{why}, so {path} is moved to {checked_files.move_away(path, directory.parent)}")
         return number, end
+
+    def _refuse_if_alone(self, why: str, way_out: str) -> None:
+        if not self.options.has_replicas:
+            hint = f"restore a backup, or copy {self.options.directory} and give up the later writes: {way_out}"
+            raise StoreError(f"{why}, and no other node has its keys", hint)
 
     def _replay_segment(self, number: int, replay: Replay, *, is_first: bool = False) -> int:
         """Apply one segment. Return where its last whole frame ends, or 0 if it does not belong to the engine's data.
@@ -108,7 +129,10 @@ class DataSet:
                 self._apply(notes, replay)
                 end = end_of_frame
         except journal.Damaged as damage:
-            self._is_another(str(damage))
+            if not damage.is_tail:
+                self._refuse_if_alone(str(damage), f"truncate -s {end} {path}")
+            kept = checked_files.keep_tail(path, end, self.options.directory.parent)
+            self._is_another(f"{damage}, and its rest is kept in {kept}")
         return end
 
     def _apply(self, notes: list[tuple[int, bytes]], replay: Replay) -> None:
@@ -127,30 +151,38 @@ class DataSet:
         records.take_notes()
 
     def _begin_journal(self) -> tuple[int, int]:
-        """Start a new journal for an engine that has none.
+        """Start a new journal for an engine that has none that fits.
 
         The engine's state is written last, so that a start after a crash repeats this step.
         """
         directory, state = self.options.directory, self.state
+        positions: list[tuple[bytes, bytes]] = []
         if state.segment:
             self._is_another(f"the journal of the engine's records is not in {directory}")
-            state.tallies = [self._tally(space) for space in state.spaces]
+            state.tallies = [self._tally(space, positions) for space in state.spaces]
             self.records.arrange(state.spaces, state.tallies)
-        for number in journal.segments_in(directory):
-            journal.segment_path(directory, number).unlink()
+        if state.segment and (self._begun is None or self._begun > state.segment):
+            log.error("the engine may hold only a part of its last checkpoint; a replica needs a full sync")
+            self.engine.write(positions)
+        for path in [journal.segment_path(directory, number) for number in journal.segments_in(directory)]:
+            kept = checked_files.move_away(path, directory.parent)
+            log.error("%s does not fit the engine's records, and is moved to %s", path, kept)
         state.segment, state.boot = state.segment + 1, ""
         begun = Journal(directory, state.segment, 0, self.options.sync_ms)
         self.records.note(layout.NOTE_STATE, state.packed())
         if not begun.write(self.records.take_notes()):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         begun.sync()
-        self.engine.write([(layout.STATE_ROW, state.packed())])
+        self.engine.write([layout.begun(state.segment), (layout.STATE_ROW, state.packed())])
         return begun.number, begun.size_bytes
 
-    def _tally(self, space: int) -> list[int]:
+    def _tally(self, space: int, positions: list[tuple[bytes, bytes]]) -> list[int]:
+        """Count the keys of a space. Add the changes that would void its stored positions to `positions`."""
         tally, position = [0] * 4, layout.space_row(space)
         while rows := [one for one in self.engine.after(position, COUNTED_AT_ONCE) if layout.space_of(one[0]) == space]:
-            for record in (Record.of(data) for _, data in rows):
+            for row, record in ((row, Record.of(data)) for row, data in rows):
+                if (void := stored_positions.voided(record)) is not None:
+                    positions.append((row, void.packed()))
                 expiry_s = min(record.expires_ms // 1000, 1 << 33)
                 own = (1, bool(record.expires_ms), expiry_s, record.kind == layout.TIMED_HASH)
                 tally = [before + more for before, more in zip(tally, own, strict=True)]

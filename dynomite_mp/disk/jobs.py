@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from dynomite_mp.disk import layout
-from dynomite_mp.disk.loans import Job, Versions
+from dynomite_mp.disk.loans import Job, Loans, Versions
 from dynomite_mp.disk.string_commands import has_fast_path
-from dynomite_mp.disk.value_limit import ValueLimit, grown_key
+from dynomite_mp.disk.value_limit import grown_key
 from dynomite_mp.disk.workbench import Name, Workbench
 from dynomite_mp.protocol.redis import field_expiry
 from dynomite_mp.protocol.redis.blocking import FORMS
@@ -26,6 +26,7 @@ log = logging.getLogger("dynomite_mp.disk")
 
 SCRIPTS: Final = frozenset({"eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"})
 OF_CONSUMERS: Final = frozenset({"xclaim", "xautoclaim", "xreadgroup"})
+LARGE_HASH_FIELDS: Final = 1000  # a script's calls on such a hash run on its records
 PING: Final = request("PING")
 NO_FIELD_EXPIRY: Final = (
     "a hash with expiring fields needs Valkey 9 or Redis 7.4 beside the disk engine;"
@@ -46,10 +47,10 @@ class Order(NamedTuple):
 
 
 class Jobs:
-    def __init__(self, bench: Workbench, versions: Versions, limit: ValueLimit) -> None:
+    def __init__(self, bench: Workbench, versions: Versions, loans: Loans) -> None:
         self._bench = bench
         self._versions = versions
-        self._limit = limit
+        self._loans = loans
 
     def of_known(self, row: Command, database: int, words: Sequence[bytes], frame: bytes) -> Order | None:
         """Return the order for a command in the table, or None if the keys that it reads cannot be determined."""
@@ -62,7 +63,8 @@ class Jobs:
         if found.refusal == "sort_by_other_keys":
             return None
         if row.name in SCRIPTS:
-            begin = request(BEGIN, b"ALL" if self._limit.full else b"NEW", *found.keys)
+            names = [name for name in names if self._loans.stored_fields(name) < LARGE_HASH_FIELDS]
+            begin = request(BEGIN, b"ALL" if self._loans.limit.full else b"NEW", *(key for _, key in names))
             return Order(Job((begin, frame, END), 1, names, is_write), is_script=True)
         if row.name in FORMS:
             return Order(Job((frame,), 0, names, is_write, row.name in OF_CONSUMERS, grown), may_block=True)
@@ -117,7 +119,7 @@ def _log_if_unreadable(key: bytes, reply: bytes) -> bytes:
 
 def _plain(reply: bytes) -> bytes:
     return (
-        encode_reply(plain_value(text_of(reply)) or text_of(reply), 2)
+        encode_reply(plain_value(text_of(reply), keeps_counters=True) or text_of(reply), 2)
         if reply[0] == ord("$") and reply not in NULLS
         else reply
     )

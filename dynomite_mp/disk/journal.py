@@ -23,6 +23,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.checked_files import sync_directory
 from dynomite_mp.disk.free_space import FULL
 from dynomite_mp.errors import StoreError
 
@@ -38,7 +39,11 @@ _fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int6
 
 
 class Damaged(StoreError):
-    """A journal segment is corrupt."""
+    """A journal segment is corrupt. `is_tail`: only zeros follow, as a power failure leaves them."""
+
+    def __init__(self, path: Path, at: int, *, is_tail: bool) -> None:
+        super().__init__(f"{path} is damaged behind byte {at}")
+        self.is_tail = is_tail
 
 
 def segments_in(directory: Path) -> list[int]:
@@ -66,16 +71,9 @@ def frames_of(path: Path) -> Iterator[tuple[bytes, int]]:
             if is_sound and len(notes := file.read(size)) < size:
                 return
             if not is_sound or zlib.crc32(notes) != checksum:
-                raise Damaged(f"{path} is damaged behind byte {at}")
+                file.seek(-1, os.SEEK_CUR)
+                raise Damaged(path, at, is_tail=not file.read().strip(b"\0"))
             yield notes, file.tell()
-
-
-def sync_directory(directory: Path) -> None:
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
 
 
 class Journal:

@@ -2,6 +2,7 @@
 
     row                                      value
     0 (4) | "state"                          State, as of the last checkpoint that was written to its end
+    0 (4) | "begun"                          the segment (8) of the last checkpoint that was begun
     space (4) | hash of a key (16)           kind (1) | expiry in ms, or 0 (8) | size of the key (4) | key | value
     PARTS + space (4) | a hash (16)          the same, for a part of a large hash; it has no key and no expiry
     255 | expiry (8) | a row of a key        nothing: the list of expiries
@@ -28,11 +29,13 @@ from dynomite_mp.errors import StoreError
 FORMAT: Final = 2
 DATABASES: Final = 16
 STATE_ROW: Final = bytes(4) + b"state"
+BEGUN_ROW: Final = bytes(4) + b"begun"
 PARTS: Final = 1 << 30  # above every space
 EXPIRIES: Final = b"\xff"
 ROW_BYTES: Final = 20
 RECORD_BYTES_MOST: Final = 0x7FFFFF00
 HEAD: Final = struct.Struct("<BqI")
+HASH_HEAD: Final = struct.Struct("<qq")  # the start of HashHead in records.pxd
 NOTE_HEAD: Final = struct.Struct("<BI")
 
 NOTE_RECORD: Final = 1  # a row, then its record unless the key was deleted
@@ -94,6 +97,18 @@ class State:
 
     def packed(self) -> bytes:
         return bytes(msgpack.packb(asdict(self)))
+
+
+def fields_in(record: bytes | None) -> int:
+    """Return the number of fields in the record of a hash of the kind FIELDS, and 0 for any other."""
+    if not record or record[0] != FIELDS:
+        return 0
+    return int(HASH_HEAD.unpack_from(record, HEAD.size + HEAD.unpack_from(record)[2])[1])
+
+
+def begun(segment: int) -> tuple[bytes, bytes]:
+    """Return the first change of a checkpoint. The engine lacks the rest while its state has an earlier segment."""
+    return BEGUN_ROW, segment.to_bytes(8, "little")
 
 
 def space_row(space: int, position: int = 0) -> bytes:

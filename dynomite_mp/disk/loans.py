@@ -7,7 +7,8 @@ A key stays checked out (lent) from its first such command until memory is neede
 strings and hashes to the fast path. While a key is checked out, its record has one use: after a crash, the journal's
 commands are applied to it (`Replay`).
 
-A script's declared keys are checked out before it starts, and any other key on first use (script_calls.py).
+A script's declared keys are checked out before it starts, and any other key on first use. A large hash is checked out
+only if the script needs that (script_calls.py).
 """
 
 import itertools
@@ -25,7 +26,7 @@ from dynomite_mp.disk.layout import Record
 from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
-from dynomite_mp.disk.workbench import SELECT, Name, Workbench
+from dynomite_mp.disk.workbench import CLOCK, SELECT, Name, Workbench
 from dynomite_mp.protocol.redis import field_expiry
 from dynomite_mp.protocol.redis.plain_values import listpack_elements, plain_value
 from dynomite_mp.protocol.redis.replies import NULLS, is_error, text_of
@@ -75,7 +76,8 @@ class Versions:
         if version == self._own or version <= min(self._own, COMMON_VERSION):
             return dump
         is_valkey = self._own >= field_expiry.VALKEY_VERSION
-        return plain_value(dump) or field_expiry.converted(dump, listpack_elements, for_valkey=is_valkey) or dump
+        plain = plain_value(dump, keeps_counters=True)
+        return plain or field_expiry.converted(dump, listpack_elements, for_valkey=is_valkey) or dump
 
     @property
     def has_field_expiry(self) -> bool:
@@ -167,15 +169,19 @@ class Loans:
         return row
 
     def finish(self, database: int, protocol: int, *, in_multi: bool = False) -> list[bytes]:
-        """Execute the gathered jobs, note their writes for the journal, and return their replies."""
+        """Execute the gathered jobs, note their writes for the journal, and return their replies.
+
+        With `in_multi` they run at the store's time, so that a transaction sees one time in both processes.
+        """
         jobs, self._is_measured = self._jobs, False
-        refusals = self._lend() if self._new else {}
+        at_ms = self._records.now_ms if in_multi else None
+        refusals = self._lend(at_ms) if self._new else {}
         refused = [next(filter(None, map(refusals.get, job.names)), None) if refusals else None for job in jobs]
         if self.limit.full:
             refused = [refusal or self.limit.refusal(job.grown) for job, refusal in zip(jobs, refused, strict=True)]
         going = [job for job, refusal in zip(jobs, refused, strict=True) if refusal is None]
         requests = [one for job in going for one in job.requests]
-        said = self._bench.execute(database, requests, protocol, in_multi=in_multi)
+        said = self._bench.execute(database, requests, protocol, at_ms=at_ms)
         if commands := self._bench.written():
             self._note(database, going, commands)
         self._jobs, self._undeclared = [], {}
@@ -185,16 +191,26 @@ class Loans:
             at += 0 if refusal else len(job.requests)
         return replies
 
-    def lend_to_script(self, names: Sequence[Name]) -> bytes | None:
+    def stored_fields(self, name: Name) -> int:
+        """Return the number of fields in the record of a hash, and 0 for any other key."""
+        return layout.fields_in(self._records.get([self._records.row(*name)], as_stored=True)[0])
+
+    def is_lent(self, name: Name) -> bool:
+        return self._records.row(*name) in self._lent
+
+    def lend_to_script(self, names: Sequence[Name], *, is_needed: bool = True) -> bytes | None:
         """Check out keys for the paused script. Return an error if the helper Valkey rejects a stored value."""
-        self._undeclared.update((name, self._use(name)) for name in names)
+        self._undeclared.update((name, self._use(name, is_needed=is_needed)) for name in names)
         refusals = self._lend() if self._new else {}
         for name in refusals:
             del self._undeclared[name]
         return next(iter(refusals.values()), None)
 
-    def _lend(self) -> dict[Name, bytes]:
-        """Load the new keys into the helper Valkey. Return an error for each rejected value, which stays stored."""
+    def _lend(self, at_ms: int | None = None) -> dict[Name, bytes]:
+        """Load the new keys into the helper Valkey. Return an error for each rejected value, which stays stored.
+
+        With `at_ms` its clock may stop at that time, until the caller executes its transaction.
+        """
         rows, self._new = self._new, []
         stored = zip(rows, self._records.get(rows), strict=True)
         found = [(row, Record.of(as_whole(self._records, row, data))) for row, data in stored if data]
@@ -203,24 +219,26 @@ class Loans:
         asked = []
         for row, record in found:
             asked += [self._select(row), request(UNLOGGED, *self._versions.placing(record))]
+        head = [request(CLOCK, at_ms)] if at_ms and any(record.expires_ms for _, record in found) else []
         with self._bench.accepting(max(map(len, asked))):
-            said = self._bench.ask(asked)[1::2]
-        now_ms, refusals, late = int(time.time() * 1000), {}, []
+            said = self._bench.ask([*head, *asked])[len(head) + 1 :: 2]
+        now_ms, refusals, has_expired = int(time.time() * 1000), {}, False
         for (row, record), reply in zip(found, said, strict=True):
             if is_error(reply):
                 self._changed.pop(row, None)
                 refusals[self._lent.pop(row).database, record.key] = b"-ERR the stored value is not taken: " + reply[1:]
-            elif 0 < record.expires_ms <= now_ms:  # it may not have been loaded, so no deletion would be logged
-                late += [self._select(row), request(UNLOGGED, b"DEL", record.key)]
+            elif 0 < record.expires_ms <= now_ms and not self._has(row):  # no deletion would be logged
+                has_expired = True
                 write_back(self._records, row, b"")
             else:
                 self._count(self._lent[row], record)
                 self.limit.lent((self._lent[row].database, record.key), len(record.value))
-        if late:
-            self._bench.must(late)
-            if not self._bench.is_paused:
-                self._bench.written()  # it may have logged their expiry, without naming the database
+        if has_expired and not self._bench.is_paused:
+            self._bench.written()  # it may have logged their expiry, without naming the database
         return refusals
+
+    def _has(self, row: bytes) -> bool:
+        return self._bench.must([self._select(row), request(UNLOGGED, b"EXISTS", self._lent[row].key)])[1] == b":1\r\n"
 
     def _select(self, row: bytes) -> bytes:
         return SELECT[self._lent[row].database]

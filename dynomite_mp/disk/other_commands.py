@@ -66,7 +66,7 @@ class OtherCommands:
         self._data = data
         self._records = data.records
         self._upkeep = upkeep
-        self._jobs = Jobs(data.bench, data.versions, data.loans.limit)
+        self._jobs = Jobs(data.bench, data.versions, data.loans)
         self._finishes: list[Callable[[bytes], bytes] | None] = []
         self._gathered_for = (0, 2)
         self._is_executing = False  # EXEC is running its queued commands
@@ -82,7 +82,7 @@ class OtherCommands:
             "dbsize": lambda database, _: data.loans.tallied()[database][0],
             "scan": listing.scan, "keys": listing.keys, "randomkey": listing.any_key,
         }  # fmt: skip
-        data.bench.on_script_call = ScriptCalls(data.loans, queries, self._unserved)
+        data.bench.on_script_call = ScriptCalls(data.records, data.loans, queries, self._unserved)
         self._handlers: dict[str, Handler] = {
             "multi": self._multi, "exec": self._exec, "discard": self._discard, "watch": self._watch,
             "unwatch": self._unwatch, "select": self._select, "hello": self._hello, "quit": self._quit,

@@ -131,7 +131,7 @@ cdef class Records:
 
     cdef Entry* living(self, const Row* row) except NULL:
         cdef Entry* entry = self.stored(row)
-        if entry.record != NULL and 0 < expiry_in(entry.record) < self.now_ms:
+        if entry.record != NULL and 0 < expiry_in(entry.record) <= self.now_ms:
             self.remove(entry)
         return entry
 

@@ -26,7 +26,7 @@ TICK_S, IDLE_S = 0.05, 0.25
 SLICE_MOST, SLICE_BYTES, SLICE_S = 1024, 4 << 20, 0.05
 UNSENT_MOST: Final = 512 << 20  # above this, a connection is not served until it reads
 ACCEPT_AGAIN_S: Final = 0.02
-KILLS: Final = (request("SCRIPT", "KILL"), request("FUNCTION", "KILL"))
+DURING_SCRIPTS: Final = (request("SCRIPT", "KILL"), request("FUNCTION", "KILL"), request("PING"))
 
 
 class Server:
@@ -153,7 +153,7 @@ class Server:
             time.sleep(pause_s)
 
     def _hear_kills(self) -> None:
-        """Serve SCRIPT KILL and FUNCTION KILL from other connections while the helper Valkey runs a long script."""
+        """Serve SCRIPT KILL and FUNCTION KILL while the helper Valkey runs a long script. A PING gets its BUSY."""
         if self._serving is None:
             return
         if any(fd == self._listener.fileno() for fd, _ in self._poll.poll(0)):
@@ -162,6 +162,6 @@ class Server:
             if session is not self._serving and not (session.has_more or session.unsent_bytes or session.is_queueing):
                 session.receive()
                 self._ready[session] = None
-                for kill in filter(session.take_if, KILLS):
-                    session.say(self._data.bench.aside(kill))
+                for asked in filter(session.take_if, DURING_SCRIPTS):
+                    session.say(self._data.bench.aside(asked))
                     session.send()

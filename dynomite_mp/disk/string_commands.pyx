@@ -10,10 +10,11 @@ from libc.string cimport memcpy
 from dynomite_mp.disk.hash_records cimport hash_dump
 from dynomite_mp.disk.record_table cimport Entry, Row
 from dynomite_mp.disk.records cimport KIND_FIELDS, KIND_STRING, Piece, Records, expiry_in, key_in, must_append, value_in
+from dynomite_mp.protocol.buffer cimport ByteBuffer, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport command_lookup
-from dynomite_mp.protocol.frames cimport ArgWalk, RequestScan, Span, arg_is
+from dynomite_mp.protocol.frames cimport FRAME_OK, ArgWalk, RequestScan, Span, arg_is, request_scan_reset
 from dynomite_mp.protocol.redis.request_writer cimport put_array, put_bulk
-from dynomite_mp.protocol.redis.resp cimport arg_integer, walk_args, walk_next
+from dynomite_mp.protocol.redis.resp cimport arg_integer, next_request, walk_args, walk_next
 from dynomite_mp.protocol.redis.snapshot cimport Text, checksum, take_text, text_of
 
 from dynomite_mp.disk.layout import TYPE_NAMES
@@ -460,6 +461,16 @@ cdef bint execute_plain(Records records, Call* call) except -1:
         records.place(call.database, word(call, 1).p, word(call, 1).n, &row)
         return not records.is_lent(&row) and how.execute(records, call, records.living(&row))
     return not has_lent_key(records, how, call) and how.execute(records, call, NULL)
+
+
+def plain_reply(Records records, int database, bytes frame):
+    cdef ByteBuffer out = ByteBuffer()
+    cdef RequestScan scan
+    request_scan_reset(&scan)
+    if next_request(frame, len(frame), &scan) != FRAME_OK:
+        return None
+    cdef Call call = Call(frame, &scan, &out.buf, database, 2, 0)
+    return buf_ptr(&out.buf)[:buf_len(&out.buf)] if execute_plain(records, &call) else None
 
 
 def has_fast_path(str name):

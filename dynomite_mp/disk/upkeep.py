@@ -164,7 +164,7 @@ class Upkeep:
     def _write(self, changes: Checkpoint, state: bytes, segment: int) -> None:
         data = self._data
         data.journal.sync()
-        data.engine.write(itertools.chain(changes, [(layout.STATE_ROW, state)]))
+        data.engine.write(itertools.chain([layout.begun(segment)], changes, [(layout.STATE_ROW, state)]))
         data.journal.drop_before(segment)
 
     def _look_at_writer(self) -> None:

@@ -52,6 +52,8 @@ SETTINGS: Final = {
 }  # fmt: skip
 SELECT: Final = tuple(request("SELECT", database) for database in range(layout.DATABASES))
 MULTI, EXEC = request("MULTI"), request("EXEC")
+CLOCK: Final = b"DYNOMITE.CLOCK"  # see workbench_module.c
+RUN_CLOCK: Final = request(CLOCK, 0)
 
 Name = tuple[int, bytes]
 """A database and a key."""
@@ -122,7 +124,7 @@ class Workbench:
         own_end, module_end = socket.socketpair()
         self.module_fd = own_end.fileno()
         self._module = Line(own_end, None)
-        with module_end, open(os.memfd_create("workbench beginning"), "wb") as first_file:
+        with module_end, open(os.memfd_create("workbench beginning"), "wb") as first_file, MODULE.open("rb") as module:
             first_file.writelines(beginning)
             first_file.flush()
             _make_directory(directory, {BEGINNING_NAME: first_file.fileno(), LOG_NAME: self._log_fd})
@@ -131,13 +133,15 @@ class Workbench:
             words = [word for name, value in settings.items() for word in (f"--{name}", value)]
             words += ["--loadmodule", str(MODULE), str(module_end.fileno()), *REPORTED]
             end_with_parent = functools.partial(ctypes.CDLL(None).prctl, PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-            inherited = (first_file.fileno(), self._log_fd, module_end.fileno())
+            inherited = (first_file.fileno(), self._log_fd, module_end.fileno(), module.fileno())
+            preloaded = f"{os.environ.get('LD_PRELOAD', '')} /proc/self/fd/{module.fileno()}"  # a path may have spaces
             self._process = subprocess.Popen(
-                [options.workbench, *words], preexec_fn=end_with_parent, pass_fds=inherited
-            )
+                [options.workbench, *words], preexec_fn=end_with_parent, pass_fds=inherited,
+                env=os.environ | {"LD_PRELOAD": preloaded},
+            )  # fmt: skip
             self._lines = {2: self._first_line(), 3: self._line()}  # by protocol
             first_file.truncate(0)
-        self.must([request("DEBUG", "SET-ACTIVE-EXPIRE", 0)])
+        self.must([request("DEBUG", "SET-ACTIVE-EXPIRE", 0), request(CLOCK, int(time.time() * 1000)), RUN_CLOCK])
         self.must([request("HELLO", 3)], 3)
 
     def _line(self) -> Line:
@@ -179,17 +183,22 @@ class Workbench:
             raise StoreError(f"the workbench refuses: {refusal.decode(errors='replace').strip()}")
         return replies
 
-    def execute(self, database: int, requests: Sequence[bytes], protocol: int, *, in_multi: bool) -> list[bytes]:
-        """Execute the requests of clients in this database. Inside MULTI none of them blocks, and no key expires."""
-        if not in_multi:
+    def execute(self, database: int, requests: Sequence[bytes], protocol: int, *, at_ms: int | None) -> list[bytes]:
+        """Execute the requests of clients in this database.
+
+        With `at_ms` they run inside MULTI, where none of them blocks, and the keys are as they are at that time. The
+        server keeps the time at which EXEC began, so its clock may run again from then on.
+        """
+        if at_ms is None:
             return self.ask([SELECT[database], *requests], protocol)[1:]
-        _, _, *queued, result = self.ask([SELECT[database], MULTI, *requests, EXEC], protocol)
+        head = [SELECT[database], request(CLOCK, at_ms), MULTI, RUN_CLOCK]
+        *queued, result = self.ask([*head, *requests, EXEC], protocol)[len(head) :]
         if not is_error(result):
-            return elements_of(result)
+            return elements_of(result)[1:]
         # The requests may be of different clients, so a command that the server lacks must not abort the others.
         accepted = [one for one, reply in zip(requests, queued, strict=True) if not is_error(reply)]
         assert len(accepted) < len(requests), result
-        replies = iter(self.execute(database, accepted, protocol, in_multi=True))
+        replies = iter(self.execute(database, accepted, protocol, at_ms=at_ms))
         return [reply if is_error(reply) else next(replies) for reply in queued]
 
     def aside(self, asked: bytes) -> bytes:

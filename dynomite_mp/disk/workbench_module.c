@@ -6,9 +6,12 @@
  *     module --> store    [database, number of keys, the new keys..., the command's words...]
  *     store --> module    any number of commands, such as RESTORE; the module executes and answers each
  *     store --> module    RESUME, or RESUME reply: the script gets that reply, and its command is not executed
+ *                         RESUME WRITE: the store wants to execute this write itself; see write_command
  *
- * All messages are RESP. The command's words are included only if its name is an argument of the module, or after
- * DYNOMITE.BEGIN ALL. script_calls.py is the other end of the socket.
+ * All messages are RESP. The filter also asks about a command whose name is an argument of the module, and about every
+ * command with keys after DYNOMITE.BEGIN ALL. script_calls.py is the other end of the socket.
+ *
+ * The server also preloads this file (LD_PRELOAD), so that the store can set the time of a transaction.
  *
  *     loadmodule FILE SOCKET_FD COMMAND_NAME...
  *
@@ -20,6 +23,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <sys/select.h>
+#include <time.h>
 #include <unistd.h>
 
 typedef struct Context Context;
@@ -36,6 +41,8 @@ typedef int (*Handler)(Context *, String **, int);
     X(int, CommandFilterArgsCount, (Filtered *)) \
     X(String *, CommandFilterArgGet, (Filtered *, int)) \
     X(int, CommandFilterArgReplace, (Filtered *, int, String *)) \
+    X(int, CommandFilterArgInsert, (Filtered *, int, String *)) \
+    X(long long, Milliseconds, (void)) \
     X(int *, GetCommandKeys, (Context *, String **, int, int *)) \
     X(Context *, GetDetachedThreadSafeContext, (Context *)) \
     X(int, GetSelectedDb, (Context *)) \
@@ -79,6 +86,32 @@ static struct {
     int is_paused;   /* the commands that the filter sees are the store's */
     String *reply;   /* what the store has answered in place of the current command */
 } script;
+
+/* ---- the clock */
+
+static _Thread_local long long fixed_ms; /* 0: the clock runs */
+static _Thread_local long long told_ms;  /* its value at the server's last reading */
+
+/* Replaces the function of the C library. The server has no setting or module call for the time of a transaction. */
+int gettimeofday(struct timeval *now, void *zone) {
+    struct timespec exact = {fixed_ms / 1000, fixed_ms % 1000 * 1000000};
+    if (!(told_ms = fixed_ms)) clock_gettime(CLOCK_REALTIME, &exact);
+    now->tv_sec = exact.tv_sec;
+    now->tv_usec = exact.tv_nsec / 1000;
+    return 0;
+}
+
+/* DYNOMITE.CLOCK ms: stops the clock at that Unix time, or lets it run again for 0. */
+static int clock_command(Context *context, String **words, int count) {
+    enum { PAUSE_US = 50, PAUSES_MOST = 100 };
+    if (count != 2 || StringToLongLong(words[1], &fixed_ms) != OK) return ReplyWithError(context, "ERR syntax error");
+    /* Valkey reads the clock at most once in a millisecond, and adds the time since then. */
+    for (int pauses = 0; fixed_ms && (Milliseconds() != fixed_ms || told_ms != fixed_ms); pauses++) {
+        if (pauses == PAUSES_MOST) return ReplyWithError(context, "ERR the server has not preloaded its module");
+        usleep(PAUSE_US);
+    }
+    return ReplyWithSimpleString(context, "OK");
+}
 
 /* ---- the socket */
 
@@ -191,8 +224,14 @@ static void ask_store(String **keys, int key_count, String **words, int count) {
     serve_until_resumed();
 }
 
+/* The store has loaded those declared keys that it wants loaded. */
+static int is_script(const String *name) {
+    const char *bytes = StringPtrLen(name, NULL);
+    return !strncasecmp(bytes, "eval", 4) || !strncasecmp(bytes, "fcall", 5);
+}
+
 static void filter(Filtered *command) {
-    if (!script.loaded_keys || script.is_paused) return;
+    if (!script.loaded_keys || script.is_paused || is_script(CommandFilterArgGet(command, 0))) return;
     int count = CommandFilterArgsCount(command), key_count = 0, new_count = 0;
     String **words = Alloc(count * sizeof *words);
     for (int i = 0; i < count; i++) words[i] = CommandFilterArgGet(command, i);
@@ -207,15 +246,15 @@ static void filter(Filtered *command) {
         SelectDb(own_context, script.database);
         log_database(own_context);
     }
-    int has_words = is_reported(words[0]) || (script.reports_all && key_count);
     if (database >= 0) {
         use_database(database);
-    } else if (new_count || has_words) {
-        ask_store(new_keys, new_count, words, has_words ? count : 0);
-        if (script.reply) {
-            while (new_count) DictDel(script.loaded_keys, new_keys[--new_count], NULL);
+    } else if (new_count || is_reported(words[0]) || (script.reports_all && key_count)) {
+        ask_store(new_keys, new_count, words, count);
+        while (script.reply && new_count) DictDel(script.loaded_keys, new_keys[--new_count], NULL);
+        if (script.reply && is_word(script.reply, "write"))
+            CommandFilterArgInsert(command, 0, CreateString(NULL, "dynomite.write", strlen("dynomite.write")));
+        else if (script.reply)
             CommandFilterArgReplace(command, 0, CreateString(NULL, "dynomite.reply", strlen("dynomite.reply")));
-        }
     }
     Free(new_keys);
     Free(positions);
@@ -264,6 +303,11 @@ static const char *relay(Context *context, const char *value) {
         require(message != NULL);
         ReplyWithError(context, message);
         free(message);
+    } else if (value[0] == '+') {
+        char *status = strndup(value + 1, rest - value - 3);
+        require(status != NULL);
+        ReplyWithSimpleString(context, status);
+        free(status);
     } else if (value[0] == ':') {
         ReplyWithLongLong(context, number);
     } else if (number < 0) {
@@ -280,9 +324,24 @@ static const char *relay(Context *context, const char *value) {
 
 /* DYNOMITE.REPLY: the filter turns a command that the store has answered into this one. */
 static int reply_command(Context *context, String **words, int count) {
-    if (!script.reply) return ReplyWithError(context, "ERR DYNOMITE.REPLY is for internal use");
+    if (!script.reply || is_word(script.reply, "write"))
+        return ReplyWithError(context, "ERR DYNOMITE.REPLY is for internal use");
     relay(context, StringPtrLen(script.reply, NULL));
     drop_reply();
+    return OK;
+}
+
+/* DYNOMITE.WRITE command...: a write that the store executes. It must wait for this call, because only the server knows
+ * whether the script may write, and must know that it has. If the store declines, it has loaded the keys. */
+static int write_command(Context *context, String **words, int count) {
+    if (!script.reply || !is_word(script.reply, "write") || count < 2)
+        return ReplyWithError(context, "ERR DYNOMITE.WRITE is for internal use");
+    ask_store(NULL, 0, words, count);
+    if (script.reply) return reply_command(context, words, count);
+    Reply *reply = Call(context, StringPtrLen(words[1], NULL), "!v", words + 2, (size_t)count - 2);
+    require(reply != NULL);
+    ReplyWithCallReply(context, reply);
+    FreeCallReply(reply);
     return OK;
 }
 
@@ -304,6 +363,8 @@ int RedisModule_OnLoad(Context *context, String **arguments, int count) {
         || CreateCommand(context, "dynomite.end", end_command, "deny-script", 0, 0, 0)
         || CreateCommand(context, "dynomite.logdb", logdb_command, "deny-script", 0, 0, 0)
         || CreateCommand(context, "dynomite.unlogged", unlogged_command, "deny-script", 0, 0, 0)
+        || CreateCommand(context, "dynomite.clock", clock_command, "deny-script", 0, 0, 0)
+        || CreateCommand(context, "dynomite.write", write_command, "write", 0, 0, 0)
         || CreateCommand(context, "dynomite.reply", reply_command, "", 0, 0, 0)
         || !RegisterCommandFilter(context, filter, 0);
 }

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from dynomite_mp.workers.cluster_view import MAP_FILE, read_stored
+from dynomite_mp.workers.cluster_view import read_stored, write_stored
 
 
 def readdress(data_dir: Path, hosts: Mapping[str, str]) -> None:
@@ -15,6 +15,4 @@ def readdress(data_dir: Path, hosts: Mapping[str, str]) -> None:
             tuple(node._replace(host=hosts.get(node.host, node.host)) for node in own)
             for own in (stored.map.nodes, stored.map.target)
         )
-        fresh = data_dir / f"{MAP_FILE}.new"
-        fresh.write_bytes(replace(stored, map=stored.map._replace(nodes=nodes, target=target)).encode())
-        fresh.replace(data_dir / MAP_FILE)
+        write_stored(data_dir, replace(stored, map=stored.map._replace(nodes=nodes, target=target)))

@@ -200,6 +200,8 @@ METRICS: Final[Mapping[str, str]] = {
     "loop_lag_ns_max": "loop_lag_highest_seconds",
     "process_budget_used_bytes": "process_budget_used_bytes",
     "datastore_budget_used_bytes": "datastore_budget_used_bytes",
+    "datastore_unresponsive_seconds": "datastore_unresponsive_seconds",
+    "datastore_in_script": "datastore_in_script",
     "http_requests": "http_requests",
     "http_refused": "http_refused_requests",
     "log_lines_dropped": "log_lines_dropped",
@@ -312,9 +314,7 @@ def _requests(given: MetricsInput) -> Iterator[Metric]:
     yield asked
     yield from _memcache_requests(given.node.commands)
     yield _durations(given, "request_latency", "request_duration_seconds", "latency of client requests")
-    yield _durations(
-        given, "server_latency", "datastore_request_duration_seconds", "latency of datastore requests"
-    )
+    yield _durations(given, "server_latency", "datastore_request_duration_seconds", "latency of datastore requests")
 
 
 def _memcache_requests(counts: Sequence[int]) -> Iterator[Metric]:

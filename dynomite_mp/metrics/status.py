@@ -118,6 +118,7 @@ class NodeStatus:
     conflicts: tuple[ConflictRow, ...] = ()  # the latest ones
     replication: str = "none"  # log, fanout, or none in a cluster without replicas
     fanout_reason: str = ""
+    has_hung_datastore: bool = False
 
 
 def find(config: Config) -> str | None:
@@ -196,6 +197,7 @@ def second_look(slab: Slab, first: "tuple[Usage, Mapping[str, int], float]", *, 
         conflicts=node.cluster.conflicts,
         replication="fanout" if node.cluster.fanout else "log" if node.cluster.replicas else "none",
         fanout_reason="".join(node.cluster.fanout),
+        has_hung_datastore=not stale and bool(datastore_problems(node)),
     )
 
 
@@ -313,7 +315,17 @@ def find_more(rows: tuple[ProcessRow, ...], node: NodeMetrics, peers: tuple[Peer
         for reason in ready(node, time.monotonic_ns()).reasons
         if not any(reason.startswith(name + " ") for name in known)
     ]
+    found += datastore_problems(node)
     return found + misplaced(peers) + security_problems(node, peers) + log_problems(node.cluster.replicas)
+
+
+def datastore_problems(node: NodeMetrics) -> list[str]:
+    waited_s = node.total("datastore_unresponsive_seconds")
+    if node.total("datastore_in_script"):
+        return [f"the datastore has been stuck in a script for {waited_s} s; try SCRIPT KILL or FUNCTION KILL"]
+    if waited_s * 1000 >= SILENT_MS:
+        return [f"the datastore has not answered for {waited_s} s; check its process, its disk, and swapping"]
+    return []
 
 
 def log_problems(replicas: Iterable[ReplicaRow]) -> list[str]:

@@ -4,11 +4,15 @@ Not here: the boot ids of single processes. They combine this boot number with t
 (WorkerContext.boot_id).
 """
 
-import json
+import logging
 import secrets
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
+
+from dynomite_mp import checked_files
+
+log = logging.getLogger("dynomite_mp.supervisor")
 
 FILE = "node.json"
 INHERITS = "inherits_password"
@@ -27,16 +31,16 @@ class NodeIdentity:
         """Load or create the identity for a start, raise its boot number, and save it."""
         path = data_dir / FILE
         try:
-            known = json.loads(path.read_text())
+            known = checked_files.read(path)
             identity = cls(int(known["node_id"]), int(known["boot"]) + 1, INHERITS in known)
-        except (OSError, ValueError, KeyError, TypeError):
+        except (OSError, ValueError, KeyError, TypeError) as problem:
             identity = cls(secrets.randbits(63) | 1, 1, inherits_password=True)
+            if path.exists():
+                kept = checked_files.move_away(path, data_dir)
+                log.error("%s is damaged (%s), and is kept in %s; the node takes a new id", path, problem, kept)
         identity.write(data_dir)
         return identity
 
     def write(self, data_dir: Path) -> None:
-        path = data_dir / FILE
         content = {"node_id": self.node_id, "boot": self.boot} | ({INHERITS: True} if self.inherits_password else {})
-        fresh = path.with_suffix(".new")
-        fresh.write_text(json.dumps(content))
-        fresh.replace(path)
+        checked_files.write(data_dir / FILE, content)

@@ -15,7 +15,7 @@ import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from dynomite_mp import log
+from dynomite_mp import checked_files, log
 from dynomite_mp.compat import stored_phase
 from dynomite_mp.config import reading as configuration
 from dynomite_mp.config.credentials import Credentials
@@ -27,7 +27,7 @@ from dynomite_mp.enums import DataStore, ExitCode
 from dynomite_mp.errors import ConfigError, DynomiteError
 from dynomite_mp.ipc.segment import forget
 from dynomite_mp.ipc.slab import Slab, SlabError
-from dynomite_mp.node import users_in_force
+from dynomite_mp.node import identity, users_in_force
 from dynomite_mp.node.identity import NodeIdentity
 from dynomite_mp.node.lock import Held, LockedFile
 from dynomite_mp.node.paths import NodePaths
@@ -35,6 +35,7 @@ from dynomite_mp.supervisor import checks
 from dynomite_mp.supervisor.listeners import Listeners
 from dynomite_mp.supervisor.notify import Notifier
 from dynomite_mp.supervisor.process import raise_file_limit
+from dynomite_mp.workers.cluster_view import MAP_FILE
 
 _LEFTOVER_EXTRA_MS = 5_000
 _LEFTOVER_POLL_S = 0.05
@@ -126,6 +127,7 @@ def prepare(options: StartOptions) -> Boot:
         raise_file_limit()
         boot.paths.make()
         _take_locks(boot)
+        _heal_files(boot.paths.data_dir)
         stored_phase.prepare(boot.paths.data_dir, is_pinned=not config.has_log)
         boot.identity = NodeIdentity.next(boot.paths.data_dir)
         users_in_force.begin(config, inherits_password=boot.identity.inherits_password)
@@ -155,6 +157,11 @@ def sweep_slabs() -> None:
             continue
         if forgotten:
             forget(name)
+
+
+def _heal_files(data_dir: Path) -> None:
+    for path in (data_dir / identity.FILE, data_dir / MAP_FILE, managed.directory_of(data_dir) / managed.RECORD_FILE):
+        checked_files.heal(path, data_dir)
 
 
 def _take_locks(boot: Boot) -> None:

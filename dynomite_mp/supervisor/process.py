@@ -18,6 +18,7 @@ import traceback
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from dynomite_mp.enums import ExitCode
+from dynomite_mp.errors import DynomiteError
 from dynomite_mp.supervisor.restart_policy import Exit
 
 _PR_SET_PDEATHSIG = 1
@@ -36,10 +37,18 @@ def fork_worker(child_main: Callable[[], None]) -> int:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-def fork_program(argv: Sequence[str], *, directory: str, output_fd: int, inherit: Iterable[int]) -> int:
+def fork_program(
+    argv: Sequence[str],
+    *,
+    directory: str,
+    output_fd: int,
+    inherit: Iterable[int],
+    prepare: Callable[[], None] = lambda: None,
+) -> int:
     """Start a program in a process group of its own, so that Ctrl-C in a terminal does not reach it before the drain.
 
     Its input is /dev/null, its output goes to `output_fd`; of our files it gets only those in `inherit`.
+    The child calls `prepare` first. If that raises a DynomiteError or an OSError, the error is the child's only output.
     """
     supervisor_pid = os.getpid()
 
@@ -49,6 +58,11 @@ def fork_program(argv: Sequence[str], *, directory: str, output_fd: int, inherit
         for name in _CAUGHT_IN_CHILD:
             signal.signal(getattr(signal, name), signal.SIG_DFL)
         die_with(supervisor_pid)
+        try:
+            prepare()
+        except (DynomiteError, OSError) as problem:
+            os.write(output_fd, f"{problem}\n".encode(errors="replace"))
+            return
         null = os.open(os.devnull, os.O_RDONLY)
         for source, target in ((null, 0), (output_fd, 1), (output_fd, 2)):
             os.dup2(source, target)

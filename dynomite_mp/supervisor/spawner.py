@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from dynomite_mp.config.reading import Address, Config
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc.segment import Fabric
-from dynomite_mp.supervisor import process
+from dynomite_mp.supervisor import datastore_files, process
 from dynomite_mp.supervisor.boot import Boot
 from dynomite_mp.supervisor.credential_watch import CredentialWatch
 from dynomite_mp.supervisor.restart_policy import Child
@@ -86,8 +86,9 @@ class Spawner:
         output_fd = os.open(store.log_path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             return process.fork_program(
-                store.argv, directory=store.directory, output_fd=output_fd, inherit=self._parts.lock_fds
-            )
+                store.argv, directory=store.directory, output_fd=output_fd, inherit=self._parts.lock_fds,
+                prepare=lambda: datastore_files.prepare(self._parts),
+            )  # fmt: skip
         finally:
             os.close(output_fd)
 

@@ -26,7 +26,6 @@ import select
 import signal
 import time
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Any
 
 from dynomite_mp import __version__, log
@@ -36,7 +35,7 @@ from dynomite_mp.enums import ExitCode, ProcessState, Role
 from dynomite_mp.ipc.proxies import Proxies, receivers
 from dynomite_mp.ipc.segment import SegmentError
 from dynomite_mp.ipc.wiring import Endpoint
-from dynomite_mp.supervisor import boot, process, reload
+from dynomite_mp.supervisor import boot, datastore_files, process, reload
 from dynomite_mp.supervisor import restart_policy as policy
 from dynomite_mp.supervisor.boot import Boot, BootError, StartOptions
 from dynomite_mp.supervisor.credential_watch import CredentialWatch
@@ -50,7 +49,6 @@ LATE_MS = 1_000
 PROBE_MS = 20  # how often a datastore that is starting is asked whether it answers: at first, and later
 PROBE_MAX_MS = 500
 RECORDS_PER_RING = 256
-LAST_WORDS_BYTES = 400
 SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGTTIN, signal.SIGTTOU)
 NOT_REPEATED = frozenset({"peer_reset", "repair", "election", "home"})  # of no use to a process that starts later
 WORKERS = (Role.IO, Role.GOSSIP, Role.REPLICATION, Role.ADMIN)
@@ -252,9 +250,11 @@ class Supervisor:
             record.reset_gauges()  # its connections are gone, and no other process updates its gauges
         if child.role is Role.DATASTORE and not expected:
             self._tell_role(Role.IO, "set", ["datastore_state", "down"])
-            if how.code is not None and not child.was_ready:
-                # A server that ends by itself before it ever answered cannot boot, whatever code it chose.
-                how, said = Exit(code=ExitCode.BOOT_FAILED), self._last_words_of_store()
+            if how.code is not None and child.state is ProcessState.STARTING:
+                said = datastore_files.last_words(self.parts)
+                if not datastore_files.give_up_if_refused(self.parts, said) and not child.was_ready:
+                    # A server that ends by itself before it ever answered cannot boot, whatever code it chose.
+                    how = Exit(code=ExitCode.BOOT_FAILED)
         action = policy.exited(child, how, now_ms(), self.shutdown)
         if isinstance(action, policy.StopNode):
             logger.critical("the node cannot start: %s", f"{child.name}: {said}" if said else action.reason)
@@ -310,6 +310,10 @@ class Supervisor:
             return self.reload()
         elif verb == "reopen_logs":
             self.reopen_logs()
+        elif verb == "restart_datastore":
+            store = self.children.get(Endpoint(Role.DATASTORE, 0))
+            if store is not None and store.state is ProcessState.RUNNING:
+                self._act(policy.Kill(store, str(args)))
         else:
             return False, f"unknown command {verb!r}"
         return True, ""
@@ -433,18 +437,6 @@ class Supervisor:
 
         store = self.parts.store
         return store is not None and self._probe.answers(store.socket_path, DIALECTS[self.config.data_store])
-
-    def _last_words_of_store(self) -> str:
-        """Return the end of the datastore's log, which says why it could not start."""
-        if self.parts.store is None:
-            return ""
-        path = Path(self.parts.store.log_path)
-        with contextlib.suppress(OSError):
-            with open(path, "rb") as file:
-                file.seek(-min(LAST_WORDS_BYTES, path.stat().st_size), os.SEEK_END)
-                lines = file.read().decode(errors="replace").strip().splitlines()
-            return f"{' | '.join(lines[-3:])} (see {path})"
-        return ""
 
 
 def now_ms() -> int:

@@ -8,10 +8,12 @@ The first io worker writes the file, and then has gossip send its snapshot again
 each snapshot.
 """
 
+import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp import checked_files
 from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import TopologyError
 from dynomite_mp.membership.gossip.snapshot import NodeRow, is_secured
@@ -28,14 +30,19 @@ MAP_FILE: Final = "cluster-map.json"
 def read_stored(data_dir: Path) -> Stored:
     """Raises TopologyError."""
     try:
-        return Stored.decode((data_dir / MAP_FILE).read_bytes())
+        return Stored.decode(json.dumps(checked_files.read(data_dir / MAP_FILE)).encode())
     except (FileNotFoundError, NotADirectoryError):
         return Stored()
     except (ValueError, OSError) as problem:
         raise TopologyError(
             f"{data_dir / MAP_FILE} cannot be read: {problem}",
-            "remove it, set `join`, and start this node while the others are running",
+            f"move {data_dir} away, set `join`, and start this node while the others are running",
         ) from None
+
+
+def write_stored(data_dir: Path, stored: Stored) -> None:
+    """Raises OSError."""
+    checked_files.write(data_dir / MAP_FILE, json.loads(stored.encode()))
 
 
 def token_of(config: Config, key: bytes) -> int | None:

@@ -256,18 +256,22 @@ class Opened:
     # ---- writing
 
     def write(self, changes: Changes) -> None:
-        for part in batches(changes):
-            with self._leased():
-                self._execute("BEGIN")
-                try:
+        """Write all changes in one transaction, because the next user of the database may not have the journal."""
+        shrunk: list[bytes] = []
+        with self._leased():
+            self._execute("BEGIN")
+            try:
+                for part in batches(changes):
                     for statement in self._statements(part):
                         self._execute(statement)
-                except pymysql.MySQLError as problem:
-                    if not _is_gone(problem):
-                        self._execute("ROLLBACK")
-                    raise
-                self._execute("COMMIT")
-            self._large.difference_update(row for row, value in part if len(value or b"") <= self._part_bytes)
+                    small = (row for row, value in part if len(value or b"") <= self._part_bytes)
+                    shrunk += self._large.intersection(small)
+            except pymysql.MySQLError as problem:
+                if not _is_gone(problem):
+                    self._execute("ROLLBACK")
+                raise
+            self._execute("COMMIT")
+        self._large.difference_update(shrunk)
 
     def _statements(self, changes: Changes) -> Iterator[str]:
         if self._large:

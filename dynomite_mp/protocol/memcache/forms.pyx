@@ -25,10 +25,12 @@ from dynomite_mp.protocol.memcache.items import line_of
 
 cdef enum:
     RELATIVE_MOST = 2592000         # seconds; a larger expiry is a Unix time
+    LONG_AGO = 2592001              # the earliest Unix time
     LINE_ROOM = 2200
     DIGITS_ROOM = 20
     NAME_AT = 3                     # offset of the command's name, after "mc:"
 
+cdef tuple WITH_EXPIRY_FLAGS = (b"$6\r\nmc:put\r\n", b"$5\r\nmc:ma\r\n", b"$10\r\nmc:ms.more\r\n")
 cdef uint16_t E_OTHER_PROTOCOL = WIRE_ERRORS["memcache_not_spoken"].code
 
 
@@ -72,8 +74,17 @@ cdef int put_about_key(Buf* out, uint16_t command, const char* key, size_t n) no
 
 # ---- expiries
 
-cdef size_t absolute_line(const char* p, const Span* line, int64_t now_s, char* room) noexcept nogil:
-    """Write the line with absolute expiries to `room` and return its length. Return 0 if it needs no change."""
+cdef int64_t converted(int64_t seconds, int64_t now_s, bint is_absolute) noexcept nogil:
+    """Return an expiry in its absolute or its relative form. Return 0 if it has that form, or cannot have it."""
+    if is_absolute:
+        return now_s + seconds if 0 < seconds <= RELATIVE_MOST else 0
+    if seconds <= RELATIVE_MOST or seconds > now_s + RELATIVE_MOST:
+        return 0
+    return seconds - now_s if seconds > now_s else LONG_AGO
+
+
+cdef size_t converted_line(const char* p, const Span* line, int64_t now_s, bint is_absolute, char* room) noexcept nogil:
+    """Write the line with converted expiries to `room` and return its length. Return 0 if it needs no change."""
     cdef size_t at = line.off, copied = line.off, end = line.off + line.len - 2
     cdef bint is_meta = p[at] == c"m"
     cdef int place = 0, wanted = 2 if p[at] == c"t" else 3
@@ -86,10 +97,10 @@ cdef size_t absolute_line(const char* p, const Span* line, int64_t now_s, char* 
             word.off, word.len = word.off + 1, word.len - 1
         elif is_meta or place != wanted + 1:
             continue
-        seconds = number_in(p, &word)
-        if 0 < seconds <= RELATIVE_MOST and <size_t>(to - room) + (end - copied) + DIGITS_ROOM < LINE_ROOM:
+        seconds = converted(number_in(p, &word), now_s, is_absolute)
+        if seconds and <size_t>(to - room) + (end - copied) + DIGITS_ROOM < LINE_ROOM:
             memcpy(to, p + copied, word.off - copied)
-            to = write_digits(to + (word.off - copied), now_s + seconds)
+            to = write_digits(to + (word.off - copied), seconds)
             copied = at
     if to == room:
         return 0
@@ -99,20 +110,27 @@ cdef size_t absolute_line(const char* p, const Span* line, int64_t now_s, char* 
 
 cdef int with_absolute_expiry(const CommandRow* row, const char* p, const RequestScan* s, int64_t now_ms,
                               Buf* out) noexcept nogil:
+    if row.effect != EFFECT_EXPIRE_AT:
+        return EXPIRY_AS_IS
+    return with_expiry(row, p, s, now_ms // 1000, True, out)
+
+
+cdef int with_expiry(const CommandRow* row, const char* p, const RequestScan* s, int64_t now_s, bint is_absolute,
+                     Buf* out) noexcept nogil:
     cdef char[LINE_ROOM] room
     cdef size_t size = 0, begin, behind
     cdef int64_t seconds
     cdef char* to
     cdef Span old
-    if s.argc < 3 or row.effect != EFFECT_EXPIRE_AT:
+    if s.argc < 3:
         return EXPIRY_AS_IS
     old = s.args[2]
     if row.split == SPLIT_NONE:
-        size = absolute_line(p, &old, now_ms // 1000, room)
+        size = converted_line(p, &old, now_s, is_absolute, room)
     elif nth_arg(p, s, s.argc - 1, &old):
-        seconds = number_in(p, &old)
-        if 0 < seconds <= RELATIVE_MOST:
-            size = write_digits(room, now_ms // 1000 + seconds) - <char*>room
+        seconds = converted(number_in(p, &old), now_s, is_absolute)
+        if seconds:
+            size = write_digits(room, seconds) - <char*>room
     if size == 0:
         return EXPIRY_AS_IS
     begin, behind = old.off, old.off + old.len + 2
@@ -194,6 +212,14 @@ def text_of(bytes request):
 
 
 def absolute_request(bytes asked, int64_t now_ms):
+    return converted_request(asked, now_ms, True)
+
+
+def relative_request(bytes asked, int64_t now_ms):
+    return converted_request(asked, now_ms, False)
+
+
+cdef bytes converted_request(bytes asked, int64_t now_ms, bint is_absolute):
     cdef RequestScan scan
     cdef const CommandRow* row
     cdef Buf out
@@ -204,7 +230,12 @@ def absolute_request(bytes asked, int64_t now_ms):
         raise ProtocolError("no request for memcached")
     buf_init(&out)
     try:
-        made = with_absolute_expiry(row, asked, &scan, now_ms, &out)
+        if is_absolute:
+            made = with_absolute_expiry(row, asked, &scan, now_ms, &out)
+        elif row.effect == EFFECT_EXPIRE_AT or asked.startswith(WITH_EXPIRY_FLAGS, 4):
+            made = with_expiry(row, asked, &scan, now_ms // 1000, False, &out)
+        else:
+            return asked
         if made == EXPIRY_NO_MEMORY:
             raise MemoryError
         return buf_ptr(&out)[:buf_len(&out)] if made == EXPIRY_ABSOLUTE else asked

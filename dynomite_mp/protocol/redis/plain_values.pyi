@@ -6,8 +6,11 @@ def has_ambiguous_element(dump: bytes) -> bool:
 def listpack_elements(packed: bytes) -> list[bytes]:
     """Return the elements of a listpack, with integers in decimal. Raises StoreError."""
 
-def plain_value(dump: bytes) -> bytes | None:
-    """Return the portable form of a DUMP payload, or None if it has none."""
+def plain_value(dump: bytes, keeps_counters: bool = False) -> bytes | None:
+    """Return the portable form of a DUMP payload, or None if it has none.
+
+    With `keeps_counters`, a stream keeps `entries-added` and the `lag` of its groups, and needs Redis 7.0 or later.
+    """
 
 def fitted(request: bytes, refused: int) -> bytes:
     """Return the request rewritten for a datastore that has refused this DUMP version."""

@@ -3,7 +3,7 @@
     RDB types since          Redis 7.0: 16 to 19    7.2: 20 21    8.6: 26 27    portable form
     hash, sorted set, list   small ones in one piece (listpacks)     4, 5, 1: element by element
     set                      the same                                2
-    stream                   with counters that only XINFO shows     15: without them
+    stream                   with counters that only XINFO shows     15: without them; or 19 on request
 
 A datastore refuses a payload with a newer version than its own, even if it knows the type. Since the fork, Valkey and
 Redis also refuse each other's versions. So the version and the checksum are rewritten too.
@@ -33,6 +33,7 @@ from dynomite_mp.protocol.redis import field_expiry
 cdef enum:
     FOOTER = 10                     # version and checksum
     PLAIN_VERSION = 9               # of Redis 5
+    COUNTERS_VERSION = 10           # of Redis 7.0
     PLAIN_MOST = 15                 # the highest type of that version
     LIST = 1
     SET = 2
@@ -230,7 +231,7 @@ cdef bint skim(const uint8_t* p, size_t n, size_t* at, const char* parts, uint64
     return True
 
 
-cdef bint put_stream(const uint8_t* p, size_t n, Buf* out) noexcept nogil:
+cdef bint put_stream(const uint8_t* p, size_t n, bint keeps_counters, Buf* out) noexcept nogil:
     cdef size_t at = 1, begin = 1
     cdef uint64_t left, consumers, last
     cdef bint has_both = p[0] != STREAM_2
@@ -242,18 +243,20 @@ cdef bint put_stream(const uint8_t* p, size_t n, Buf* out) noexcept nogil:
             return False
     if not skim(p, n, &at, b"lll", &last) or buf_append(out, <const char*>p + begin, at - begin) < 0:
         return False
+    begin = at
     if not skim(p, n, &at, b"lllll", &last):
         return False
-    begin = at
+    begin = begin if keeps_counters else at
     if not skim(p, n, &at, b"l", &left):
         return False
     while left:
         left -= 1
         if not skim(p, n, &at, b"sll", &last) or buf_append(out, <const char*>p + begin, at - begin) < 0:
             return False
+        begin = at
         if not skim(p, n, &at, b"l", &last):        # how many entries it has read
             return False
-        begin = at
+        begin = begin if keeps_counters else at
         if not skim(p, n, &at, b"l", &consumers):   # the pending entries come first
             return False
         while consumers:
@@ -307,7 +310,7 @@ cdef bint has_ambiguous(const uint8_t* p, size_t n) except -1:
     return False
 
 
-cdef bint make_plain(const uint8_t* p, size_t n, Buf* out) except -1:
+cdef bint make_plain(const uint8_t* p, size_t n, bint keeps_counters, Buf* out) except -1:
     """Append the portable form of the DUMP payload p[:n]. Return False if it has none."""
     cdef Buf elements
     cdef uint64_t count = 0
@@ -327,9 +330,9 @@ cdef bint make_plain(const uint8_t* p, size_t n, Buf* out) except -1:
         if p[0] <= PLAIN_MOST:
             buf_append(out, <const char*>p, n)
         elif p[0] in (STREAM_2, STREAM_3, STREAM_4, STREAM_5):
-            kind = STREAM
+            kind, version = (STREAM_2, COUNTERS_VERSION) if keeps_counters else (STREAM, PLAIN_VERSION)
             buf_append(out, <const char*>&kind, 1)
-            is_made = put_stream(p, n, out)
+            is_made = put_stream(p, n, keeps_counters, out)
         else:
             kind = {HASH_PACKED: HASH, ZSET_PACKED: ZSET, LIST_PACKED: LIST, SET_PACKED: SET}.get(p[0], 0)
             if kind == LIST:
@@ -408,7 +411,7 @@ cdef int fit_value(const char* p, size_t n, int refused, Buf* out) except -1:
         return 0
     memset(&plain, 0, sizeof(plain))
     try:
-        if not (make_plain(<const uint8_t*>p + value.off, value.len, &plain)
+        if not (make_plain(<const uint8_t*>p + value.off, value.len, False, &plain)
                 or convert_field_expiries(p[value.off:value.off + value.len], refused, &plain)):
             return 0
         buf_clear(out)
@@ -455,10 +458,10 @@ def listpack_elements(bytes packed):
     return elements
 
 
-def plain_value(bytes dump):
+def plain_value(bytes dump, bint keeps_counters=False):
     """Return the portable form of a DUMP payload, or None if it has none."""
     cdef ByteBuffer out = ByteBuffer()
-    if not make_plain(dump, len(dump), &out.buf):
+    if not make_plain(dump, len(dump), keeps_counters, &out.buf):
         return None
     return buf_ptr(&out.buf)[:buf_len(&out.buf)]
 

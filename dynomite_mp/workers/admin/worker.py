@@ -18,6 +18,7 @@ import os
 import socket
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 from dynomite_mp.compat import stored_phase
@@ -30,6 +31,7 @@ from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.admin import http_server as admin_http
 from dynomite_mp.workers.admin.backup_service import BackupService, has_open_client_port, has_public_client_port
 from dynomite_mp.workers.admin.cluster_watch import ClusterWatch
+from dynomite_mp.workers.admin.datastore_pulse import DatastorePulse
 from dynomite_mp.workers.admin.http_server import HttpServer
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource
@@ -114,11 +116,14 @@ class AdminWorker(Worker):
         self._http: HttpServer | None = None
         self._source: SlabSource | None = None
         self._watch: ClusterWatch | None = None
+        self._pulse: DatastorePulse | None = None
 
     async def start(self) -> None:
         slab = Slab.open(self.context.slab_name)
         identity = identity_of(self.config, slab.created_at_ns / 1e9, os.environ)
         self._source = SlabSource(slab, identity, self._views.view)
+        restart = partial(self.proxies.supervisor.command, "restart_datastore", request_id=0)
+        self._pulse = DatastorePulse(self.context, self._source, restart)
         backups = BackupService(self.context)
         self._watch = ClusterWatch(
             self.context, self._source, backups, self.proxies.replication,
@@ -149,8 +154,12 @@ class AdminWorker(Worker):
             await self._http.shutdown(deadline_s)
         if self._watch is not None:
             self._watch.datastore.close()
+        if self._pulse is not None:
+            self._pulse.close()
 
     def tick(self) -> None:
+        if self._pulse is not None:
+            self._pulse.tick()
         if self._source is not None and self._http is not None:
             self._source.tick()
             assert self._watch is not None

@@ -51,7 +51,7 @@ class FileSync:
     def begin(self) -> bool:
         """Record the boot id. Return whether the machine has failed since the node last ran."""
         now = BOOT_ID.read_text()
-        before = self._mark.read_text() if self._mark.exists() else now
+        before = self._mark.read_text(errors="replace") if self._mark.exists() else now
         try:
             self._mark.write_text(now)
         except OSError as problem:  # a full disk: one repair too many runs, or none after the next failure

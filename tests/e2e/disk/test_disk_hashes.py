@@ -92,7 +92,7 @@ def test_no_part_outlives_its_hash(store, end):
     store.checkpoint()
     store.call(*end)
     store.crash()
-    wait_for(lambda: len(rows_of(store)) == 1 + store.call("DBSIZE"), 20, "only the state and the keys")
+    wait_for(lambda: len(rows_of(store)) == 2 + store.call("DBSIZE"), 20, "only the state and the keys")
 
 
 def test_a_watch_sees_a_write_to_a_part(store):

@@ -134,7 +134,7 @@ def test_expired_and_flushed_keys_leave_the_engine_though_nobody_reads_them(stor
         with lmdb.open(str(store.directory / "lmdb"), readonly=True) as files:
             return files.stat()["entries"]
 
-    wait_for(lambda: rows() == 3, 20, "the state, one key and its expiry")
+    wait_for(lambda: rows() == 4, 20, "the two rows of the state, one key and its expiry")
     assert store.call("DBSIZE") == 1
 
 

@@ -94,7 +94,7 @@ def test_a_datastore_that_cannot_start_stops_the_node_and_its_last_words_are_sho
     running.start(wait=False)
     assert running.wait() == ExitCode.BOOT_FAILED
     (line,) = [line for line in running.log().splitlines() if "the node cannot start" in line]
-    assert "datastore" in line and "datastore.log" in line and "AOF" in line
+    assert "datastore" in line and "datastore.log" in line and "manifest is damaged" in line
 
 
 def test_with_servers_configured_none_is_run(nodes, running):

@@ -108,6 +108,7 @@ class DiskStore:
             engine, directory, self.socket_path, workbench(), "test", cache_bytes, sync_ms, server, "root", None, "test"
         )
         self.boot = "first"
+        self.preamble = ""  # Python code that its process runs first
         self.child: Child | None = None
 
     def using(self, **options: object) -> Self:
@@ -120,7 +121,7 @@ class DiskStore:
         near = Path(self._near.name)
         (near / "options").write_text(self.options.text())
         (near / "boot").write_text(self.boot)
-        command = [sys.executable, "-c", WITH_BOOT, str(near / "options"), str(near / "boot")]
+        command = [sys.executable, "-c", self.preamble + WITH_BOOT, str(near / "options"), str(near / "boot")]
         self.child = Child(command, near / "log", env={**os.environ, "PYTHONPATH": str(REPO)})
         return self.child
 

@@ -52,7 +52,10 @@ def test_fan_out_is_refused_while_the_log_has_unconfirmed_writes(tmp_path):
         started(tmp_path, is_pinned=True)
 
 
-def test_a_damaged_file_is_named(tmp_path):
+def test_a_damaged_file_is_kept_and_costs_a_node_of_the_log_nothing(tmp_path):
+    (tmp_path / "hints").mkdir()
+    (tmp_path / "log").mkdir()
     (tmp_path / stored_phase.FILE).write_bytes(b"\xff")
-    with pytest.raises(ConfigError, match="replication is damaged"):
-        started(tmp_path)
+    stored_phase.prepare(tmp_path, is_pinned=False)
+    assert stored_phase.read(tmp_path) is Phase.UNDECIDED
+    assert [path.read_bytes() for path in (tmp_path / "damaged").iterdir()] == [b"\xff"]

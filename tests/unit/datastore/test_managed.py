@@ -140,7 +140,7 @@ def test_the_choice_is_recorded_beside_the_data_and_holds_at_the_next_start(tmp_
     directory = tmp_path / "data" / "datastore"
     assert stat.S_IMODE(directory.stat().st_mode) == 0o700
     written = json.loads((directory / "written-by.json").read_text())
-    assert written == {"name": "redis", "version": "7.0.15", "persistence": "aof_everysec"}
+    assert written.pop("crc32") and written == {"name": "redis", "version": "7.0.15", "persistence": "aof_everysec"}
     prepare(tmp_path, "Redis server v=7.2.4 sha=0")
     assert managed.read_record(directory) == record("redis", 7, 2, 4)
     with pytest.raises(StoreError):

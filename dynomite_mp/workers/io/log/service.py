@@ -160,10 +160,10 @@ class LogService:
         end_s = min(end_s, asyncio.get_running_loop().time() + LEAVE_S)
         await self._until(lambda: all(one.has_left for one in self.node.replicas.values()), end_s)
 
-    async def close(self, end_s: float) -> None:
+    async def settle(self, end_s: float) -> None:
+        """Waits briefly for the leaders to answer this node's requests, and to confirm its outboxes."""
         end_s = min(end_s, asyncio.get_running_loop().time() + LEAVE_S)
         await self._until(lambda: self.node.is_idle, end_s)
-        self.stop()
 
     def stop(self) -> None:
         self._is_closed = True

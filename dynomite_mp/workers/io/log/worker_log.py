@@ -95,9 +95,13 @@ class WorkerLog:
         if self._service is not None:
             await self._service.leave(end_s)
 
-    async def close(self, end_s: float) -> None:
+    async def settle(self, end_s: float) -> None:
         if self._service is not None:
-            await self._service.close(end_s)
+            await self._service.settle(end_s)
+
+    def close(self) -> None:
+        if self._service is not None:
+            self._service.stop()
 
     def tick(self) -> None:
         """To be called while nothing is in flight; otherwise the data path does it."""

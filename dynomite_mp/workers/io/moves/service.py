@@ -24,7 +24,7 @@ from dynomite_mp.replication.moves.mover import Mover
 from dynomite_mp.replication.moves.ports import MapStore, Stored
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.workers.base import WorkerContext
-from dynomite_mp.workers.cluster_view import MAP_FILE, read_stored
+from dynomite_mp.workers.cluster_view import read_stored, write_stored
 from dynomite_mp.workers.io.log.files import ShardFiles, log_directory
 from dynomite_mp.workers.io.log.service import keys_in, limits_of
 from dynomite_mp.workers.io.log.store_link import StoreLink
@@ -144,7 +144,7 @@ class MoveService:
             self._path.answers.set_gate(gate)
 
     def _write(self, stored: Stored) -> None:
-        ShardFiles(self._context.data_dir).save(MAP_FILE, stored.encode(), sync=True)
+        write_stored(self._context.data_dir, stored)
 
     # ---- replication.moves.ports.MoveHost
 

@@ -196,9 +196,9 @@ cdef class Answers:
                 if not source.frames_replies:       # peers can fail over to other nodes
                     source.part()
 
-    def begin_drain(self):
+    def begin_drain(self, bint with_peers=True):
         """Stop reading requests, and close each source as soon as it has its replies."""
         self.path.read_clock()
         for item in self.path.connections():
-            if isinstance(item, SourceConn):
+            if isinstance(item, SourceConn) and (with_peers or not (<SourceConn>item).frames_replies):
                 (<SourceConn>item).drain()

@@ -1,0 +1,165 @@
+"""Checks the append-only files of a managed Redis or Valkey before each start, and cuts off what must not be loaded.
+
+    finding                                     with replicas                  without
+    a torn or zeroed tail                       cut it off                     cut it off
+    damage within the newest file               cut from the damage on         refuse to start
+    damage in another file, or in the manifest  move all files away            refuse to start
+
+The server cuts a torn tail too, but only back to the last complete command. A MULTI then stays open in the file, and
+the next EXEC that is appended executes half a transaction at the following start.
+
+Invariants: what remains is the data set as of some complete transaction, so the stored position is true, and the
+replica catches up from it. The bytes that are cut off are kept (checked_files.py).
+"""
+
+import contextlib
+import logging
+import mmap
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from dynomite_mp import checked_files
+from dynomite_mp.datastore.redis.append_only_scan import scan_commands
+from dynomite_mp.errors import StoreError
+from dynomite_mp.protocol.redis.snapshot import RdbReader, crc64
+
+log = logging.getLogger("dynomite_mp.supervisor")
+
+FOLDER: Final = "appendonlydir"
+SINGLE_FILE: Final = "appendonly.aof"  # before Redis 7
+MANIFEST: Final = "appendonly.aof.manifest"
+NAME: Final = re.compile(r"appendonly\.aof\.(\d+)\.(base|incr)\.(rdb|aof)")
+MANIFEST_LINE: Final = re.compile(r"file (\S+) seq (\d+) type ([bih])( (start|end)offset -?\d+)*")
+REFUSAL: Final = "reading the append only file"  # in the log of a server that cannot load it
+END_WITHOUT_CHECKSUM: Final = b"\xff" + bytes(8)  # with `rdbchecksum no`
+PIECE_BYTES: Final = 1 << 20
+
+
+class Damaged(Exception):
+    """No prefix of the files can be loaded."""
+
+
+def check(directory: Path, *, has_replicas: bool) -> None:
+    """Make the files in the server's directory safe to load. Raise StoreError if that would drop the only copy."""
+    try:
+        if not (files := _files_in_order(directory)):
+            return
+        *sealed, newest = files
+        for path in sealed:
+            if _scan(path, has_replicas)[0] < path.stat().st_size:
+                raise Damaged(f"{path} is damaged")
+        end, is_damaged = _scan(newest, has_replicas)
+    except Damaged as damage:
+        if not has_replicas:
+            hint = f"restore {directory} from a backup, or move it away to start empty"
+            raise StoreError(f"{damage}, and no other node has its keys", hint) from None
+        move_away(directory, str(damage))
+        return
+    if is_damaged and not has_replicas:
+        raise StoreError(
+            f"{newest} is damaged behind byte {end}, and no other node has its keys",
+            f"restore a backup, or copy the file and give up the later writes with: truncate -s {end} {newest}",
+        )
+    if end < newest.stat().st_size:
+        _cut(newest, end, directory.parent, is_damaged=is_damaged)
+
+
+def move_away(directory: Path, why: str) -> None:
+    """Let the server start empty."""
+    for path in filter(Path.exists, (directory / FOLDER, directory / SINGLE_FILE)):
+        kept = checked_files.move_away(path, directory.parent)
+        log.error("%s. The datastore starts empty, and the other replicas fill it. Its files are kept in %s", why, kept)
+
+
+def _cut(path: Path, end: int, data_dir: Path, *, is_damaged: bool) -> None:
+    size_bytes = path.stat().st_size - end
+    try:
+        where = f"They are kept in {checked_files.keep_tail(path, end, data_dir)}"
+    except OSError as failure:  # a full disk tears the tail, and must not keep the node from serving reads
+        if is_damaged:
+            raise
+        where = f"They cannot be kept: {failure.strerror}"
+    with path.open("r+b") as file:
+        file.truncate(end)
+        os.fsync(file.fileno())
+    what = "is damaged" if is_damaged else "ends with an incomplete write"
+    level = logging.ERROR if is_damaged else logging.WARNING
+    log.log(level, "%s %s, so its last %d bytes are cut off. %s", path, what, size_bytes, where)
+
+
+def _files_in_order(directory: Path) -> list[Path]:
+    """Return the files that the server would load. It would silently replace one that its manifest has lost."""
+    folder, single = directory / FOLDER, directory / SINGLE_FILE
+    if single.exists():  # a newer server moves it into the folder at its first start
+        return [single]
+    listed = _listed(folder / MANIFEST) if (folder / MANIFEST).exists() else {}
+    if missing := [name for name in listed if not (folder / name).is_file()]:
+        raise Damaged(f"{folder / missing[0]} is missing")
+    for path in folder.iterdir() if folder.is_dir() else ():
+        if not (found := NAME.fullmatch(path.name)) or not path.stat().st_size:
+            continue
+        numbers = [number for kind, number in listed.values() if kind == found[2][0]]
+        # The server writes a base file before the manifest that names it. Its first one is empty.
+        is_expected = found[2] == "base" and (numbers or (not listed and found[1] == "1"))
+        if int(found[1]) > max(numbers, default=0) and not is_expected:
+            raise Damaged(f"{folder / MANIFEST} does not list {path.name}")
+    return [folder / name for name in sorted(listed, key=listed.__getitem__)]
+
+
+def _listed(manifest: Path) -> dict[str, tuple[str, int]]:
+    """Return the type and the number of each file in use. Lines that a later server has extended are accepted."""
+    lines = manifest.read_text(errors="replace").splitlines()
+    rows = [MANIFEST_LINE.match(line) for line in lines if not line.startswith("#")]
+    if not rows or not all(rows):
+        raise Damaged(f"{manifest} is damaged")
+    for row in filter(None, rows):
+        if (name := NAME.fullmatch(row[1])) and (name[1] != row[2] or row[3] not in (name[2][0], "h")):
+            raise Damaged(f"{manifest} is damaged")
+    return {row[1]: (row[3], int(row[2])) for row in rows if row and row[3] != "h"}
+
+
+def _scan(path: Path, has_replicas: bool) -> tuple[int, bool]:
+    """Return the end of a file's last complete transaction, and whether damage follows it.
+
+    A MULTI that an earlier release has left open cannot be told from the writes behind it. Only replicas can repair it.
+    """
+    with _mapped(path) as content:
+        if path.suffix == ".rdb":
+            _check_snapshot(path, content)
+            return len(content), False
+        begin = _end_of_snapshot(path, content) if bytes(content[:5]) == b"REDIS" else 0
+        end, is_damaged = scan_commands(content[begin:], allows_nesting=not has_replicas)
+        return begin + end, is_damaged
+
+
+def _check_snapshot(path: Path, content: memoryview) -> None:
+    checksum, end = 0, len(content) - 8
+    if bytes(content[-9:]) == END_WITHOUT_CHECKSUM:
+        return
+    for at in range(0, end, PIECE_BYTES):
+        checksum = crc64(bytes(content[at : min(at + PIECE_BYTES, end)]), checksum)
+    if not checksum or checksum != int.from_bytes(content[end:], "little"):
+        raise Damaged(f"{path} has a wrong checksum")
+
+
+def _end_of_snapshot(path: Path, content: memoryview) -> int:
+    """Return the offset of the commands in a file of Redis 6, which begins with a snapshot."""
+    reader = RdbReader()
+    with contextlib.suppress(StoreError):
+        for at in range(0, len(content), PIECE_BYTES):
+            reader.feed(bytes(content[at : at + PIECE_BYTES]))
+            if reader.is_over:
+                return min(at + PIECE_BYTES, len(content)) - len(reader.rest)
+    raise Damaged(f"the snapshot in {path} is damaged")
+
+
+@contextlib.contextmanager
+def _mapped(path: Path) -> Iterator[memoryview]:
+    if not path.stat().st_size:
+        yield memoryview(b"")
+        return
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as pages, memoryview(pages) as view:
+        yield view

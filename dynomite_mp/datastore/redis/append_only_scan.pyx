@@ -1,0 +1,80 @@
+"""Finds the last complete transaction in the commands of an append-only file.
+
+This parser is stricter than the server's, which does not check the line end behind an argument. That line end is what
+tells a value from the zeros that a power failure has left in its place.
+"""
+
+from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
+from libc.stdint cimport int64_t
+from libc.string cimport memchr
+
+cdef extern from "<strings.h>":
+    int strncasecmp(const char*, const char*, size_t) nogil
+
+cdef enum:
+    AOF_SHORT = -1                  # the bytes end within a command
+    AOF_INVALID = -2
+    AOF_DIGITS_MOST = 12
+
+
+cdef int64_t aof_line_end(const char* p, int64_t at, int64_t size) noexcept nogil:
+    if (at < size and p[at] != c"\r") or (at + 1 < size and p[at + 1] != c"\n"):
+        return AOF_INVALID
+    return at + 2 if at + 2 <= size else AOF_SHORT
+
+
+cdef int64_t aof_length(const char* p, int64_t at, int64_t size, char kind, int64_t* number) noexcept nogil:
+    """Read a line such as `$5`, and return the offset behind it."""
+    cdef int64_t first = at + 1
+    if at < size and p[at] != kind:
+        return AOF_INVALID
+    at, number[0] = first, 0
+    while at < size and c"0" <= p[at] <= c"9" and at < first + AOF_DIGITS_MOST:
+        number[0] = number[0] * 10 + p[at] - c"0"
+        at += 1
+    return AOF_INVALID if at == first < size else aof_line_end(p, at, size)
+
+
+cdef int64_t aof_command(const char* p, int64_t at, int64_t size, int* nesting) noexcept nogil:
+    """Return the offset behind a command or an annotation. MULTI adds one to `nesting`, and EXEC clears it."""
+    cdef int64_t count, length = 0, left
+    cdef const char* line_end
+    if p[at] == c"#":
+        line_end = <const char*>memchr(p + at, c"\n", size - at)
+        return AOF_SHORT if line_end == NULL else line_end + 1 - p
+    at = aof_length(p, at, size, c"*", &count)
+    left = count
+    while left and at >= 0:
+        at = aof_length(p, at, size, c"$", &length)
+        if at >= 0:
+            at = aof_line_end(p, at + length, size)
+        left -= 1
+    if at >= 0 and count == 1:
+        if length == 5 and strncasecmp(p + at - 7, b"multi", 5) == 0:
+            nesting[0] += 1
+        elif length == 4 and strncasecmp(p + at - 6, b"exec", 4) == 0:
+            nesting[0] = 0
+    return AOF_INVALID if at >= 0 and count == 0 else at
+
+
+cdef tuple aof_scan(const char* p, int64_t size, bint allows_nesting):
+    cdef int64_t at = 0, whole = 0
+    cdef int nesting = 0
+    while size and p[size - 1] == 0:
+        size -= 1
+    while 0 <= at < size:
+        at = aof_command(p, at, size, &nesting)
+        if nesting > 1 and not allows_nesting:
+            return whole, True
+        if at >= 0 and not nesting:
+            whole = at
+    return whole, at == AOF_INVALID
+
+
+def scan_commands(content, bint allows_nesting):
+    cdef Py_buffer view
+    PyObject_GetBuffer(content, &view, PyBUF_SIMPLE)
+    try:
+        return aof_scan(<const char*>view.buf, view.len, allows_nesting)
+    finally:
+        PyBuffer_Release(&view)

@@ -1,0 +1,89 @@
+"""Pings the local datastore once a second, so that `status` can name one that hangs, also on an idle node.
+
+It also asks the supervisor to restart a managed datastore that is stuck in a script. Such a server ignores SIGTERM, and
+refuses SCRIPT KILL once the script has written.
+
+Invariant: the datastore is restarted only while other replicas lead all of its shards. Otherwise it may hold the only
+whole copy, and an operator must decide.
+"""
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.ipc.bulletin import ReplicaRow
+from dynomite_mp.metrics.report import node_id
+from dynomite_mp.workers.admin.node_source import SlabSource
+from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
+from dynomite_mp.workers.links.store_stream import open_store
+
+log = logging.getLogger("dynomite_mp.admin")
+
+PING_S: Final = 1.0
+RECONNECT_S: Final = 10.0  # the machine of an external datastore may have restarted without closing the connection
+STUCK_TIMEOUTS: Final = 4  # no client has waited for the script for a long time
+BUSY: Final = b"-BUSY "
+
+
+def is_led_by_others(rows: Sequence[ReplicaRow], own_id: str) -> bool:
+    """Return whether the node has replicas, and another node is the working leader of each of their shards."""
+    own = {row.shard for row in rows if row.address == own_id}
+    led = {row.shard for row in rows if row.address != own_id and row.role == "leader" and not row.trouble}
+    return bool(own) and own <= led
+
+
+class DatastorePulse:
+    def __init__(self, context: WorkerContext, source: SlabSource, restart: Callable[[str], object]) -> None:
+        self._context = context
+        self._source = source
+        self._restart = restart
+        self._asked_s: float | None = None  # the time of the first ping that has got no proper reply
+        self._is_in_script = False
+        self._task = asyncio.get_running_loop().create_task(self._run())
+
+    def close(self) -> None:
+        self._task.cancel()
+
+    def tick(self) -> None:
+        """Call this once a second."""
+        context = self._context
+        waited_s = 0 if self._asked_s is None else time.monotonic() - self._asked_s
+        context.port.slab.set_gauge("datastore_unresponsive_seconds", int(waited_s))
+        context.port.slab.set_gauge("datastore_in_script", self._is_in_script)
+        is_stuck = self._is_in_script and waited_s * 1000 > STUCK_TIMEOUTS * context.config.timeout
+        if not (is_stuck and context.datastore is not None and context.datastore.managed):
+            return
+        if is_led_by_others(self._source.report().replicas, node_id(self._source.view.topology.local)):
+            self._restart(f"it has been stuck in a script for {waited_s:.0f} s, and other replicas lead its shards")
+            self._asked_s, self._is_in_script = None, False
+
+    async def _run(self) -> None:
+        while (address := self._context.datastore) is not None:
+            await asyncio.sleep(PING_S)
+            try:
+                await self._keep_pinging(address)
+            except TimeoutError:
+                log.debug("the datastore has not answered a ping for %.0f s", RECONNECT_S)
+            except (OSError, DatastoreUnreachable) as problem:  # the io workers report a datastore that is down
+                log.debug("the datastore cannot be pinged: %s", problem)
+                self._asked_s, self._is_in_script = None, False
+
+    async def _keep_pinging(self, address: DatastoreAddress) -> None:
+        self._asked_s = self._asked_s or time.monotonic()
+        async with asyncio.timeout(RECONNECT_S):
+            reader, writer = await open_store(address, self._context.dialect)
+        with contextlib.closing(writer):
+            while True:
+                self._asked_s = self._asked_s or time.monotonic()
+                writer.write(self._context.dialect.ping)
+                async with asyncio.timeout(RECONNECT_S):
+                    reply = await reader.readline()
+                if not reply:
+                    raise DatastoreUnreachable("it has closed the connection")
+                self._is_in_script = reply.startswith(BUSY)
+                self._asked_s = self._asked_s if self._is_in_script else None
+                await asyncio.sleep(PING_S)

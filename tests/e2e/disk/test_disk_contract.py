@@ -1,0 +1,55 @@
+"""The disk store after a checkpoint without its journal, and its scripts on a hash that stays on disk."""
+
+import pytest
+
+from dynomite_mp.disk import journal
+from tests.kit.cluster import canonical, many
+from tests.kit.load.disk_store import DiskStore
+from tests.kit.nodes import Resp
+from tests.kit.rdb_values import server
+from tests.kit.scenarios import disk_positions
+
+FIELDS = 20_000
+CALLS = [
+    "redis.call('hincrby', KEYS[1], 'f1', 5)",
+    "redis.call('hmset', ARGV[1], 'new', 'v', 'f2', 'w').ok",
+    "redis.call('hmget', KEYS[1], 'f1', 'none', 'new')",
+    "{redis.call('hdel', KEYS[1], 'f3'), redis.call('hlen', KEYS[1]), redis.call('type', KEYS[1]).ok}",
+    "{redis.call('pttl', KEYS[1]), redis.call('hsetnx', KEYS[1], 'f4', 'x'), redis.call('hexists', KEYS[1], 'f3')}",
+]
+LOADING_CALLS = [
+    "redis.pcall('hincrby', KEYS[1], 'new', 1).err",
+    "{redis.call('hset', KEYS[1], 'f5', 1), redis.call('hincrbyfloat', KEYS[1], 'f5', 0.5)}",
+    "(function() for i = 1, 500 do redis.call('hincrby', KEYS[1], 'f6', 1) end return 1 end)()",
+    "{redis.call('hset', KEYS[1], 'f7', 'before'), redis.call('rename', KEYS[1], 'g'), redis.call('rename', 'g', 'h')}",
+]
+
+
+@pytest.mark.parametrize("engine", ["lmdb", "rocksdb"])
+def test_a_part_of_a_checkpoint_has_a_valid_position_only_with_its_journal(engine, tmp_path):
+    assert disk_positions.kill_in_checkpoints(engine, tmp_path, rows=(900,)) == {"exact": 1, "void": 1}
+
+
+def test_a_journal_that_is_damaged_within_a_checkpoint_voids_the_position(tmp_path):
+    with DiskStore("lmdb", tmp_path / "store") as store:
+        disk_positions.end_in_checkpoint(store, 1, 500)
+        path = journal.segment_path(store.directory, journal.segments_in(store.directory)[0])
+        path.write_bytes(path.read_bytes()[:-1] + b"?")
+        assert disk_positions.verdict(store.start()) == "void"
+        assert list((tmp_path / "damaged").iterdir())
+
+
+def test_a_script_changes_a_large_hash_without_loading_it(tmp_path):
+    with DiskStore("lmdb", tmp_path / "store") as store, server() as bare, Resp(bare.host, bare.port) as other:
+        fill = [("HSET", "h", f"f{at}", at) for at in range(FIELDS)]
+        with store.connect() as client:
+            assert many(client, fill) == many(other, fill)
+        for call in CALLS + LOADING_CALLS:
+            script = "EVAL", f"return {call}", 1, "h", "h"
+            assert store.call(*script) == other.call(*script), call
+            assert call in LOADING_CALLS or store.figure("disk_lent_keys") == "0", call
+            if call in LOADING_CALLS:
+                store.crash().call("SWAPDB", 1, 2)  # returns all keys to their records
+        assert "Write commands are not allowed" in str(store.call("EVAL_RO", f"return {CALLS[0]}", 1, "h"))
+        stored, expected = store.crash().call("HGETALL", "h"), other.call("HGETALL", "h")
+        assert canonical(b"hash", stored) == canonical(b"hash", expected)

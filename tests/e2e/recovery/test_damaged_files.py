@@ -1,0 +1,160 @@
+"""A managed datastore's files, and the node's own small files, are torn or damaged. The log's files are not."""
+
+import os
+import signal
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from dynomite_mp.disk import journal
+from dynomite_mp.protocol.redis.requests import request
+from tests.kit.cluster import LAYOUTS, Cluster, figures, running_cluster
+from tests.kit.nodes import Node, Nodes, wait_for
+from tests.kit.rdb_values import servers
+
+HALF_A_TRANSFER = request("MULTI") + request("DECRBY", "a", 100) + request("INCRBY", "b", 100)[:-9]
+
+
+def data_dir(node: Node) -> Path:
+    return Path(str(node.conf["data_dir"]))
+
+
+def file_of(node: Node, pattern: str) -> Path:
+    return max((data_dir(node) / "datastore").glob(pattern))
+
+
+def kept(node: Node) -> list[Path]:
+    return sorted((data_dir(node) / "damaged").glob("*"))
+
+
+def append(path: Path, more: bytes) -> None:
+    with path.open("ab") as file:
+        file.write(more)
+
+
+def change(path: Path, old: bytes, new: bytes) -> None:
+    before, found, after = path.read_bytes().rpartition(old)
+    assert found
+    path.write_bytes(before + new + after)
+
+
+def crash_datastore(node: Node, harm: Callable[[], object] = lambda: None) -> None:
+    pid = node.pid_of("datastore")
+    os.kill(pid, signal.SIGSTOP)
+    harm()
+    os.kill(pid, signal.SIGKILL)
+    wait_for(lambda: node.pid_of("datastore") != pid and node.states() == {"running"}, 30, "a new datastore")
+    wait_for(lambda: node.call("EXISTS", "no such key") == 0, 30, "the node to use it")
+
+
+def transfer(node: Node) -> None:
+    with node.connect(30) as client:
+        for words in (("MULTI",), ("DECRBY", "a", 100), ("INCRBY", "b", 100)):
+            client.call(*words)
+        assert isinstance(client.call("EXEC"), list)
+
+
+@pytest.mark.parametrize("server", servers(), ids=lambda path: Path(path).name)
+def test_a_torn_transaction_never_runs_and_damage_drops_no_data_of_a_lone_node(
+    nodes: Nodes, server: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "valkey-server").symlink_to(server)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    node = nodes.start()
+    node.call("MSET", "a", 1000, "b", 0)
+    path = file_of(node, "**/*.aof")
+    for number, tail in enumerate((HALF_A_TRANSFER, HALF_A_TRANSFER + bytes(4096)), 1):
+        crash_datastore(node, lambda tail=tail: append(path, tail))
+        transfer(node)
+        crash_datastore(node)
+        assert node.call("MGET", "a", "b") == [b"%d" % (1000 - 100 * number), b"%d" % (100 * number)]
+        assert kept(node)[-1].read_bytes() == tail
+    node.stop()
+    change(path, b"$6\r\nDECRBY", b"%6\r\nDECRBY")
+    damaged = path.read_bytes()
+    assert node.start(wait=False).wait() == 4 and path.read_bytes() == damaged
+    os.truncate(path, int(node.log().rpartition("truncate -s ")[2].split()[0]))  # as the error advises
+    assert node.start().call("MGET", "a", "b") == [b"900", b"100"]
+
+
+def test_a_lone_disk_store_gives_up_a_zeroed_tail_of_its_journal_and_nothing_else(nodes: Nodes) -> None:
+    node = nodes.start(datastore_engine="lmdb")
+    node.call("SET", "a", "first")
+    crash_datastore(node, lambda: append(file_of(node, "journal.*"), bytes(4096)))
+    assert node.call("GET", "a") == b"first" and kept(node)[-1].read_bytes() == bytes(4096)
+    node.stop()
+    path = file_of(node, "journal.*")
+    path.write_bytes(damaged := path.read_bytes().replace(b"identity", b"Identity", 1))
+    assert node.start(wait=False).wait() == 4 and path.read_bytes() == damaged
+    assert "no other node has its keys" in node.log()
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    def one_on_disk(nodes: list[Node]) -> None:
+        nodes[2].conf["datastore_engine"] = "lmdb"
+
+    conf = {"datastore_persistence": "aof_everysec", "write_consistency": "DC_QUORUM", "timeout": 30_000}
+    with running_cluster(LAYOUTS["1x3"], prepare=one_on_disk, peer_silence_ms=5000, **conf) as running:
+        running.wait_leading()
+        yield running
+
+
+def with_transfers(cluster: Cluster, between: Callable[[], object]) -> None:
+    cluster.nodes[0].call("MSET", "a", 1000, "b", 0)
+    transfer(cluster.nodes[0])
+    cluster.wait_equal()
+    between()
+    transfer(cluster.nodes[0])
+    cluster.wait_equal()
+    cluster.wait_leading()
+    assert cluster.nodes[0].call("MGET", "a", "b") == [b"800", b"200"]
+
+
+HARMS: dict[str, Callable[[Node], object]] = {
+    "torn tail": lambda node: append(file_of(node, "*/*.incr.aof"), HALF_A_TRANSFER),
+    "zeroed tail": lambda node: append(file_of(node, "*/*.incr.aof"), bytes(4096)),
+    "middle": lambda node: change(file_of(node, "*/*.incr.aof"), b"$6\r\nDECRBY", b"%6\r\nDECRBY"),
+    "name of a command": lambda node: change(file_of(node, "*/*.incr.aof"), b"DECRBY", b"DECRBX"),
+    "base": lambda node: change(file_of(node, "*/*.rdb"), b"ctime", b"ctimf"),
+    "manifest": lambda node: file_of(node, "*/*.manifest").write_bytes(bytes(88)),
+}
+
+
+@pytest.mark.parametrize("harm", HARMS)
+def test_a_replica_heals_its_append_only_files(cluster: Cluster, harm: str) -> None:
+    node = cluster.nodes[1]
+    before = kept(node)
+    with_transfers(cluster, lambda: crash_datastore(node, lambda: HARMS[harm](node)))
+    assert len(kept(node)) == len(before) + 1
+
+
+def test_a_replica_heals_its_journal(cluster: Cluster) -> None:
+    node = cluster.nodes[2]
+
+    def harm() -> None:
+        for number in journal.segments_in(directory := data_dir(node) / "datastore"):
+            content = bytearray((path := journal.segment_path(directory, number)).read_bytes())
+            content[len(content) // 2] ^= 1
+            path.write_bytes(content)
+
+    with_transfers(cluster, lambda: crash_datastore(node, harm))
+    assert kept(node)
+
+
+def test_a_node_heals_its_own_files_and_needs_no_full_sync(cluster: Cluster) -> None:
+    node = cluster.nodes[1]
+    names = ("replication", "cluster-map.json", "node.json", "datastore/written-by.json")
+
+    def harm() -> None:
+        wait_for((data_dir(node) / "cluster-map.json").exists, 30, "the pinned nodes")
+        node.stop()
+        for name in names[:-1]:
+            (data_dir(node) / name).write_bytes(bytes(20))
+        change(data_dir(node) / names[-1], b'"version": "', b'"version": "9')
+        node.start()
+
+    with_transfers(cluster, harm)
+    assert all(any(path.name.endswith(Path(name).name) for path in kept(node)) for name in names)
+    assert (data_dir(node) / "replication").read_text() == "log\n" and not figures(node)["log_full_syncs"]

@@ -1,0 +1,71 @@
+"""A datastore that hangs is named by `status` and `health`. One that is stuck in a script may be restarted."""
+
+import os
+import signal
+from collections.abc import Iterator
+
+import pytest
+
+from dynomite_mp.workers.admin.datastore_pulse import STUCK_TIMEOUTS
+from tests.kit.cluster import LAYOUTS, Cluster, figures, running_cluster
+from tests.kit.nodes import Node, Nodes, wait_for
+
+ENDLESS = "redis.call('set', KEYS[1], 'half') while true do end"
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    def one_on_disk(nodes: list[Node]) -> None:
+        nodes[2].conf["datastore_engine"] = "lmdb"
+
+    conf = {"datastore_persistence": "aof_everysec", "timeout": 1000}
+    with running_cluster(LAYOUTS["1x3"], prepare=one_on_disk, **conf) as running:
+        yield running
+
+
+def has_problem(node: Node, text: str) -> bool:
+    return any(text in problem for problem in node.status()["problems"])
+
+
+def get_stuck(node: Node) -> None:
+    with node.store() as store:
+        assert store.call("CONFIG", "SET", "lua-time-limit", 100) == b"OK"
+        store.send("EVAL", ENDLESS, 1, "k")
+        wait_for(lambda: has_problem(node, "the datastore has been stuck in a script"), 30, "the warning")
+
+
+def test_status_and_health_name_a_datastore_that_hangs(cluster: Cluster) -> None:
+    cluster.wait_leading()
+    node, other = cluster.nodes[:2]
+    os.kill(pid := node.pid_of("datastore"), signal.SIGSTOP)
+    try:
+        wait_for(lambda: has_problem(node, "the datastore has not answered"), 30, "the warning")
+        status = node.command("status", "--conf", str(node.conf_path))
+        health = other.command("health", "--conf", str(other.conf_path))
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    assert status.returncode == 8 and "the datastore has not answered" in status.stdout
+    assert health.returncode and f"{node.conf['dyn_listen']}: the datastore does not answer" in health.stdout
+    wait_for(lambda: not has_problem(node, "datastore"), 30, "the end of the warning")
+
+
+@pytest.mark.parametrize("at", [0, 2], ids=["in memory", "on disk"])
+def test_a_replica_that_is_stuck_in_a_script_is_restarted(cluster: Cluster, at: int) -> None:
+    cluster.wait_leading()
+    node = cluster.nodes[at]
+    wait_for(lambda: node.call("SET", "k", "whole") == b"OK", 30, "a write")
+    cluster.wait_equal()
+    pid = node.pid_of("datastore")
+    get_stuck(node)
+    wait_for(lambda: node.pid_of("datastore") != pid and node.states() == {"running"}, 60, "a new datastore")
+    cluster.wait_equal()
+    with node.store() as store:
+        assert store.call("GET", "k") == b"whole"
+
+
+def test_the_only_copy_is_not_restarted(nodes: Nodes) -> None:
+    node = nodes.start(timeout=250, datastore_persistence="none")
+    pid = node.pid_of("datastore")
+    get_stuck(node)
+    wait_for(lambda: figures(node)["datastore_unresponsive_seconds"] > STUCK_TIMEOUTS / 4 + 1, 30, "the time to pass")
+    assert node.pid_of("datastore") == pid

@@ -1,0 +1,96 @@
+"""The check of a managed datastore's append-only files, on files that no server reads."""
+
+import pytest
+
+from dynomite_mp.datastore import append_only
+from dynomite_mp.errors import StoreError
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.snapshot import crc64
+
+BASE, FIRST, SECOND = "appendonly.aof.1.base.rdb", "appendonly.aof.1.incr.aof", "appendonly.aof.2.incr.aof"
+MANIFEST = f"file {BASE} seq 1 type b\nfile {FIRST} seq 1 type i startoffset 0\n"
+SNAPSHOT = (BODY := b"REDIS0009\x00\x01k\x01v\xff") + crc64(BODY).to_bytes(8, "little")
+WHOLE = b"#TS:1\r\n" + request("SELECT", 0) + request("SET", "a", "\r\nMULTI\r\n\0\0")
+TRANSACTION = request("MULTI") + request("DECRBY", "a", 100) + request("SET", "exec", "exec") + request("exec")
+
+
+@pytest.fixture
+def folder(tmp_path):
+    (folder := tmp_path / "datastore" / "appendonlydir").mkdir(parents=True)
+    (folder / append_only.MANIFEST).write_text(MANIFEST)
+    (folder / BASE).write_bytes(SNAPSHOT)
+    (folder / FIRST).write_bytes(WHOLE + TRANSACTION)
+    return folder
+
+
+def kept(folder):
+    return sorted((folder.parents[1] / "damaged").glob("*"))
+
+
+def test_intact_files_are_left_alone(folder):
+    append_only.check(folder.parent, has_replicas=True)
+    assert (folder / FIRST).read_bytes() == WHOLE + TRANSACTION and not kept(folder)
+
+
+@pytest.mark.parametrize("zeros", [b"", bytes(200)], ids=["torn", "zeroed"])
+def test_a_transaction_that_ends_at_any_byte_is_cut_off_and_kept(folder, zeros):
+    for size in range(1, len(TRANSACTION)):
+        (folder / FIRST).write_bytes(WHOLE + TRANSACTION[:size] + zeros)
+        append_only.check(folder.parent, has_replicas=False)
+        assert (folder / FIRST).read_bytes() == WHOLE
+        assert kept(folder)[-1].read_bytes() == TRANSACTION[:size] + zeros
+
+
+def test_the_single_file_of_redis_6_is_cut_behind_its_snapshot(tmp_path):
+    (path := tmp_path / "datastore" / "appendonly.aof").parent.mkdir()
+    path.write_bytes(SNAPSHOT + WHOLE + TRANSACTION[:-3])
+    append_only.check(path.parent, has_replicas=False)
+    assert path.read_bytes() == SNAPSHOT + WHOLE
+
+
+@pytest.mark.parametrize("has_replicas", [False, True])
+def test_a_transaction_that_an_earlier_release_left_open_is_cut_only_if_replicas_can_repair_it(folder, has_replicas):
+    (folder / FIRST).write_bytes(content := WHOLE + TRANSACTION.removesuffix(request("exec")) + TRANSACTION)
+    append_only.check(folder.parent, has_replicas=has_replicas)
+    assert (folder / FIRST).read_bytes() == (WHOLE if has_replicas else content)
+
+
+def test_a_first_start_that_was_killed_before_its_manifest_is_no_damage(folder):
+    (folder / append_only.MANIFEST).unlink()
+    (folder / FIRST).write_bytes(b"")
+    append_only.check(folder.parent, has_replicas=False)
+    assert (folder / BASE).exists()
+
+
+def with_second_file(folder):
+    (folder / append_only.MANIFEST).write_text(f"{MANIFEST}file {SECOND} seq 2 type i\n")
+    (folder / SECOND).write_bytes(WHOLE)
+    (folder / FIRST).write_bytes(WHOLE + TRANSACTION[:-1])
+
+
+def with_manifest(text):
+    return lambda folder: (folder / append_only.MANIFEST).write_text(text)
+
+
+HARMS = {
+    "base": lambda folder: (folder / BASE).write_bytes(SNAPSHOT.replace(b"v", b"w")),
+    "zeroed base": lambda folder: (folder / BASE).write_bytes(bytes(len(SNAPSHOT))),
+    "missing file": lambda folder: (folder / FIRST).unlink(),
+    "earlier file": with_second_file,
+    "missing manifest": lambda folder: (folder / append_only.MANIFEST).unlink(),
+    "zeroed manifest": with_manifest("\0" * 80),
+    "short manifest": with_manifest(MANIFEST.partition("\n")[0]),
+    "no base": with_manifest(MANIFEST.partition("\n")[2]),
+    "type": with_manifest(MANIFEST.replace("type i", "type h")),
+}
+
+
+@pytest.mark.parametrize("harm", HARMS)
+def test_other_damage_moves_the_files_away_but_never_those_of_the_only_copy(folder, harm):
+    HARMS[harm](folder)
+    before = {path.name: path.read_bytes() for path in folder.iterdir()}
+    with pytest.raises(StoreError, match="no other node has its keys"):
+        append_only.check(folder.parent, has_replicas=False)
+    assert {path.name: path.read_bytes() for path in folder.iterdir()} == before
+    append_only.check(folder.parent, has_replicas=True)
+    assert not folder.exists() and {path.name: path.read_bytes() for path in kept(folder)[0].iterdir()} == before
