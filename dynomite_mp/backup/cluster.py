@@ -4,7 +4,6 @@ Everything is discovered at the admin port (workers.admin.backup_service).
 """
 
 import base64
-import http.client
 import json
 import ssl
 from collections.abc import Sequence
@@ -18,7 +17,7 @@ from dynomite_mp.backup.identity import Identity, check_configured
 from dynomite_mp.config.credentials import trusting
 from dynomite_mp.config.values import Address
 from dynomite_mp.errors import BackupError
-from dynomite_mp.node.connections import Destination
+from dynomite_mp.node.connections import Destination, http_exchange
 
 ANSWER_S: Final = 10.0
 ASKED_AT_ONCE: Final = 16
@@ -193,19 +192,14 @@ def _login(access: Access) -> dict[str, str]:
 
 def admin_document(access: Access, admin: Destination, method: str, path: str) -> Any:
     """Return the JSON answer of an admin port. Raise Unavailable if it gives none, and BackupError if it refuses."""
-    connection = http.client.HTTPConnection("localhost")
-    connection.sock = open_socket(_name(admin), admin)
-    connection.sock.settimeout(ANSWER_S)
+    sock = open_socket(_name(admin), admin)
+    sock.settimeout(ANSWER_S)
     try:
-        connection.request(method, path, headers=_login(access))
-        response = connection.getresponse()
-        body = response.read()
-    except (OSError, http.client.HTTPException) as error:
+        status, body = http_exchange(sock, method, path, _login(access))
+    except OSError as error:
         raise Unavailable(f"{_name(admin)} gives no HTTP answer ({type(error).__name__})") from None
-    finally:
-        connection.close()
-    if response.status != 200 or not body.startswith(b"{"):
-        raise _refusal(admin, 404 if response.status == 200 else response.status, body)
+    if status != 200 or not body.startswith(b"{"):
+        raise _refusal(admin, 404 if status == 200 else status, body)
     return json.loads(body)
 
 

@@ -4,7 +4,7 @@ It asks the node's stats_listen, as an operator with curl would: /repair/start, 
 here: the comparison (workers/replication/repair/comparison.py). Interrupting the command leaves the comparison running.
 """
 
-import http.client
+import http
 import json
 import sys
 import time
@@ -81,17 +81,11 @@ def cluster_of(config: "Config") -> str:
 def _answer(config: "Config", method: str, path: str) -> Any:
     from dynomite_mp.node.connections import admin_port
 
-    connection = http.client.HTTPConnection("localhost")
-    connection.sock = admin_port(config).connect(TIMEOUT_S)
     headers = {"Authorization": f"Bearer {config.admin_token}"} if config.admin_token else {}
-    try:
-        connection.request(method, path, headers=headers)
-        response = connection.getresponse()
-        body = response.read().decode()
-    finally:
-        connection.close()
-    if response.status != http.HTTPStatus.OK:
-        raise (UnknownPathError if response.status == http.HTTPStatus.NOT_FOUND else RefusedError)(body.strip())
+    status, answer = admin_port(config).http(method, path, headers, TIMEOUT_S)
+    body = answer.decode()
+    if status != http.HTTPStatus.OK:
+        raise (UnknownPathError if status == http.HTTPStatus.NOT_FOUND else RefusedError)(body.strip())
     return json.loads(body) if body.startswith("{") else {}
 
 

@@ -2,11 +2,11 @@
 
 import json
 import logging
-import os
 from pathlib import Path
 from typing import Final
 
 from dynomite_mp import checked_files
+from dynomite_mp.atomic_file import write_atomically
 from dynomite_mp.compat.switch import Phase
 from dynomite_mp.errors import ConfigError
 
@@ -56,12 +56,7 @@ def write(data_dir: Path, phase: Phase) -> None:
         return
     if phase >= Phase.SWITCHED:
         (data_dir / ADDRESSES).unlink(missing_ok=True)
-    with path.with_suffix(".new").open("w") as file:
-        file.write(word)
-        file.flush()
-        os.fsync(file.fileno())
-    path.with_suffix(".new").replace(path)
-    checked_files.sync_directory(data_dir)
+    write_atomically(path, word)
 
 
 def _known_nodes(data_dir: Path) -> int:

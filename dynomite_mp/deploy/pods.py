@@ -1,6 +1,6 @@
 """The pods of a release, as a job sees them: through the Kubernetes API, and at their admin ports."""
 
-import http.client
+import http
 import json
 import os
 import ssl
@@ -11,9 +11,11 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from dynomite_mp.config.credentials import trusting
+from dynomite_mp.config.reading import Address
 from dynomite_mp.deploy.release import Release
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.local_cluster.addresses import STATS_PORT
+from dynomite_mp.node.connections import Destination
 
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 ANSWER_S: Final = 15.0
@@ -73,8 +75,9 @@ class Pods:
         """Ask /health/settled. Like a probe of Kubernetes, the request has no secret and checks no certificate."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        connection = _admin_port(f"{pod.name}.{self._release.domain}", pod.has_tls, context)
-        status, body = _request(connection, "GET", "/health/settled")
+        host = f"{pod.name}.{self._release.domain}"
+        admin = Destination(Address(host, STATS_PORT), context if pod.has_tls else None, host)
+        status, body = _request(admin, "GET", "/health/settled")
         if status == http.HTTPStatus.OK:
             return ()
         return tuple(json.loads(body)["reasons"]) if body.startswith("{") else (f"HTTP status {status}",)
@@ -86,8 +89,9 @@ class Pods:
         if not members:
             raise Unreachable("no node is ready")
         host, has_tls = members[self._failures % len(members)]
+        admin = Destination(Address(host, STATS_PORT), self._context if has_tls else None, host)
         try:
-            status, body = _request(_admin_port(host, has_tls, self._context), method, path, self._admin_token)
+            status, body = _request(admin, method, path, self._admin_token)
             if status >= 500:
                 raise Unreachable(f"{host} answers: {body.strip()}")
         except Unreachable:
@@ -103,10 +107,10 @@ class Pods:
         return self._call("GET", group, f"{kind}?{query}")["items"]
 
     def _call(self, method: str, group: str, resource: str, document: object = None) -> Any:
-        connection = http.client.HTTPSConnection(*self._api, timeout=ANSWER_S, context=self._api_context)
+        api = Destination(Address(*self._api), self._api_context, self._api[0])
         token = (SERVICE_ACCOUNT / "token").read_text().strip()  # Kubernetes renews the file
         path = f"{group}/namespaces/{self._release.namespace}/{resource}"
-        status, body = _request(connection, method, path, token, document)
+        status, body = _request(api, method, path, token, document)
         if status < 300 or (method == "DELETE" and status in (http.HTTPStatus.NOT_FOUND, http.HTTPStatus.CONFLICT)):
             return json.loads(body)
         detail = f"the API server answers {method} {path} with {status}: {body[:300]}"
@@ -128,21 +132,11 @@ def pod_of(document: dict[str, Any], revisions: set[str]) -> Pod:
     )
 
 
-def _admin_port(host: str, has_tls: bool, context: ssl.SSLContext) -> http.client.HTTPConnection:
-    if has_tls:
-        return http.client.HTTPSConnection(host, STATS_PORT, timeout=ANSWER_S, context=context)
-    return http.client.HTTPConnection(host, STATS_PORT, timeout=ANSWER_S)
-
-
-def _request(
-    connection: http.client.HTTPConnection, method: str, path: str, token: str = "", document: object = None
-) -> tuple[int, str]:
-    headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+def _request(server: Destination, method: str, path: str, token: str = "", document: object = None) -> tuple[int, str]:
+    headers = {"Host": str(server.address), "Content-Type": "application/json"}
+    headers |= {"Authorization": f"Bearer {token}"} if token else {}
     try:
-        connection.request(method, path, None if document is None else json.dumps(document), headers)
-        response = connection.getresponse()
-        return response.status, response.read().decode(errors="replace")
-    except (OSError, http.client.HTTPException) as error:
-        raise Unreachable(f"{connection.host} does not answer: {error}") from None
-    finally:
-        connection.close()
+        status, body = server.http(method, path, headers, ANSWER_S, None if document is None else json.dumps(document))
+    except OSError as error:
+        raise Unreachable(f"{server.address.host} does not answer: {error}") from None
+    return status, body.decode(errors="replace")

@@ -35,6 +35,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
+from dynomite_mp.atomic_file import write_atomically
 from dynomite_mp.config import reading as configuration
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.local_cluster.addresses import CLIENT_PORT, PEER_PORT, STATS_PORT, AddressBlock
@@ -468,10 +469,7 @@ def write_state(cluster: LocalCluster, rows: Sequence[Mapping[str, Any]]) -> Non
         "config": cluster.config,
         "nodes": rows,
     }
-    path = state_path(cluster.directory)
-    new = path.with_suffix(".new")
-    new.write_text(json.dumps(state, indent=2) + "\n")
-    new.replace(path)
+    write_atomically(state_path(cluster.directory), json.dumps(state, indent=2) + "\n", is_durable=False)
 
 
 def read_state(directory: Path) -> dict[str, Any]:

@@ -2,13 +2,15 @@
 
     sock = client_port(config).connect(timeout_s=5)
     reader, writer = await datastore(config).open()
+    status, body = admin_port(config).http("GET", "/repair", {}, timeout_s=5)
 
-Both raise OSError, which includes ssl.SSLError. Neither logs in: the caller sends AUTH.
+All raise OSError, which includes ssl.SSLError. None logs in: the caller sends AUTH.
 """
 
 import asyncio
 import socket
 import ssl
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -40,12 +42,36 @@ class Destination:
             sock.close()
             raise
 
+    def http(
+        self, method: str, path: str, headers: Mapping[str, str], timeout_s: float, body: str | None = None
+    ) -> tuple[int, bytes]:
+        """Make one HTTP request, and return the status and the body of its response."""
+        return http_exchange(self.connect(timeout_s), method, path, headers, body)
+
     async def open(self, limit_bytes: int = 65536) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Open asyncio streams."""
         tls: dict[str, Any] = {"ssl": self.context, "server_hostname": self.server_name} if self.context else {}
         if self.address.path is not None:
             return await asyncio.open_unix_connection(self.address.path, limit=limit_bytes, **tls)
         return await asyncio.open_connection(self.address.host, self.address.port, limit=limit_bytes, **tls)
+
+
+def http_exchange(
+    sock: socket.socket, method: str, path: str, headers: Mapping[str, str], body: str | None = None
+) -> tuple[int, bytes]:
+    """Make one HTTP request on a connected socket, and close it. Raise OSError, also if the answer is not HTTP."""
+    import http.client  # the workers import this module too, and make no such request
+
+    connection = http.client.HTTPConnection("localhost")
+    connection.sock = sock
+    try:
+        connection.request(method, path, body, headers)
+        response = connection.getresponse()
+        return response.status, response.read()
+    except http.client.HTTPException as error:
+        raise OSError(f"no HTTP answer ({type(error).__name__})") from None
+    finally:
+        connection.close()
 
 
 def client_port(config: Config, other: Address | None = None) -> Destination:

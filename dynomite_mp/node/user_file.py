@@ -6,11 +6,10 @@ or half written, must not open the node.
 """
 
 import logging
-import os
-import tempfile
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.atomic_file import write_atomically
 from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.protocol.redis.acl import DEFAULT, WORD, User, default_user, guest_of, users_of
@@ -110,11 +109,4 @@ def _read(path: Path) -> Users:
 
 
 def _write(path: Path, users: Users) -> None:
-    with tempfile.TemporaryDirectory(dir=path.parent) as folder:
-        fresh = Path(folder) / path.name
-        fresh.touch(0o600)
-        with fresh.open("wb") as file:
-            file.writelines(user.line() + b"\n" for user in users.values())
-            file.flush()
-            os.fsync(file)
-        fresh.replace(path)
+    write_atomically(path, b"".join(user.line() + b"\n" for user in users.values()), mode=0o600)

@@ -19,6 +19,7 @@ from typing import Final
 
 import msgpack  # type: ignore[import-untyped]
 
+from dynomite_mp.atomic_file import write_atomically
 from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.node import user_file
@@ -185,7 +186,5 @@ def _packed(lines: Lines) -> bytes:
 
 
 def _rewrite(config: Config, loaded_ns: int, lines: Lines) -> None:
-    fresh = config.runtime_dir / f"{FILE_NAME}.new"
-    fresh.touch(0o600)
-    fresh.write_bytes(msgpack.packb(loaded_ns) + _packed(lines))
-    fresh.replace(config.runtime_dir / FILE_NAME)
+    content = msgpack.packb(loaded_ns) + _packed(lines)
+    write_atomically(config.runtime_dir / FILE_NAME, content, is_durable=False, mode=0o600)

@@ -13,6 +13,7 @@ import logging
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.atomic_file import write_atomically
 from dynomite_mp.membership.places import place_of
 from dynomite_mp.membership.topology import Topology
 
@@ -50,9 +51,7 @@ class KnownAddresses:
 
     def _save(self) -> None:
         self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        new = self._path.with_suffix(".new")
-        new.write_text(json.dumps(self._addresses))
-        new.replace(self._path)
+        write_atomically(self._path, json.dumps(self._addresses), is_durable=False)
 
     def _read(self) -> dict[str, str]:
         try:

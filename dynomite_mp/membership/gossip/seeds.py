@@ -7,7 +7,7 @@
 
 An invalid line is reported and skipped, because the other lines are still useful.
 
-Not here: querying the providers (workers/gossip/seed_sources.py), the DNS wire format (seeds_dns.py).
+Not here: querying the providers (workers/gossip/seed_sources.py).
 
 Invariants: a provider's answer raises only SeedError, and only if the whole answer is unusable.
 """

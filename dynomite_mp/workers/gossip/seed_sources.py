@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 import logging
 import os
-import random
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from ipaddress import ip_address
@@ -28,7 +27,7 @@ from dynomite_mp.config.credentials import TlsFiles
 from dynomite_mp.config.values import Seed
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.log import fields
-from dynomite_mp.membership.gossip import seeds, seeds_dns
+from dynomite_mp.membership.gossip import seeds
 from dynomite_mp.membership.gossip.seeds import SeedError, SeedList
 
 FETCH_TIMEOUT_S = 5.0
@@ -36,6 +35,8 @@ FIRST_RETRY_S = 1.0
 LAST_RETRY_S = 30.0
 DNS_PORT = 53
 DNS_TRY_S = 1.5
+DNS_TRIES = 4
+DNS_ANSWER_BYTES = 4096
 NAME_KEPT_S = 30.0
 RESOLV_CONF = Path("/etc/resolv.conf")
 SEEDS_FILE_VARIABLE = "DYNOMITE_SEEDS_FILE"
@@ -139,80 +140,37 @@ class DnsSource:
                 hosts = await addresses_of(self._target.name, family)
                 found += seeds.seeds_of_addresses(hosts, self._peer_port)
             else:
-                answer = await self._look_up(seeds_dns.KINDS[kind])
-                found += seeds.seeds_of_texts(answer.texts) + seeds.seeds_of_services(answer.services)
+                found += await self._look_up(kind)
         if not found.seeds and not found.contacts:
             raise SeedError(f"{self._target.name} has no {' or '.join(self._target.kinds)} record with a seed", "")
         return found
 
-    async def _look_up(self, kind: int) -> seeds_dns.Answer:
-        """Every server for every form of the name, until one answers."""
+    async def _look_up(self, kind: str) -> SeedList:
+        """Ask for SRV or TXT records, which the C library cannot do."""
+        import dns.asyncresolver  # only this provider needs it, so other nodes save its memory
+        import dns.exception
+        import dns.resolver
+
+        name = self._target.name
+        resolver = dns.asyncresolver.Resolver(configure=False)
+        resolver.port, resolver.timeout = self._port, DNS_TRY_S
         try:
-            text = self._resolv_conf.read_text()
-        except OSError:
-            text = ""
-        servers, search, dots = seeds_dns.resolv_conf(text)
-        problem = SeedError("no name server answers", "check resolv.conf")
-        for name in seeds_dns.full_names(self._target.name, search, dots):
-            for server in servers[:3]:
-                try:
-                    answer = await ask_name_server(server, self._port, name, kind)
-                except SeedError as error:
-                    problem = error
-                    continue
-                if answer.texts or answer.services:
-                    return answer
-                problem = SeedError(f"{name} has no such record", "")
-                break
-        raise problem
-
-
-async def ask_name_server(server: str, port: int, name: str, kind: int) -> seeds_dns.Answer:
-    """One question by UDP, and by TCP when the answer is too large for that."""
-    number = random.SystemRandom().randrange(65536)
-    query = seeds_dns.question(name, kind, number)
-    try:
-        async with asyncio.timeout(DNS_TRY_S):
-            answer = seeds_dns.parse_answer(await _ask_by_datagram(server, port, query), number, kind)
-        if answer.truncated:
-            async with asyncio.timeout(DNS_TRY_S):
-                answer = seeds_dns.parse_answer(await _ask_by_stream(server, port, query), number, kind)
-    except TimeoutError as problem:
-        raise SeedError(f"name server {server} gave no answer", "") from problem
-    except (OSError, EOFError) as problem:
-        raise SeedError(f"name server {server}: {problem}", "") from problem
-    return answer
-
-
-async def _ask_by_datagram(server: str, port: int, query: bytes) -> bytes:
-    loop = asyncio.get_running_loop()
-    answer: asyncio.Future[bytes] = loop.create_future()
-
-    class Answers(asyncio.DatagramProtocol):
-        def datagram_received(self, data: bytes, address: object) -> None:
-            if data[:2] == query[:2] and not answer.done():
-                answer.set_result(data)
-
-        def error_received(self, error: Exception) -> None:
-            if not answer.done():
-                answer.set_exception(error)
-
-    transport, _ = await loop.create_datagram_endpoint(Answers, remote_addr=(server, port))
-    try:
-        transport.sendto(query)
-        return await answer
-    finally:
-        transport.close()
-
-
-async def _ask_by_stream(server: str, port: int, query: bytes) -> bytes:
-    reader, writer = await asyncio.open_connection(server, port)
-    try:
-        writer.write(len(query).to_bytes(2, "big") + query)
-        length = int.from_bytes(await reader.readexactly(2), "big")
-        return await reader.readexactly(length)
-    finally:
-        writer.close()
+            resolver.read_resolv_conf(str(self._resolv_conf))
+        except dns.resolver.NoResolverConfiguration:
+            resolver.nameservers = ["127.0.0.1"]
+        resolver.use_edns(0, 0, DNS_ANSWER_BYTES)
+        try:
+            records = await resolver.resolve(name, kind, search=True, lifetime=DNS_TRIES * DNS_TRY_S)
+        except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+            raise SeedError(f"{name} has no such record", "") from None
+        except (dns.exception.Timeout, dns.resolver.NoNameservers) as problem:
+            raise SeedError(f"the name servers gave no answer for {name}", "check resolv.conf") from problem
+        except dns.exception.DNSException as problem:
+            raise SeedError(f"{name!r} cannot be looked up: {problem}", "check DYNOMITE_DNS_NAME") from problem
+        if kind == "TXT":
+            return seeds.seeds_of_texts(sorted(b"".join(one.strings).decode(errors="replace") for one in records))
+        services = ((one.priority, one.target.to_text().rstrip("."), one.port) for one in records)
+        return seeds.seeds_of_services(sorted(services))
 
 
 async def addresses_of(host: str, family: int = socket.AF_UNSPEC) -> list[str]:

@@ -4,9 +4,9 @@ import asyncio
 import socket
 import struct
 
+import dns.name
 import pytest
 
-from dynomite_mp.membership.gossip import seeds_dns
 from dynomite_mp.membership.gossip.seeds import SeedError, SeedList, parse_seeds
 from dynomite_mp.workers.gossip import seed_sources
 from dynomite_mp.workers.gossip.seed_sources import (
@@ -136,7 +136,8 @@ class NameServer:
         writer.close()
 
     def answer(self, query: bytes, *, truncated: bool = False) -> bytes:
-        name, at = seeds_dns._name(query, 12)
+        asked, size = dns.name.from_wire(query, 12)
+        name, at = asked.to_text(omit_final_dot=True), 12 + size
         kind = int.from_bytes(query[at : at + 2], "big")
         self.asked.append(name)
         records = [] if truncated else self.records.get(name, [])
@@ -168,6 +169,24 @@ async def test_srv_records(tmp_path):
     async with NameServer({"s.a.example": [struct.pack(">3H", 1, 0, 8105) + host]}) as server:
         found = await dns_source(tmp_path, server, "s", "SRV").fetch()
     assert found == SeedList(contacts=(("node-1.example", 8105),))
+
+
+@pytest.mark.asyncio
+async def test_a_text_in_several_strings_and_services_by_priority(tmp_path):
+    services = [struct.pack(">3H", 9, 0, 1) + b"\1b\0", struct.pack(">3H", 1, 0, 2) + b"\1c\0", bytes(7)]
+    records = {"t.a.example": [texts(TEXT[:9].encode(), TEXT[9:].encode())], "s.a.example": services}
+    async with NameServer(records) as server:
+        assert (await dns_source(tmp_path, server, "t", "TXT").fetch()).seeds == SEEDS
+        assert (await dns_source(tmp_path, server, "s", "SRV").fetch()).contacts == (("c", 2), ("b", 1))
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("name", ["a..b", "x" * 64, ".".join(["x" * 60] * 5), "damaged"])
+async def test_a_wrong_name_or_a_damaged_answer_is_a_seed_error(tmp_path, monkeypatch, name):
+    monkeypatch.setattr(seed_sources, "DNS_TRY_S", 0.1)
+    async with NameServer({"damaged.a.example": [b"\xff"]}) as server:
+        with pytest.raises(SeedError):
+            await dns_source(tmp_path, server, name, "TXT").fetch()
 
 
 @pytest.mark.asyncio
