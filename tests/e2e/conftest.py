@@ -1,5 +1,6 @@
 """Fixtures of the end-to-end tests: a block of addresses per test process, nodes that are cleaned up per test."""
 
+import os
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -10,6 +11,8 @@ from tests.kit.preloaded import Preloaded
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    if os.environ.get("DYNOMITE_MP_TEST_REVERSED"):  # shows a test that depends on the ones before it
+        items.reverse()
     here = Path(__file__).parent
     for item in items:
         if here in item.path.parents:

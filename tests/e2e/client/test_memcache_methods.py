@@ -8,7 +8,7 @@ from dynomite_mp.client import DynoMemcache, State
 from dynomite_mp.client.asyncio import DynoMemcache as AsyncDynoMemcache
 from tests.kit.cluster import running_cluster
 from tests.kit.load.either_client import KINDS, opened
-from tests.kit.nodes import STATS_PORT, wait_for
+from tests.kit.nodes import STATS_PORT
 
 TWO_MB = b"x" * (2 << 20)
 
@@ -17,7 +17,7 @@ TWO_MB = b"x" * (2 << 20)
 def url():
     layout = {"dc1": {"r1": "o", "r2": "o", "r3": "o"}}
     with running_cluster(layout, data_store="memcache", peer_silence_ms=4000) as cluster:
-        cluster.wait_quiet()
+        cluster.wait_leading()  # an election would invalidate CAS ids
         yield f"dyno://{cluster.nodes[0].host}?admin_port={STATS_PORT}&manager_port=0"
 
 
@@ -40,12 +40,10 @@ def use_shared_methods(cache):
     assert cache.set(b"k", b"1") and not cache.add(b"k", b"2") and cache.replace(b"k", b"3")
     assert cache.append(b"k", b"0") and cache.prepend(b"k", b"1") and cache.get(b"k") == b"130"
     assert (cache.incr(b"k", 5), cache.decr(b"k", 35)) == (135, 100)
-    # A change of leader invalidates a CAS id, so cas is retried as an application would.
-    wait_for(lambda: cache.cas(b"k", b"new", cache.gets(b"k")[1]), 10, "cas after gets")
-    assert cache.touch(b"k", 900)
+    assert cache.cas(b"k", b"new", cache.gets(b"k")[1]) and cache.touch(b"k", 900)
     assert cache.gat(b"k", 900) == b"new" and cache.gat(b"none", 900, default=7) == 7
-    assert cache.gats(b"k", 900)[0] == b"new" and cache.gats(b"none", 900) == (None, None)
-    wait_for(lambda: cache.cas(b"k", b"newer", cache.gats(b"k", 900)[1]), 10, "cas after gats")
+    value, token = cache.gats(b"k", 900)
+    assert value == b"new" and cache.cas(b"k", b"newer", token) and cache.gats(b"none", 900) == (None, None)
     assert cache.gat(b"k", -1) == b"newer" and cache.get(b"k") is None
     assert cache.set(b"k", b"1") and cache.delete(b"k") and not cache.delete(b"k")
     assert cache.set(b"k", b"1") and cache.flush_all() in (True, None) and cache.get(b"k") is None

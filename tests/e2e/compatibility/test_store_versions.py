@@ -135,3 +135,24 @@ def test_racks_with_different_ones_are_equal(cluster: Cluster) -> None:
         assert len(store.call("KEYS", "{*")) == 3 * 5 * 14
         for key in ("{0:0}b", "{1:0}c", "{2:0}e"):
             assert 0 < store.call("TTL", key) <= 1000
+
+
+def test_a_repair_deletes_nothing_that_it_cannot_copy() -> None:
+    """The older datastore has no field expiries, so it cannot take the value that the majority has."""
+    older, newer = binaries()
+
+    def prepare(nodes: list[Node]) -> None:
+        for node, binary in zip(nodes, (older, newer, newer), strict=True):
+            node.environ["PATH"] = f"{Path(binary).parent}:{os.environ['PATH']}"
+
+    with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, prepare=prepare) as cluster:
+        cluster.wait_leading()
+        for node in cluster.nodes[1:]:
+            with node.store() as store:
+                store.call("HSET", "alone", "f", "v")
+                assert store.call("HPEXPIREAT", "alone", 4102444800000, "FIELDS", 1, "f") == [1]
+        done = node.command("repair", "--conf", str(node.conf_path), timeout_s=60)
+        assert "1 differed, 0 mended" in done.stdout, done.stdout + done.stderr
+        for node in cluster.nodes[1:]:
+            with node.store() as store:
+                assert store.call("HGET", "alone", "f") == b"v"
