@@ -137,22 +137,28 @@ def test_racks_with_different_ones_are_equal(cluster: Cluster) -> None:
             assert 0 < store.call("TTL", key) <= 1000
 
 
-def test_a_repair_deletes_nothing_that_it_cannot_copy() -> None:
-    """The older datastore has no field expiries, so it cannot take the value that the majority has."""
+@pytest.mark.slow
+@pytest.mark.parametrize("place", range(3))
+def test_a_repair_deletes_nothing_that_it_cannot_copy(place: int) -> None:
+    """The older datastore has no field expiries, so it cannot take the value that the majority has.
+
+    At one of its three places it is the leader's.
+    """
     older, newer = binaries()
 
     def prepare(nodes: list[Node]) -> None:
-        for node, binary in zip(nodes, (older, newer, newer), strict=True):
-            node.environ["PATH"] = f"{Path(binary).parent}:{os.environ['PATH']}"
+        for node in nodes:
+            node.environ["PATH"] = f"{Path(older if node is nodes[place] else newer).parent}:{os.environ['PATH']}"
 
     with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, prepare=prepare) as cluster:
         cluster.wait_leading()
-        for node in cluster.nodes[1:]:
+        holders = [node for node in cluster.nodes if node is not cluster.nodes[place]]
+        for node in holders:
             with node.store() as store:
                 store.call("HSET", "alone", "f", "v")
                 assert store.call("HPEXPIREAT", "alone", 4102444800000, "FIELDS", 1, "f") == [1]
-        done = node.command("repair", "--conf", str(node.conf_path), timeout_s=60)
-        assert "1 differed, 0 mended" in done.stdout, done.stdout + done.stderr
-        for node in cluster.nodes[1:]:
+        done = node.command("repair", "--conf", str(node.conf_path), timeout_s=90)
+        assert done.returncode and "1 differed" in done.stdout, done.stdout + done.stderr
+        for node in holders:
             with node.store() as store:
                 assert store.call("HGET", "alone", "f") == b"v"

@@ -129,7 +129,6 @@ def settled_lead_first(cluster: Cluster) -> list[Node]:
 
 
 def test_when_a_node_is_killed_its_keys_are_led_elsewhere(cluster: Cluster) -> None:
-    """The last test of the file."""
     victim, *others = settled_lead_first(cluster)
     signal_all(victim.processes(), signal.SIGKILL)
     victim.wait()
@@ -140,3 +139,5 @@ def test_when_a_node_is_killed_its_keys_are_led_elsewhere(cluster: Cluster) -> N
         replies = sorted(str(client.reply()) for client in clients)
         assert replies == ["None", "b'OK'"] or any("outcome unknown" in reply for reply in replies)
         assert replies.count("b'OK'") <= 1
+    victim.start()
+    cluster.wait_leading()

@@ -24,16 +24,25 @@ def disk(tmp_path):
 
 @pytest.mark.parametrize("engine", ["leveldb", "rocksdb", "berkeleydb"])
 def test_no_acknowledged_write_is_lost_and_the_engine_recovers(disk, engine):
+    """The engine fails only if a large checkpoint begins before the store sees the full disk.
+
+    On a busy machine, periodic checkpoints keep each one small. All other checks still run then, and the last test of
+    this file makes each engine fail without a race.
+    """
     if lacks(engine):
         pytest.skip(lacks(engine))
     with DiskStore(engine, disk.directory / "store", cache_bytes=256 << 20) as store:
         ledger, identity = disk_full.Ledger(store, 4000), store.figure("run_id")
+        missed = ""
         try:
             assert disk_full.failed_checkpoint(store, disk, ledger) == []
         except disk_full.EngineNeverFailed as reason:
-            pytest.skip(str(reason))
+            missed = str(reason)
+        assert ledger.wrong_keys() == []
         assert disk_full.restarted_while_full(store, disk, ledger, signal.SIGKILL) == []
         assert store.figure("run_id") == identity and "Traceback" not in store.log()
+    if missed:
+        pytest.skip(f"no write was lost, but the engine did not fail: {missed}")
 
 
 def test_a_write_just_after_the_disk_has_filled_is_kept_and_later_ones_are_refused(disk):

@@ -72,13 +72,17 @@ def test_clients_of_a_database_hear_at_its_lead_that_it_is_busy(cluster):
         wait_for(lambda: [client.call("PING") for client in others] == [b"PONG"] * 2, 10, "the datastore to be free")
 
 
-def test_a_transaction_that_no_datastore_takes_is_aborted_in_the_words_of_redis(cluster):
+def test_a_transaction_that_no_datastore_takes_fails_and_has_no_effect(cluster):
+    """Redis answers EXECABORT. Here a datastore that refuses writes counts as failed, so that another replica can lead.
+
+    If every datastore refuses, the request waits for a leader until its timeout.
+    """
     with cluster.nodes[0].connect(30) as client:
         assert client.call("CONFIG", "SET", "min-replicas-to-write", 2) == b"OK"
         wait_for(lambda: settings(cluster, "min-replicas-to-write") == [b"2", b"2"], 10)
         reply = many(client, [("MULTI",), ("INCR", "refused"), ("EXEC",)])[-1]
         assert client.call("CONFIG", "SET", "min-replicas-to-write", 0) == b"OK"
-        assert str(reply).startswith("EXECABORT Transaction discarded because of: NOREPLICAS")
+        assert str(reply).startswith("ERR dynomite-mp: outcome unknown") or "nothing was executed" in str(reply)
         wait_for(lambda: client.call("INCR", "refused") == 1, 30, "a write to be taken")
 
 

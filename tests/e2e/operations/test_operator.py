@@ -16,6 +16,7 @@ import pytest
 
 from dynomite_mp.membership.token import hash_key
 from tests.e2e.operations.test_admin import ask, metrics
+from tests.kit.cluster import Cluster
 from tests.kit.freezing import freeze
 from tests.kit.nodes import STATS_PORT, AddressBlock, Node, Nodes, Resp, wait_for
 
@@ -322,7 +323,6 @@ def unmoved(node: Node, names: str) -> list[str]:
 
 
 def test_status_names_every_node_and_why_one_is_not_there(stage: Stage) -> None:
-    """The last but one: the datacenter is not started again."""
     node = stage.west
     text = node.command("status", "--conf", str(node.conf_path)).stdout
     for other in stage.nodes:
@@ -333,14 +333,16 @@ def test_status_names_every_node_and_why_one_is_not_there(stage: Stage) -> None:
     document = json.loads(node.command("status", "--json", "--conf", str(node.conf_path)).stdout)
     assert [p["address"] for p in document["peers"]] == [f"{n.host}:8101" for n in (stage.east, stage.twin, stage.far)]
     assert [(dc["name"], dc["nodes_connected"]) for dc in document["datacenters"]] == [("dc1", 3), ("dc2", 0)]
+    stage.far.start()
 
 
-def test_a_new_node_finds_the_cluster_through_any_node(cluster: Stage) -> None:
-    """It asks for seeds where Dynomite's nodes ask dynomite-manager. The last test: the cluster has a rack more now."""
-    asked = {"DYNOMITE_FLORIDA_IP": cluster.east.host, "DYNOMITE_FLORIDA_PORT": str(STATS_PORT)}
-    node = cluster.made.make(
+def test_a_new_node_finds_the_cluster_through_any_node(nodes: Nodes) -> None:
+    """It asks for seeds where Dynomite's nodes ask dynomite-manager."""
+    others = nodes.cluster({"dc1": {"r1": 2, "r2": 1}}, enable_gossip=True)
+    Cluster(others).start()
+    asked = {"DYNOMITE_FLORIDA_IP": others[1].host, "DYNOMITE_FLORIDA_PORT": str(STATS_PORT)}
+    node = nodes.start(
         datacenter="dc1", rack="r3", tokens="0", dyn_seed_provider="florida_provider", enable_gossip=True, environ=asked
-    ).start()
-    others = [cluster.west, cluster.east, cluster.twin]
+    )
     wait_for(lambda: all(peer(node, other)["connected"] for other in others), 20, "it to be connected to all")
-    wait_for(lambda: node.host in described(cluster.west), 20, "the others to know of it")
+    wait_for(lambda: node.host in described(others[0]), 20, "the others to know of it")

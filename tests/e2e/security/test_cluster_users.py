@@ -137,8 +137,10 @@ def test_a_users_text_cannot_end_a_reply(pair):
 
 def test_a_node_that_was_away_gets_the_changes(pair):
     here, there = pair
+    assert ask(here, "root", "ACL", "SETUSER", "gone", "on", ">gone", "+ping") == b"OK"
+    wait_for(lambda: ask(there, "gone", "PING") == b"PONG", 30, "the new user")
     there.stop()
-    assert ask(here, "root", "ACL", "DELUSER", "app") == 1
+    assert ask(here, "root", "ACL", "DELUSER", "gone") == 1
     assert "did not confirm" in str(ask(here, "root", "ACL", "SAVE"))
     there.start()
-    wait_for(lambda: str(ask(there, "app", "PING")).startswith("WRONGPASS"), 30, "the deletion")
+    wait_for(lambda: str(ask(there, "gone", "PING")).startswith("WRONGPASS"), 30, "the deletion")
