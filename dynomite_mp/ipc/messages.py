@@ -65,6 +65,7 @@ KEY_CAME: Final = 0x6B
 PING_PROBE: Final = 0x70
 NEWS: Final = 0x71
 LOG_STATE: Final = 0x72
+NEWS_ANSWER: Final = 0x7A
 
 _ROWS = (
     Message(
@@ -304,7 +305,8 @@ _ROWS = (
         "is the other process handling its ring; the receiver of a question sends the same nonce and time back",
         with_sender=True,
     ),
-    Message(NEWS, "news", "replication > io", ("number", "news"), 1, "of another io worker; answered by a PEER_CALL"),
+    Message(NEWS, "news", "io > io", ("number", "news"), 1, "a batch of broadcasts", with_sender=True),
+    Message(NEWS_ANSWER, "news_answer", "io > io", ("number", "answer"), 1, "the answers to that batch"),
 )  # fmt: skip
 
 MESSAGES: Final[Mapping[int, Message]] = MappingProxyType({row.id: row for row in _ROWS})

@@ -266,6 +266,9 @@ class IoProxy(WorkerProxy):
     def news(self, number: int, news: bytes) -> bool:
         return self._send(messages.NEWS, number, news)
 
+    def news_answer(self, number: int, answer: bytes) -> bool:
+        return self._send(messages.NEWS_ANSWER, number, answer)
+
     def shard_request(self, req_id: int, flags: int, deadline_ms: int, request: bytes) -> bool:
         return self._send(messages.SHARD_REQUEST, req_id, flags, deadline_ms, request)
 

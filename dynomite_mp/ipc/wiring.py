@@ -82,7 +82,7 @@ _TOPOLOGY = (messages.TOPOLOGY, messages.PING_PROBE)
 _ORDERS = (messages.TOPOLOGY_ORDER, messages.PING_PROBE)
 _ANSWERS = (messages.TOPOLOGY_ANSWER, messages.PING_PROBE)
 _LINKS = (messages.LINK_STATE, messages.PING_PROBE)
-_SHARD = (messages.SHARD_REQUEST, messages.SHARD_REPLY, messages.PING_PROBE)
+_SHARD = (messages.SHARD_REQUEST, messages.SHARD_REPLY, messages.NEWS, messages.NEWS_ANSWER, messages.PING_PROBE)
 
 WIRING: Final[tuple[RingRow, ...]] = (
     RingRow(Role.SUPERVISOR, Role.GOSSIP, _CONTROL, 64 * KIB, FullPolicy.STALE, "orders"),
@@ -144,7 +144,6 @@ WIRING: Final[tuple[RingRow, ...]] = (
             messages.PEER_ANSWER,
             messages.KEY_WANT,
             messages.LANE_EMPTY,
-            messages.NEWS,
             messages.PING_PROBE,
         ),
         MIB,
@@ -158,7 +157,7 @@ WIRING: Final[tuple[RingRow, ...]] = (
         _SHARD,
         "io_ring_bytes",
         FullPolicy.QUEUE,
-        "requests and replies that cross shards; past the bound the client gets an error",
+        "requests and replies that cross shards, and broadcasts; past the bound the client gets an error",
         bound=64 * MIB,
     ),
 )

@@ -10,7 +10,7 @@ from dynomite_mp.enums import Role
 from dynomite_mp.ipc.segment import Fabric
 from dynomite_mp.ipc.wiring import expand
 from dynomite_mp.membership import topology
-from dynomite_mp.workers.replication.calls import CallWays, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import CallWays, PeerCalls
 from tests.kit.nodes import PEER_PORT, Node
 
 SIZES = {"io_ring_bytes": 65536, "replication_ring_bytes": 65536, "lane_overflow_bytes": 0}

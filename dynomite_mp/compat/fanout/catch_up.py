@@ -26,7 +26,7 @@ from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.dnode.frames import ExtensionFields, pack_extension
 from dynomite_mp.protocol.dnode.header import EXTENSION_CATCHING_UP, EXTENSION_FORCE_READ
 from dynomite_mp.workers.base import WorkerContext
-from dynomite_mp.workers.replication.calls import PeerCalls
+from dynomite_mp.workers.calls.peer_calls import PeerCalls
 from dynomite_mp.workers.replication.repair.rounds import replicas
 from dynomite_mp.workers.replication.store_client import StoreClient
 

@@ -29,7 +29,7 @@ from dynomite_mp.compat.fanout.moved_nodes import KnownAddresses
 from dynomite_mp.enums import DataStore
 from dynomite_mp.ipc.bulletin import HintRow
 from dynomite_mp.membership.topology import Topology
-from dynomite_mp.workers.replication.calls import PeerCalls
+from dynomite_mp.workers.calls.peer_calls import PeerCalls
 
 log = logging.getLogger("dynomite_mp.hints")
 

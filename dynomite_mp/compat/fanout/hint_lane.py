@@ -23,7 +23,7 @@ from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.enums import DataStore
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.dnode.header import EXTENSION_NOT_EXECUTED
-from dynomite_mp.workers.replication.calls import CallError, CNodeError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import CallError, CNodeError, PeerCalls
 
 log = logging.getLogger("dynomite_mp.hints")
 

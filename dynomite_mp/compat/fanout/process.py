@@ -27,8 +27,8 @@ from dynomite_mp.ipc.ring import SpscRing
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.calls.peer_calls import CallWays, PeerCalls
 from dynomite_mp.workers.links.peer_link import PeerLink, count_peer_change, lag_rows, peer_rows
-from dynomite_mp.workers.replication.calls import CallWays, PeerCalls
 from dynomite_mp.workers.replication.file_sync import FileSync
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 

@@ -32,6 +32,7 @@ from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.protocol.dnode.questions import answer_of
 from dynomite_mp.replication.log.surroundings import HEARTBEATS
 from dynomite_mp.workers.base import Worker, WorkerContext
+from dynomite_mp.workers.calls.peer_calls import CallWays, PeerCalls
 from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.commands.dispatcher import Dispatcher
 from dynomite_mp.workers.io.commands.memcache_dispatcher import MemcacheDispatcher
@@ -45,6 +46,7 @@ from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.path.shard_link import ShardLink
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 from dynomite_mp.workers.io.peers.mesh import PeerMesh
+from dynomite_mp.workers.io.peers.relay import Relay
 from dynomite_mp.workers.io.service_watch import ServiceWatch, Sources
 from dynomite_mp.workers.io.timer import IoTimer
 from dynomite_mp.workers.io.topology_answer import TopologyAnswer
@@ -131,6 +133,7 @@ class IoWorker(Worker):
         has_place = self._views.stored.map is None and self._views.is_member  # a map's nodes switch one after another
         self._path.questions.place = answer_of(place_of(topology.local).encode()) if has_place else None
         self._dispatcher.context.is_member = self._views.is_member
+        self._relay.swap(topology)
         self._mode.swap(topology)
         self._watch.swap(topology)
         self._moves.swap(topology, [*self._mesh.links, *self._mode.remote.links])
@@ -146,7 +149,7 @@ class IoWorker(Worker):
         self._sessions.sentinel_password = self.config.sentinel_password
         self._sessions.members = lambda: self._topology_answer.members(self._mesh.links)
         self._listeners = Listeners(self._path, self._gauges, self._key, context.index, self.config, self._sessions)
-        self._broadcasts = Broadcasts(self._path, self._on_call, self.config.io_workers)
+        self._broadcasts = Broadcasts(self._path, self._on_call, self._open_relay())
         sources = Sources(
             config=lambda: self.config,
             log_node=lambda: self._log.node,
@@ -160,6 +163,19 @@ class IoWorker(Worker):
         is_redis = self.config.data_store is DataStore.REDIS
         self._dispatcher = Dispatcher(*parts, self._watch) if is_redis else MemcacheDispatcher(*parts)
         self._configure(self.config)
+
+    def _open_relay(self) -> Relay:
+        context, config = self.context, self.config
+        ways = CallWays(
+            config.dyn_listen.host, self._key, secured_by(config.secure_server_option),
+            config.peer_timeout_ms(same_datacenter=False, write=True), config.data_store,
+        )  # fmt: skip
+        self._calls = PeerCalls(self._loop, self.slab, ways)
+        self._relay = Relay(
+            self._calls, [index for index in range(config.io_workers) if index != context.index],
+            lambda index, *news: self.proxies.io(index).news(*news), context.boot << CALL_ID_BITS,
+        )  # fmt: skip
+        return self._relay
 
     def _listen_to_path(self) -> None:
         self._path.questions.connect(self._on_call, self.context.boot << CALL_ID_BITS)
@@ -207,6 +223,7 @@ class IoWorker(Worker):
 
     async def start(self) -> None:
         self._loop.add_reader(self._path.fd, self._path.turn)
+        self._calls.start()
         if self.config.preconnect:
             self._connect_datastore()
             try:
@@ -231,6 +248,7 @@ class IoWorker(Worker):
                 log.info("io_uring cannot be used (%s): many clients cost a tenth more CPU", refusal.strerror)
         if self.config.io_workers == 1:  # otherwise each request from another shard would wake this worker twice
             self._path.linger(self.context.port.doorbell.fd)
+            self._path.linger(self._calls.path.fd)
 
     async def drain(self, deadline_s: float) -> None:
         """Stop accepting, close each client between two requests, answer the requests received, and close all links."""
@@ -254,6 +272,7 @@ class IoWorker(Worker):
         await self._mesh.settle(min(end, self._loop.time() + COPIES_S))
         self._mesh.close()
         self._mode.remote.close()
+        self._calls.close()
         for link in self._links:
             link.close()
         self._path.close_all()
@@ -281,6 +300,7 @@ class IoWorker(Worker):
     def tick(self) -> None:
         self._gauges.refresh(self._links)
         self._path.shrink_idle()
+        self._calls.path.shrink_idle()
         self._topology_answer.forget()
         self._mode.tick()
         self._dispatcher.tick()
@@ -371,8 +391,11 @@ class IoWorker(Worker):
     def on_peer_answer(self, call_id: int, reply: bytes) -> None:
         self._broadcasts.answered(call_id, reply)
 
-    def on_news(self, number: int, news: bytes) -> None:
-        self._broadcasts.from_worker(number, news)
+    def on_news(self, sender: Endpoint, number: int, news: bytes) -> None:
+        self.proxies.io(sender.index).news_answer(number, self._broadcasts.hear(news))
+
+    def on_news_answer(self, number: int, answer: bytes) -> None:
+        self._relay.heard(number, answer)
 
     def _note_older(self) -> None:
         has_older_near = any(link.is_older for link in self._mesh.links)

@@ -11,7 +11,7 @@ TLS handshake never falls back to plain text.
 When a CA, a key, a name or `peer_tls` changes, a `Renewal` opens a second connection. The link takes over its socket
 between two requests, so no request fails and the data path sees no change.
 
-This is the control side of `PeerOutConn`. io.peer_mesh, replication.calls and replication.datacenters.mesh decide which
+This is the control side of `PeerOutConn`. io.peer_mesh, calls.peer_calls and replication.datacenters.mesh decide which
 nodes a process connects to.
 """
 

@@ -38,7 +38,7 @@ from dynomite_mp.datastore.question import DatastoreUnreachable, ElementPage, Qu
 from dynomite_mp.errors import WIRE_ERRORS, DynomiteError
 from dynomite_mp.membership.continuum import Continuum, continuum_of
 from dynomite_mp.membership.topology import Node, Rack, Topology
-from dynomite_mp.workers.replication.calls import CallError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import CallError, PeerCalls
 from dynomite_mp.workers.replication.store_client import StoreClient
 
 log = logging.getLogger("dynomite_mp.replication")

@@ -17,7 +17,7 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.ipc.bulletin import PeerRow
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.dnode import questions
-from dynomite_mp.workers.replication.calls import NEWS, CallError, CNodeError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import NEWS, CallError, CNodeError, PeerCalls
 
 ASKED_MOST: Final = 5  # nodes per second
 ANSWER_MS: Final = 1500

@@ -7,8 +7,8 @@ only on loopback.
 from typing import Final
 
 from dynomite_mp.ipc.proxies import WorkerProxy
+from dynomite_mp.workers.calls.peer_calls import CALLS, CallError, CNodeError, PeerCalls, UnknownVerbError
 from dynomite_mp.workers.links.report_channel import NoReport, ReportChannel
-from dynomite_mp.workers.replication.calls import CALLS, CallError, CNodeError, PeerCalls, UnknownVerbError
 
 ADMIN_S: Final = 2.0
 CALL_MS: Final = 3000

@@ -27,14 +27,13 @@ from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.replication.log.shards import shard_counts
 from dynomite_mp.workers.base import Worker, WorkerContext
+from dynomite_mp.workers.calls.peer_calls import CallWays, PeerCalls
 from dynomite_mp.workers.cluster_view import ClusterViews, token_of
 from dynomite_mp.workers.links.peer_cipher import secured_by
 from dynomite_mp.workers.links.peer_link import PEER_SETTING
-from dynomite_mp.workers.replication.calls import CallWays, PeerCalls
 from dynomite_mp.workers.replication.cluster_scan import ClusterScan
 from dynomite_mp.workers.replication.file_sync import FileSync, file_sync_of
 from dynomite_mp.workers.replication.peer_poll import PeerPoll
-from dynomite_mp.workers.replication.relay import Relay
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 from dynomite_mp.workers.replication.report_relay import ReportRelay
 from dynomite_mp.workers.replication.store_client import StoreClient
@@ -121,7 +120,6 @@ class ReplicationWorker(Worker):
         self._peer_poll = PeerPoll(self.calls)
         reports = ReportRelay(self.calls, self.proxies.admin).channel
         self.on_report_request, self.on_report_reply = reports.on_request, reports.on_reply
-        self._relay = Relay(self.calls, self.config.io_workers, lambda index, *news: self.proxies.io(index).news(*news))
         self._cluster_scan = ClusterScan(
             self.calls,
             lambda: StoreClient(self.context.datastore, self.context.dialect),
@@ -228,17 +226,12 @@ class ReplicationWorker(Worker):
 
     def on_peer_call(self, sender: Endpoint, call_id: int, address: str, payload: bytes) -> None:
         """Another node's replication process asks, or the io worker itself; the answer goes back the same way."""
-        answer = self.calls.answer(payload) if address else self._own_call(sender.index, *msgpack.unpackb(payload))
+        answer = self.calls.answer(payload) if address else self._own_call(*msgpack.unpackb(payload))
         task = self._loop.create_task(self._answer(sender.index, call_id, answer))
         self._answers.add(task)
         task.add_done_callback(self._answers.discard)
 
-    async def _own_call(self, worker: int, word: str, *args: Any) -> bytes:
-        if word == "tell":
-            return await self._relay.tell(worker, *args)
-        if word == "heard":
-            self._relay.heard(*args)
-            return b""
+    async def _own_call(self, word: str, *args: Any) -> bytes:
         if word == "is_missing_writes":  # until fan-out has begun here, that is unknown
             return bytes(msgpack.packb(self._fanout is None or await self._fanout.is_missing_writes(*args)))
         if word == "backlog_ms":
@@ -254,7 +247,6 @@ class ReplicationWorker(Worker):
         self._cluster_scan.token_of = partial(token_of, self.config)
         self._cluster_scan.positions = {} if self._fanout is not None else shard_counts(topology)
         self._peer_poll.swap(topology)
-        self._relay.swap(topology)
         self.calls.swap(topology)
         self.repairs.swap(topology)
         if self._fanout is not None:

@@ -11,7 +11,7 @@ import msgpack  # type: ignore[import-untyped]
 import pytest
 
 from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.workers.replication.calls import CallError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import CallError, PeerCalls
 from tests.kit.calls import address_of, with_calls
 from tests.kit.nodes import AddressBlock, Node, Nodes
 

@@ -25,6 +25,7 @@ EXAMPLES = {
     messages.PEER_CALL: (7, "127.0.0.2:40000", b"\x91\xa4ping"),
     messages.LOG_STATE: (True, True),
     messages.NEWS: (7, b"news"),
+    messages.NEWS_ANSWER: (7, b"answer"),
     messages.PEER_ANSWER: (7, b"$2\r\n\x92\x00\r\n"),
     messages.KEY_WANT: (9, [b"k", b"l"], "dc2"),
     messages.KEY_CAME: (9, [b"k"]),

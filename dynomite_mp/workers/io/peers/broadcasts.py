@@ -1,7 +1,7 @@
 """Broadcasts between io workers, within a node or across nodes: Pub/Sub messages, key changes and queries.
 
     ask(whom, verb, args) --> handlers[verb] in this worker, at once
-                          --> one batch for all calls of one event loop iteration: replication.relay
+                          --> one batch for all calls of one event loop iteration: relay
 
 This module also carries the worker's calls to its own replication process. The handler of a verb defines its meaning.
 
@@ -12,14 +12,13 @@ import asyncio
 import io
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.protocol.dnode.questions import OWN_NODE, WITH_OWN_NODE, answer_of
 from dynomite_mp.workers.io.path.request_path import RequestPath
-
-NEWS_S: Final = 2.0  # longer than the relay waits, so it expires only if the replication process has exited
+from dynomite_mp.workers.io.peers.relay import Relay
 
 Answered = Callable[[bytes], object]
 Asked = tuple[tuple[Any, ...], list[Any], asyncio.Future[list[Any]]]
@@ -28,10 +27,11 @@ Asked = tuple[tuple[Any, ...], list[Any], asyncio.Future[list[Any]]]
 class Broadcasts:
     """Sends broadcasts. `peer_call(id, address, payload)` calls the replication process; `answered` gets the reply."""
 
-    def __init__(self, path: RequestPath, peer_call: Callable[[int, str, bytes], bool], workers: int) -> None:
+    def __init__(self, path: RequestPath, peer_call: Callable[[int, str, bytes], bool], relay: Relay) -> None:
         self._path = path
         self._peer_call = peer_call
-        self._workers = workers
+        self._relay = relay
+        self._telling: set[asyncio.Task[None]] = set()
         self._loop = asyncio.get_running_loop()
         self._calls: dict[int, tuple[Answered, float]] = {}
         self._unsent: dict[str, list[Asked]] = {}
@@ -70,7 +70,7 @@ class Broadcasts:
             whom = OWN_NODE
         own = self.handlers[verb](*args) if whom in WITH_OWN_NODE else None
         answers = [] if own is None else [own]
-        if whom == OWN_NODE and self._workers == 1:
+        if whom == OWN_NODE and not self._relay.workers:
             future.set_result(answers)
             return future
         if not self._unsent:
@@ -82,24 +82,32 @@ class Broadcasts:
     def _send(self) -> None:
         unsent, self._unsent = self._unsent, {}
         for whom, asked in unsent.items():
-            self.call(("tell", whom, msgpack.packb([one[0] for one in asked])), NEWS_S, partial(_share_out, asked))
+            self._tell(whom, msgpack.packb([one[0] for one in asked]), partial(_share_out, asked))
 
-    def from_worker(self, number: int, news: bytes) -> None:
-        self._peer_call(0, "", msgpack.packb(("heard", number, self._hear(news))))
+    def _tell(self, whom: str, news: bytes, answered: Answered) -> None:
+        async def tell() -> None:
+            answers = await self._relay.tell(whom, news)
+            self._path.conversations.make_way()
+            answered(answers)
+
+        task = self._loop.create_task(tell())
+        self._telling.add(task)
+        task.add_done_callback(self._telling.discard)
+        self._path.conversations.make_way()
 
     def _from_node(self, call_id: int, _address: str, news: bytes) -> bool:
-        own = self._hear(news)
+        own = self.hear(news)
 
         def answer(others: bytes) -> None:
             self._path.questions.answer(call_id, answer_of(own + others))
 
-        if self._workers == 1:
+        if not self._relay.workers:
             answer(b"")
         else:
-            self.call(("tell", OWN_NODE, news), NEWS_S, answer)
+            self._tell(OWN_NODE, news, answer)
         return True
 
-    def _hear(self, news: bytes) -> bytes:
+    def hear(self, news: bytes) -> bytes:
         """Run the handlers for a batch of broadcasts. An unknown verb, as from a newer release, gets no answer."""
         asked = msgpack.unpackb(news)
         packed: bytes = msgpack.packb(

@@ -18,7 +18,7 @@ from typing import Final
 
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.replication.repair.comparison import LEAVES, Descent, HashTree, KeyState, differing_keys
-from dynomite_mp.workers.replication.calls import UnknownVerbError
+from dynomite_mp.workers.calls.peer_calls import UnknownVerbError
 from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, KeyRepair, Peer, Repair, parts
 from dynomite_mp.workers.replication.repair.key_trees import PAGE_ROWS, KeyTrees
 

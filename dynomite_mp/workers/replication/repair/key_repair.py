@@ -21,7 +21,7 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.replication.repair.comparison import EVICTED_MS, KeyState, TokenRanges, are_equal, judge
-from dynomite_mp.workers.replication.calls import CNodeError, UnknownVerbError
+from dynomite_mp.workers.calls.peer_calls import CNodeError, UnknownVerbError
 from dynomite_mp.workers.replication.repair.key_trees import BEING_FILLED, KeyTrees
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -38,7 +38,7 @@ Repair = Callable[[str, Sequence[bytes], Sequence[str]], Awaitable[Collection[by
 
 
 class Asker(Protocol):
-    """The part of replication.calls.PeerCalls that calls another node."""
+    """The part of PeerCalls that calls another node."""
 
     async def call(self, address: str, verb: str, *args: Any, timeout_ms: int = ...) -> Any: ...
 

@@ -7,7 +7,7 @@ from dynomite_mp.ipc.bulletin import RepairRow
 from dynomite_mp.membership.token import hash_key, tagged
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.workers.base import WorkerContext
-from dynomite_mp.workers.replication.calls import PeerCalls
+from dynomite_mp.workers.calls.peer_calls import PeerCalls
 from dynomite_mp.workers.replication.repair.comparison import SETTLE_S
 from dynomite_mp.workers.replication.repair.key_repair import OWN, KeyRepair
 from dynomite_mp.workers.replication.repair.key_trees import KeyTrees

@@ -28,11 +28,13 @@ from dynomite_mp.ipc.wiring import expand
 from dynomite_mp.membership.route import RouteTable
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.calls.peer_calls import CallWays, PeerCalls
 from dynomite_mp.workers.io.commands.dispatcher import Dispatcher
 from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.datastore_link import DatastoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
+from dynomite_mp.workers.io.peers.relay import Relay
 from dynomite_mp.workers.io.service_watch import ServiceWatch, Sources
 from dynomite_mp.workers.links.conn import Listener
 
@@ -192,7 +194,8 @@ class Stage:
         await self.store.start()
         self._loop.add_reader(self.path.fd, self._turn)
         address = DatastoreAddress(Address("", 0, str(self.store.path)), managed=False)
-        broadcasts = Broadcasts(self.path, lambda *_: False, 1)
+        calls = PeerCalls(self._loop, self.slab, CallWays("", None, lambda _here, _there: False, 1000))
+        broadcasts = Broadcasts(self.path, lambda *_: False, Relay(calls, [], lambda *_: None, 1))
         sources = Sources(defaults, lambda: None, list, lambda: True, lambda: True, lambda: False)
         watch = ServiceWatch(sources, broadcasts, self.slab, is_first=True)
         self.dispatcher = Dispatcher(self.path, self.sessions, broadcasts, defaults(), address, watch)

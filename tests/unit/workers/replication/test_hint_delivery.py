@@ -16,7 +16,7 @@ from dynomite_mp.ipc import messages
 from dynomite_mp.protocol.dnode.frames import ExtensionFields, unpack_extension
 from dynomite_mp.protocol.dnode.header import EXTENSION_NOT_EXECUTED, EXTENSION_RESENT
 from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.workers.replication.calls import CallError, CNodeError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import CallError, CNodeError, PeerCalls
 
 NODE = "127.0.0.2:8101"
 OVERWRITE, COMMUTE = 1, 2

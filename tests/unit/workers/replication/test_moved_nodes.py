@@ -10,7 +10,7 @@ import pytest
 from dynomite_mp.compat.fanout.hint_delivery import HintLanes
 from dynomite_mp.compat.fanout.hints import Bounds, DirtyReason
 from dynomite_mp.membership.topology import Node, Topology
-from dynomite_mp.workers.replication.calls import CallError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import CallError, PeerCalls
 
 Steps = Callable[[HintLanes], None]
 

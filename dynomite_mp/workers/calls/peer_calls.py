@@ -31,9 +31,9 @@ from dynomite_mp.membership.places import Places
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.dnode import questions
 from dynomite_mp.protocol.dnode.frames import ExtensionFields
+from dynomite_mp.workers.calls.call_path import CallPath
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_link import PeerLink
-from dynomite_mp.workers.replication.call_path import CallPath
 
 log = logging.getLogger("dynomite_mp.replication")
 
@@ -77,7 +77,7 @@ class CallWays:
 
 
 class PeerCalls:
-    """Makes and answers remote calls; one per replication process. Other parts add their verbs to `handlers`."""
+    """Makes and answers remote calls. Other parts add their verbs to `handlers`. An io worker only asks."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, slab: SlabWriter, ways: CallWays) -> None:
         self._loop = loop

@@ -1,8 +1,9 @@
-"""Delivers the broadcasts of an io worker (workers.io.peers.broadcasts) to other io workers, and returns their answers.
+"""Delivers the broadcasts of an io worker (broadcasts) to other io workers, and returns their answers.
 
-    io worker --PEER_CALL--> tell --+--NEWS--> the other io workers of this node --PEER_CALL--> heard
-                                    +--DYNO HEAR--> one io worker of each other node, which tells the rest there
+    tell --+--NEWS--> the other io workers of this node --NEWS_ANSWER--> heard
+           +--DYNO HEAR--> one io worker of each other node, which tells the rest there
 
+Broadcasts have their own connections, so a flood of them delays neither requests nor the log.
 The relay does not read broadcasts, and stores none for an unreachable node.
 Invariants: the broadcasts of one io worker reach every other worker in order and at most once. If a node has not
 answered within ANSWER_S, the relay stops waiting for it until it answers again.
@@ -11,7 +12,7 @@ answered within ANSWER_S, the relay stops waiting for it until it answers again.
 import asyncio
 import itertools
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -19,9 +20,9 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.membership.places import place_of
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.dnode import questions
-from dynomite_mp.workers.replication.calls import NEWS, CallError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import NEWS, CallError, PeerCalls
 
-log = logging.getLogger("dynomite_mp.replication")
+log = logging.getLogger("dynomite_mp.io")
 
 ANSWER_S: Final = 1.0
 REMOTE_NODES: Final = "-"  # the nodes of other datacenters
@@ -41,17 +42,20 @@ class Way:
 
 
 class Relay:
-    """Delivers broadcasts. `to_worker(index, number, news)` sends one to an io worker of this node."""
+    """`workers` are the other io workers of this node, and `to_worker(index, number, news)` sends one a broadcast."""
 
-    def __init__(self, calls: PeerCalls, workers: int, to_worker: Callable[[int, int, bytes], object]) -> None:
+    def __init__(
+        self, calls: PeerCalls, workers: Sequence[int], to_worker: Callable[[int, int, bytes], object], first_id: int
+    ) -> None:
         self._calls = calls
-        self._workers = workers
+        self.workers = workers
         self._to_worker = to_worker
         self._ways: dict[str, list[Way]] = {}  # by the name of the audience
-        self._numbers = itertools.count(1)
+        self._numbers = itertools.count(first_id)  # so that an answer to an earlier process matches nothing
         self._asked: dict[int, asyncio.Future[bytes]] = {}
 
     def swap(self, topology: Topology) -> None:
+        self._calls.swap(topology)
         known = {way.address: way for way in self._ways.get(questions.ALL_NODES, ())}
         self._ways = {}
         for node in topology.nodes():
@@ -61,12 +65,12 @@ class Relay:
                 for whom in (place_of(node), questions.ALL_NODES, side):
                     self._ways.setdefault(whom, []).append(way)
 
-    async def tell(self, sender: int, whom: str, news: bytes) -> bytes:
+    async def tell(self, whom: str, news: bytes) -> bytes:
         """Send a broadcast to the audience `whom`. Return the answers that came in time, concatenated."""
         loop = asyncio.get_running_loop()
         near: dict[int, asyncio.Future[bytes]] = {}
         if whom in questions.WITH_OWN_NODE:
-            for worker in set(range(self._workers)) - {sender}:
+            for worker in self.workers:
                 number = next(self._numbers)
                 near[number] = self._asked[number] = loop.create_future()
                 self._to_worker(worker, number, news)

@@ -1,6 +1,6 @@
-"""Sends batches of requests from the replication process to single nodes, and collects the replies.
+"""Sends batches of requests to single nodes, and collects the replies.
 
-This is the data plane under `calls`. PeerOutConn does the handshake and encryption, detects an unresponsive peer and
+It is the data plane under PeerCalls. PeerOutConn does the handshake and encryption, detects an unresponsive peer and
 matches replies by id. Here a batch of requests becomes slots of one connection, and the replies become one Python list.
 
     PeerCalls.ask --> CallPath.send --> PeerOutConn.outbuf ~~~~> io worker of the node
