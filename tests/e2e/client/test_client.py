@@ -29,6 +29,7 @@ def cluster():
 
 
 def test_an_application_changes_only_its_import(cluster):
+    assert [node.call("FLUSHALL") for node in cluster.nodes] == [b"OK"] * 3  # the program counts the keys
     with BareStore() as bare:
         for kind, database in zip(KINDS, (0, 1), strict=True):
             assert not client_program.differences(kind, bare, f"dyno://{cluster.nodes[0].host}/{database}")

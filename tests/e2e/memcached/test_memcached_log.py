@@ -43,7 +43,7 @@ def test_a_cluster_answers_as_memcached_does(cluster):
 
 
 def test_flush_all_deletes_what_the_leader_has_evicted_and_keeps_the_positions(cluster):
-    keys = KEYS[:20]
+    keys, full_syncs = KEYS[:20], [figures(node).get("log_full_syncs", 0) for node in cluster.nodes]
     with Text(cluster.nodes[0].host) as client:
         for flush in (b"flush_all", b"flush_all 1"):
             assert {client.set(key, b"old") for key in keys} == {b"STORED\r\n"}
@@ -55,7 +55,7 @@ def test_flush_all_deletes_what_the_leader_has_evicted_and_keeps_the_positions(c
             wait_held(cluster, {}, keys)
         # After a delay, memcached goes on flushing new items for a second.
         wait_for(lambda: [client.set(key, b"new") for key in keys] and all(held(one) for one in cluster.nodes), 30)
-    assert [figures(node).get("log_full_syncs", 0) for node in cluster.nodes] == [0] * 4
+    assert [figures(node).get("log_full_syncs", 0) for node in cluster.nodes] == full_syncs
 
 
 def test_clients_neither_see_nor_change_the_positions(cluster):
