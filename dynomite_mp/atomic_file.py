@@ -21,8 +21,12 @@ def write_atomically(path: Path, content: bytes | str, *, is_durable: bool = Tru
         fresh.unlink(missing_ok=True)
         raise
     if is_durable:
-        directory = os.open(path.parent, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        sync_directory(path.parent)
+
+
+def sync_directory(directory: Path) -> None:
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(fd)
+    finally:
+        os.close(fd)

@@ -18,6 +18,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from dynomite_mp.atomic_file import sync_directory, write_atomically
+
 log = logging.getLogger("dynomite_mp.supervisor")
 
 CHECKSUM: Final = "crc32"
@@ -39,13 +41,7 @@ def write(path: Path, fields: Mapping[str, Any]) -> None:
     """Replace the copy and the file, each atomically and durably. Raise OSError."""
     content = json.dumps({**fields, CHECKSUM: _checksum(fields)}).encode()
     for target in (_copy_of(path), path):
-        fresh = target.with_name(f"{target.name}.new")
-        with fresh.open("wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        fresh.replace(target)
-    sync_directory(path.parent)
+        write_atomically(target, content)
 
 
 def heal(path: Path, data_dir: Path) -> None:
@@ -94,14 +90,6 @@ def keep_tail(path: Path, offset: int, data_dir: Path) -> Path:
         raise
     sync_directory(kept.parent)
     return kept
-
-
-def sync_directory(directory: Path) -> None:
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
 
 
 def _copy_of(path: Path) -> Path:

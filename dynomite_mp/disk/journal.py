@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from dynomite_mp.checked_files import sync_directory
+from dynomite_mp.atomic_file import sync_directory
 from dynomite_mp.disk.free_space import FULL
 from dynomite_mp.errors import StoreError
 

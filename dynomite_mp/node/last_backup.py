@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.atomic_file import write_atomically
+
 FILE_NAME: Final = "last-backup"
 
 
@@ -15,6 +17,4 @@ def read(data_dir: Path) -> int:
 
 
 def write(data_dir: Path, unix_s: int) -> None:
-    fresh = data_dir / f"{FILE_NAME}.new"
-    fresh.write_text(f"{unix_s}\n")
-    fresh.replace(data_dir / FILE_NAME)
+    write_atomically(data_dir / FILE_NAME, f"{unix_s}\n", is_durable=False)

@@ -11,6 +11,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 
+from dynomite_mp.atomic_file import write_atomically
 from dynomite_mp.metrics import history
 from dynomite_mp.metrics.documents import restored
 from dynomite_mp.metrics.history import KEPT_S, PERIOD_S, History, Traffic
@@ -70,9 +71,7 @@ class Journal(Generic[T]):
             self._lines += len(records)
             return
         self._path.parent.mkdir(exist_ok=True)
-        fresh = self._path.with_suffix(".new")
-        fresh.write_text(_text(self.records))
-        fresh.replace(self._path)
+        write_atomically(self._path, _text(self.records), is_durable=False)
         self._lines = len(self.records)
 
 
