@@ -35,8 +35,8 @@ class Commands(click.Group):
     """The commands below, and those of other modules, which are imported when one of their commands is named."""
 
     elsewhere = (
-        "backup", "cluster", "events", "export", "health", "home", "import", "init", "kubernetes", "repair", "restore",
-        "tokens", "topology",
+        "backup", "cluster", "events", "export", "health", "home", "import", "init", "kubernetes", "recover", "repair",
+        "restore", "tokens", "topology",
     )  # fmt: skip
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -49,6 +49,10 @@ class Commands(click.Group):
             from dynomite_mp.cli import repair as repair_command
 
             return repair_command.repair
+        if cmd_name == "recover":
+            from dynomite_mp.cli import recover as recover_command
+
+            return recover_command.recover
         if cmd_name == "events":
             from dynomite_mp.cli import events as events_command
 

@@ -6,12 +6,14 @@ yields exchanges and is sent their replies, so neither the log nor a store's mod
 
 from collections.abc import Callable, Collection, Generator, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from dynomite_mp.errors import StoreError
-from dynomite_mp.protocol.log.entries import Entry, Write
+from dynomite_mp.protocol.log.entries import RESERVED, Entry, Write
 
 T = TypeVar("T")
+FUNCTIONS: Final = RESERVED + b"functions"
+"""Stands for the function libraries, among dirty keys and in the writes that copy them."""
 
 
 class Exchange(NamedTuple):
@@ -98,6 +100,8 @@ class Applied:
     partial: list[bytes] = field(default_factory=list)
     """Those of them that were missing, and now hold only the later writes."""
     refusal: str = ""
+    has_moved_keys: bool = False
+    """During a sync, a write that names no key may have moved stale keys to where the scan has already been."""
 
 
 class Executor(Protocol):
@@ -152,6 +156,13 @@ class Datastore(Protocol):
     @property
     def is_full(self) -> bool: ...
 
+    @property
+    def has_room(self) -> bool:
+        """Whether it is far enough from its memory limit to take over from a leader that has reached its own."""
+
+    def yield_when_full(self, has_successor: bool) -> None:
+        """With a successor, a leader's transaction that finds no memory raises DatastoreTrouble and has no effect."""
+
     def open(self) -> Job[bytes | None]:
         """The stored record. The next write fences off every earlier connection of this replica."""
 
@@ -172,17 +183,27 @@ class Datastore(Protocol):
     ) -> Job[Applied]:
         """Applies entries and stores the record, as one transaction. Writes of dirty keys are left out.
 
-        `is_partial`: a full sync is under way, so any key may be missing.
+        `is_partial`: a full sync is under way, so any key may be missing or stale.
         """
 
     def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
         """About `count` keys of this shard, from cursor 0 until the cursor is 0 again."""
 
+    def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
+        """Those of the keys that do not exist."""
+
+    def expiring(self, keys: Sequence[bytes], until_ms: int) -> Job[list[bytes]]:
+        """At least those of the keys that have a deadline up to that time, of their own or of a field."""
+
+    def functions(self) -> Job[list[Write]]:
+        """Writes that load this datastore's function libraries."""
+
     def values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
         """Writes after which another datastore holds exactly what this one holds for these keys."""
 
     def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
-        """The same for a page of a move or a full sync, in the cheapest form. They are only applied, never merged."""
+        """The same for a page of a move or a full sync, in the cheapest form. They are only applied, never merged,
+        and one write may have many keys."""
 
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         """The same values, as writes that leave existing keys alone."""
@@ -211,6 +232,9 @@ class Commands(Protocol):
         """The database, and the key in it."""
 
     def writes_stream(self, command: bytes) -> bool: ...
+
+    def may_hang(self, command: bytes) -> bool:
+        """Whether it can keep a datastore busy for long, as a script can."""
 
     def joins(self, command: bytes) -> bool:
         """Whether it may travel in one request with its neighbours, which costs much less than one each."""

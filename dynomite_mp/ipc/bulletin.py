@@ -147,6 +147,26 @@ class ReplicaRow:
     trouble: str = ""
 
 
+WAITING, UNDECIDED, DECLARED, LOSS = "waiting", "undecided", "declared", "loss"
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryRow:
+    """What one of this node's replicas has for `recover`."""
+
+    shard: str
+    state: str
+    """WAITING for `nodes`; UNDECIDED, and the one of `nodes` could lead; `nodes` are DECLARED lost; or a LOSS of writes
+    that no operator has accepted."""
+    nodes: tuple[str, ...] = ()
+    """Node ids."""
+    reason: str = ""
+    gives_up: str = ""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "nodes", tuple(self.nodes))  # msgpack gives a list
+
+
 @dataclass(frozen=True, slots=True)
 class HomeRow:
     """A rule of the setting `homes`, with the datacenter that orders its keys now; with several while it moves."""
@@ -187,6 +207,7 @@ class Bulletin:
     alerts: tuple[str, ...] = ()
     """Refused peers and refused certificates, as sentences."""
     replicas: tuple[ReplicaRow, ...] = ()
+    recoveries: tuple[RecoveryRow, ...] = ()
     homes: tuple[HomeRow, ...] = ()
     conflict_counts: tuple[ConflictCount, ...] = ()
     conflicts: tuple[ConflictRow, ...] = ()
@@ -198,7 +219,8 @@ class Bulletin:
 
 
 LOG_ROWS: Final[dict[str, Any]] = {
-    "homes": HomeRow, "conflict_counts": ConflictCount, "conflicts": ConflictRow, "replicas": ReplicaRow,
+    "recoveries": RecoveryRow, "homes": HomeRow, "conflict_counts": ConflictCount, "conflicts": ConflictRow,
+    "replicas": ReplicaRow,
 }  # fmt: skip
 """Only the io worker that runs the replication log posts these."""
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from dynomite_mp.ipc.bulletin import LOSS
 from dynomite_mp.metrics.coverage import SERVING
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
@@ -34,14 +35,14 @@ ROLES: Final = {
     "catching up": ("is catching up", WAIT),
     "full sync": ("is running a full sync", WAIT),
     "no datastore": ("cannot use its datastore", SEE_LOG),
-    "unknown data": ("has keys that are not in the log", "See 'Foreign data' in the manual's page on replication."),
+    "unknown data": ("has keys that are not in the log", "See 'Foreign data' in the manual's page on recovery."),
     "unreachable": ("sends no heartbeats", "If the node is not just starting, read its log."),
 }
 EFFECTS: Final = {
     "none": (CRITICAL, "coverage", "is not served", "Bring back one of its replicas."),
     "one": (
         CRITICAL, "quorum", "has no elected leader with a majority, and serves only DC_ONE",
-        "Bring back a majority of its replicas. If they are lost, see 'Unclean and forced elections' in the manual.",
+        "Bring back its replicas. `dynomite-mp recover` shows what it waits for, and what to do if they are lost.",
     ),
     "majority": (WARNING, "replicas", "is missing a replica", "Stop no other replica until it is back."),
 }  # fmt: skip
@@ -257,7 +258,10 @@ def _service(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
 
 
 def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
-    if report.unclean_elections:
+    if shards := ", ".join(row.shard for row in report.recoveries if row.state == LOSS):
+        advice = "Check the application's data, or restore a backup. Then run `dynomite-mp recover --accept-loss`."
+        yield Finding(WARNING, "election", f"was elected in shard {shards} without some committed writes", advice)
+    elif report.unclean_elections:
         text = "has won an unclean election since its start, so acknowledged writes may be lost"
         yield Finding(NOTE, "election", text, "Check the application's data. The node's log has the time.")
     if report.repair and report.repair.state == "failed":

@@ -10,7 +10,7 @@ from typing import Final
 
 from dynomite_mp.datastore.inspection import Usage
 from dynomite_mp.enums import NodeState, Role
-from dynomite_mp.ipc.bulletin import REFUSED, CertificateRow, LagRow, RepairRow, ReplicaRow
+from dynomite_mp.ipc.bulletin import REFUSED, CertificateRow, LagRow, RecoveryRow, RepairRow, ReplicaRow
 from dynomite_mp.ipc.counter_table import GROUPS
 from dynomite_mp.membership.places import DISAGREES
 from dynomite_mp.membership.topology import Node, Topology
@@ -109,6 +109,7 @@ class NodeReport:
     keys: KeyLists | None = None
     cannot_serve: bool = False
     full_syncs: int = 0
+    recoveries: tuple[RecoveryRow, ...] = ()
     executed: int = 0
     """The requests of any node's clients that this node has executed, as a leader or at its datastore directly."""
 
@@ -149,6 +150,7 @@ def report_of(node: NodeMetrics, topology: Topology, now_ns: int, now_s: float) 
         alerts=(*node.cluster.alerts, *(f"replicates by fan-out, because {why}" for why in node.cluster.fanout)),
         unclean_elections=node.total("log_unclean_elections"),
         cannot_serve=bool(node.total("cannot_serve")),
+        recoveries=() if is_outdated else node.cluster.recoveries,
         full_syncs=node.total("log_full_syncs"),
         executed=sum(process.cell(name) for process in node.processes for name in EXECUTED),
         errors=node.total("client_error_responses"),

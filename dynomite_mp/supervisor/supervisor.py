@@ -50,7 +50,7 @@ PROBE_MS = 20  # how often a datastore that is starting is asked whether it answ
 PROBE_MAX_MS = 500
 RECORDS_PER_RING = 256
 SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGTTIN, signal.SIGTTOU)
-NOT_REPEATED = frozenset({"peer_reset", "repair", "election", "home"})  # of no use to a process that starts later
+NOT_REPEATED = frozenset({"peer_reset", "repair", "election", "home", "recover"})  # of no use to a later process
 WORKERS = (Role.IO, Role.GOSSIP, Role.REPLICATION, Role.ADMIN)
 
 logger = logging.getLogger(__name__)

@@ -42,6 +42,13 @@ class MemcacheStore:
         self.is_full = False
         """memcached may refuse a set that a coordinator would acknowledge by itself."""
 
+    @property
+    def has_room(self) -> bool:
+        return True
+
+    def yield_when_full(self, has_successor: bool) -> None:
+        """A full memcached evicts, so its leader stays."""
+
     def executor(self) -> MemcacheExecutor:
         return MemcacheExecutor(self._transactions, self._keyspace, self._ids)
 
@@ -120,6 +127,18 @@ class MemcacheStore:
 
     def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
         return self._keyspace.scan(cursor)
+
+    def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
+        replies = yield from self._transactions.read([line_of(b"mg", key, b"u") for key in keys])
+        return [key for key, reply in zip(keys, replies, strict=True) if reply.startswith(b"EN")]
+
+    def expiring(self, keys: Sequence[bytes], until_ms: int) -> Job[list[bytes]]:
+        replies = yield from self._transactions.read([line_of(b"mg", key, b"t u") for key in keys])
+        return [key for key, reply in zip(keys, replies, strict=True) if b" t-1" not in reply]
+
+    def functions(self) -> Job[list[Write]]:
+        yield from self.pause()
+        return []
 
     def values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
         keys = list(keys)

@@ -85,6 +85,9 @@ class MemcacheCommands:
     def split_key(self, name: bytes) -> tuple[int, bytes]:
         return 0, name
 
+    def may_hang(self, command: bytes) -> bool:
+        return False
+
     def joins(self, command: bytes) -> bool:
         return False
 

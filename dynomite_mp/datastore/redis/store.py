@@ -7,20 +7,24 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
     a write has an expected reply            if the reply differs or is an error, the key is dirty
 """
 
+import re
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Final
+from itertools import chain, compress
+from typing import Any, Final
 
-from dynomite_mp.datastore.interface import Applied, DatastoreTrouble, Exchange, Job, StoreOptions
+import hiredis
+
+from dynomite_mp.datastore.interface import FUNCTIONS, Applied, DatastoreTrouble, Exchange, Job, StoreOptions
 from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
 from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.per_write import about_each, are_expected, split_name, steps_of, to_apply
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
-from dynomite_mp.datastore.redis.watches import Watches
+from dynomite_mp.datastore.redis.watches import FLUSH, Watches
 from dynomite_mp.datastore.redis.writes import Effects
 from dynomite_mp.protocol.log.entries import EXPECT, MODIFY, OVERWRITE, RELOAD, RESERVED, Entry, Write
-from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.databases import NAME_MARK, named
 from dynomite_mp.protocol.redis.plain_values import plain_value
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
@@ -31,7 +35,13 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 CURSOR_BITS: Final = 4  # the database
 ELEMENTS_AT_ONCE: Final = 1000
 PERSISTENT: Final = b":-1\r\n"
-SET: Final = b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n%b"  # takes the value as a bulk string
+MSET_KEYS: Final = 2048  # a full datastore gets the command through a script, which takes 8,000 arguments
+JOINED_BYTES, PAGE_BYTES = 64 << 10, 2 << 20
+NONE_EXPIRE: Final = re.compile(rb"\ndb0:keys=\d+,expires=0\b")
+LARGEST: Final = request(b"CONFIG", b"GET", b"proto-max-bulk-len")
+LARGEST_BYTES: Final = 512 << 20
+ROOM_SHARE: Final = 0.95
+EXPIRING_HASHES: Final = re.compile(rb"(?:subexpiry|keys_with_volatile_items)=(\d+)")
 ELEMENTS: Final = {
     b"+string\r\n": (b"SET", b"GET", ()),
     b"+list\r\n": (b"RPUSH", b"LRANGE", (0, -1)),
@@ -51,6 +61,8 @@ class RedisStore:
         self._options = options
         self._rights = Rights(options.secret, options.user, options.password)
         self._has_expiretime = True
+        self._is_near_limit = False
+        self._largest_bytes = LARGEST_BYTES
 
     @property
     def evicts(self) -> bool:
@@ -59,6 +71,13 @@ class RedisStore:
     @property
     def is_full(self) -> bool:
         return self._transactions.is_full
+
+    @property
+    def has_room(self) -> bool:
+        return not (self._is_near_limit or self._transactions.full_checks)
+
+    def yield_when_full(self, has_successor: bool) -> None:
+        self._transactions.has_successor = has_successor
 
     def executor(self) -> RedisExecutor:
         owns = (lambda _: True) if self._options.keeps_strays else self._owns
@@ -79,8 +98,10 @@ class RedisStore:
 
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
-        expiretime, *trial = yield Exchange(request(b"PEXPIRETIME", RESERVED) + b"".join(TRIAL), 1 + len(TRIAL))
+        questions = request(b"PEXPIRETIME", RESERVED), LARGEST, *TRIAL
+        expiretime, largest, *trial = yield Exchange(b"".join(questions), len(questions))
         self._transactions.may_journal = not any(map(is_error, trial))
+        self._largest_bytes = _number(rb"len\r\n\$\d+\r\n", largest) or LARGEST_BYTES
         self._has_expiretime = not is_error(expiretime)
         yield from self._read_policy()
         stored = yield from self._transactions.read_record()
@@ -90,6 +111,10 @@ class RedisStore:
         (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
         is_bounded = b"\nmaxmemory:" in memory and b"\nmaxmemory:0\r" not in memory
         self._transactions.evicts = is_bounded and b"maxmemory_policy:noeviction" not in memory
+        is_near = _number(rb"\nused_memory:", memory) > ROOM_SHARE * _number(rb"\nmaxmemory:", memory)
+        self._is_near_limit = is_bounded and is_near and not self.evicts
+        if self.evicts:
+            self._transactions.evicted_keys = yield from self._transactions.count_evicted()
 
     def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
         steps = about_each(b"UNLINK", remove)
@@ -101,9 +126,9 @@ class RedisStore:
             raise trouble(failure)
 
     def check(self) -> Job[None]:
+        self._transactions.full_checks = max(self._transactions.full_checks - 1, 0)
+        yield from self._transactions.check()
         yield from self._read_policy()
-        if not self.evicts:
-            yield from self._transactions.together((), None)
 
     def _write(self, steps: Sequence[Step], record: bytes) -> Job[list[bytes]]:
         try:
@@ -117,8 +142,10 @@ class RedisStore:
         self, entries: Sequence[Entry], dirty: Collection[bytes], record: bytes, is_partial: bool
     ) -> Job[Applied]:
         applied = Applied()
+        if is_partial:
+            entries = [_single_key_writes(entry, applied) for entry in entries]
         while True:
-            writes, seqs = self._writes_of(entries, dirty, applied.dirty, is_partial or self.evicts)
+            writes, seqs = self._writes_of(entries, dirty, applied.dirty, is_partial)
             if len(writes) > PAUSE_EVERY:
                 yield from self.pause()
             try:
@@ -137,13 +164,13 @@ class RedisStore:
         return applied
 
     def _writes_of(
-        self, entries: Sequence[Entry], dirty: Collection[bytes], found: dict[bytes, int], checks_all: bool
+        self, entries: Sequence[Entry], dirty: Collection[bytes], found: dict[bytes, int], is_partial: bool
     ) -> tuple[list[Write], list[int]]:
         """What the datastore is sent, and the sequence number of each. Keys that cannot be applied go to `found`."""
         writes: list[Write] = []
         seqs: list[int] = []
         for entry in entries:
-            own, are_commands = to_apply(entry, checks_all)
+            own, are_commands = to_apply(entry, is_partial or self.evicts)
             if are_commands and not (dirty or found):
                 writes += own
                 own = []
@@ -168,13 +195,41 @@ class RedisStore:
         page, sizes = yield from self._transactions.one_by_one(steps, 2)
         if is_error(page) or is_error(sizes):
             raise trouble(page if is_error(page) else sizes)
-        after, found = elements_of(page)
-        names = (named(database, text_of(key)) for key in elements_of(found))
-        keys = [name for name in names if not name.startswith(RESERVED) and self._owns(name)]
-        if inner := int(text_of(after)):
+        after, names = _parsed(page)
+        names = [named(database, key) for key in names] if database else names
+        names = [name for name in names if not name.startswith(RESERVED)] if RESERVED in page else names
+        keys = list(filter(self._owns, names))
+        if inner := int(after):
             return inner << CURSOR_BITS | database, keys
         later = range(database + 1, self._options.databases)
         return next((number for number in later if b"\ndb%d:" % number in sizes), 0), keys
+
+    def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
+        replies = yield from self._about_each(b"EXISTS", keys)
+        return [key for key, reply in zip(keys, replies, strict=True) if reply == b":0\r\n"]
+
+    def expiring(self, keys: Sequence[bytes], until_ms: int) -> Job[list[bytes]]:
+        """Any hash may have fields with deadlines, if the datastore has that feature and does not count none."""
+        steps = [(0, request(b"HPTTL", RESERVED, b"FIELDS", 1, b"f")), (0, request(b"INFO", b"keyspace"))]
+        feature, sizes = yield from self._transactions.one_by_one(steps, 2)
+        counts = EXPIRING_HASHES.findall(sizes)
+        has_fields = not is_error(feature) and (not counts or any(map(int, counts)))
+        kinds = (yield from self._about_each(b"TYPE", keys)) if has_fields else [b""] * len(keys)
+        ends = yield from self._about_each(b"PEXPIRETIME" if self._has_expiretime else b"PTTL", keys)
+        found = zip(keys, kinds, ends, strict=True)
+        return [key for key, kind, end in found if kind == b"+hash\r\n" or 0 <= int(end[1:]) <= until_ms]
+
+    def _about_each(self, word: bytes, keys: Sequence[bytes]) -> Job[list[bytes]]:
+        replies = yield from self._transactions.one_by_one(about_each(word, keys), 2)
+        if failure := next(filter(is_error, replies), None):
+            raise trouble(failure)
+        return replies
+
+    def functions(self) -> Job[list[Write]]:
+        """As source code, which datastores of any version can load. One that refuses to list them has none to copy."""
+        (reply,) = yield from self._transactions.one_by_one([(0, request(b"FUNCTION", b"LIST", b"WITHCODE"))], 2)
+        codes = () if is_error(reply) else (one[one.index(b"library_code") + 1] for one in _parsed(reply))
+        return [(MODIFY, 0, (FUNCTIONS,), request(b"FUNCTION", b"LOAD", b"REPLACE", code), b"", 0) for code in codes]
 
     def values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
         names = [(name, *split_name(name)) for name in keys]
@@ -192,6 +247,9 @@ class RedisStore:
             deadline = 0 if end < 0 else end if self._has_expiretime else now_ms + end
             if dump in NULLS:
                 commands = [request(b"UNLINK", key)]
+            elif len(dump) > self._largest_bytes and not is_portable:  # RESTORE would close the connection
+                writes += yield from self.values([name], True, now_ms)
+                continue
             elif is_portable:
                 commands = yield from self._portable(database, key, kind[0], dump, deadline)
             else:
@@ -201,23 +259,37 @@ class RedisStore:
         return writes
 
     def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
-        """Reads the strings of database 0 with MGET, because DUMP would compress and checksum each of them."""
-        left = dict.fromkeys(keys)
-        names = [name for name in left if not split_name(name)[0]]
+        """Reads the strings of database 0 with MGET, because DUMP would compress and checksum each of them. The small
+        ones without a deadline become MSETs, so that neither side takes a step of Python for each."""
+        left = list(keys)
+        if not left or is_portable or not self._has_expiretime or NAME_MARK in b"".join(left):
+            return (yield from self.values(left, is_portable, now_ms))
+        asked = request(b"MGET", *left)
+        sizes, found = yield from self._transactions.one_by_one([(0, request(b"INFO", b"keyspace")), (0, asked)], 2)
+        if is_error(found):
+            return (yield from self.values(left, is_portable, now_ms))
+        values, is_small = _parsed(found), len(found) < PAGE_BYTES
+        del found
+        names, ends = left, []
+        if None in values:
+            left = [name for name, value in zip(names, values, strict=True) if value is None]
+            are_strings = [value is not None for value in values]
+            names, values = list(compress(names, are_strings)), list(compress(values, are_strings))
+        else:
+            left = []
+        if not NONE_EXPIRE.search(sizes):
+            ends = yield from self._about_each(b"PEXPIRETIME", names)
+        elif not is_small:
+            yield from self.pause()
         writes: list[Write] = []
-        if names and self._has_expiretime and not is_portable:
-            steps = [*about_each(b"PEXPIRETIME", names), (0, request(b"MGET", *names))]
-            *expiries, found = yield from self._transactions.one_by_one(steps, 2)
-            for name, expiry, value in () if is_error(found) else zip(names, expiries, elements_of(found), strict=True):
-                if value in NULLS or is_error(expiry):
-                    continue
-                del left[name]
-                if expiry == PERSISTENT:
-                    writes.append((OVERWRITE, 0, (name,), SET % (len(name), name, value), b"", 0))
-                else:
-                    deadline = int(expiry[1:])
-                    command = request(b"SET", name, text_of(value), b"PXAT", deadline)
-                    writes.append((OVERWRITE, 0, (name,), command, b"", deadline))
+        if not is_small or ends.count(PERSISTENT) < len(ends):
+            names, values = _take_single(writes, names, values, ends or [PERSISTENT] * len(names))
+        for at in range(0, len(names), MSET_KEYS):
+            own = tuple(names[at : at + MSET_KEYS])
+            pairs = chain.from_iterable(zip(own, values[at : at + MSET_KEYS], strict=True))
+            writes.append((OVERWRITE, 0, own, request(b"MSET", *pairs), b"", 0))
+        if not is_small:
+            yield from self.pause()
         return writes + (yield from self.values(left, is_portable, now_ms))
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
@@ -248,6 +320,42 @@ class RedisStore:
             elif words[0] != b"UNLINK":  # the caller is about to delete these keys
                 raise DatastoreTrouble("its keys cannot be merged without DUMP", "allow DUMP for the datastore's user")
         return found
+
+
+def _take_single(
+    writes: list[Write], names: list[bytes], values: list[bytes], ends: list[bytes]
+) -> tuple[list[bytes], list[bytes]]:
+    """Add a write for each string that is large or has a deadline. Return the names and values of the others."""
+    others: tuple[list[bytes], list[bytes]] = [], []
+    for name, value, end in zip(names, values, ends, strict=True):
+        deadline = int(end[1:])
+        if deadline == -1 and len(value) < JOINED_BYTES:
+            others[0].append(name)
+            others[1].append(value)
+        elif deadline == -2:  # it has expired since it was read
+            writes.append((OVERWRITE, 0, (name,), request(b"UNLINK", name), b"", 0))
+        else:
+            expiry = (b"PXAT", deadline) if deadline >= 0 else ()
+            writes.append((OVERWRITE, 0, (name,), request(b"SET", name, value, *expiry), b"", max(deadline, 0)))
+    return others
+
+
+def _parsed(reply: bytes) -> Any:
+    reader = hiredis.Reader()
+    reader.feed(reply)
+    return reader.gets()
+
+
+def _number(before: bytes, text: bytes) -> int:
+    found = re.search(before + rb"(\d+)", text)
+    return int(found[1]) if found else 0
+
+
+def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
+    """During a sync, RENAME from a stale key would spoil a key that is already copied. Such keys are reloaded."""
+    writes = [part for operation in entry.operations for write in operation[4] for part in by_key(write)]
+    applied.has_moved_keys |= any(not write[2] and write[3] not in (b"", FLUSH) for write in writes)
+    return entry._replace(operations=[(0, 0, 0, None, writes, 0)])
 
 
 def _unreadable(error: bytes) -> bytes:

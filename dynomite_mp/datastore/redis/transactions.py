@@ -35,6 +35,7 @@ while at <= #ARGV do
 end
 return replies"""
 UNUSED_KEY: Final = RESERVED + b"unused"
+FULL_CHECKS: Final = 10
 
 
 class Full(Exception):
@@ -61,9 +62,13 @@ class Transactions:
         self._watch = request(b"WATCH", self.key)
         self._end = EXEC + self._watch
         self._protocol = 2
+        self._record: bytes | None = None  # the last one that was stored
         self.evicts = False
         self.is_full = False
         self.may_journal = False
+        self.full_checks = 0  # for so many checks after a refusal, it does not count as having room
+        self.has_successor = False
+        self.evicted_keys = b""  # the datastore's count when the record was last seen
 
     def reset(self) -> None:
         """Takes note of a new connection."""
@@ -91,18 +96,44 @@ class Transactions:
             replies = yield Exchange(payload, count + (4 if record else 3))
             if replies[-2] not in NULLS:
                 break
-            if not self.evicts or (yield from self.read_record()) is not None or record is None:
-                raise DatastoreTrouble("another client has changed or deleted the stored position")
+            yield from self._require_eviction()
+            if record is None:
+                yield from self._store_again()
         if is_error(replies[-2]):
             raise _why_not(_without(replies[1:-2], selects), replies[-2], len(steps))
         results = elements_of(replies[-2])
         for at in (*selects, -1) if record else selects:
             if is_error(results[at]):
                 raise trouble(results[at])
-        self.is_full = self.is_full and not record
+        self.is_full, self._record = self.is_full and not record, record or self._record
         if record:
             results.pop()
         return _without(results, selects) if selects else results
+
+    def check(self) -> Job[None]:
+        """Verify that no other client has touched the record. An evicted one is stored again."""
+        _, result, _ = yield Exchange(MULTI + self._end, 3)
+        if result in NULLS:
+            yield from self._require_eviction()
+            yield from self._store_again()
+        elif is_error(result):
+            raise trouble(result)
+
+    def _require_eviction(self) -> Job[None]:
+        """Raise unless the record is gone and an eviction explains that. Otherwise the keys may be flushed."""
+        if self.evicts and (yield from self.read_record()) is None:
+            before, self.evicted_keys = self.evicted_keys, (yield from self.count_evicted())
+            if before != self.evicted_keys:
+                return
+        raise DatastoreTrouble("another client has changed or deleted the stored position")
+
+    def _store_again(self) -> Job[None]:
+        if self._record is not None:
+            yield Exchange(request(b"UNWATCH") + self._storing(self._record) + self._watch, 3)
+
+    def count_evicted(self) -> Job[bytes]:
+        (statistics,) = yield Exchange(request(b"INFO", b"stats"), 1)
+        return statistics.partition(b"\nevicted_keys:")[2].partition(b"\r")[0]
 
     def attempt(
         self, steps: Sequence[Step], record: bytes | None, protocol: int, is_stored: bool
@@ -113,6 +144,9 @@ class Transactions:
         except Rejected as rejection:
             return None, rejection.replies
         except Full:
+            self.full_checks = FULL_CHECKS
+            if self.has_successor:
+                raise DatastoreTrouble("its datastore is out of memory, so a replica with room takes over") from None
             return None, {}
 
     def one_by_one(self, steps: Sequence[Step], protocol: int = 0) -> Job[list[bytes]]:
@@ -123,7 +157,7 @@ class Transactions:
 
     def forced(self, steps: Sequence[Step], record: bytes | None) -> Job[list[bytes]]:
         """The same as one script, which also runs when the datastore is full."""
-        self.is_full = True
+        self.is_full, self.full_checks = True, FULL_CHECKS
         commands, _, selects = in_turn(steps, b"", self._storing(record))
         yield from self._speak(2)
         _, reply, _ = yield Exchange(request(b"UNWATCH") + force(commands) + self._watch, 3)
@@ -132,6 +166,7 @@ class Transactions:
         results = elements_of(reply)
         if record and is_error(results[-1]):
             raise trouble(results[-1])
+        self._record = record or self._record
         return _without(results, selects)[: len(steps)]
 
     def _speak(self, protocol: int) -> Job[None]:

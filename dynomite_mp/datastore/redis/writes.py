@@ -18,6 +18,7 @@ from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
 from dynomite_mp.datastore.redis.per_write import joins, plain_set, simple_writes, split_name
 from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
 from dynomite_mp.protocol.redis import blocking, group_claims
+from dynomite_mp.protocol.redis.categories import may_hang
 from dynomite_mp.protocol.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.effects import effect
@@ -233,6 +234,9 @@ class RedisCommands:
 
     def split_key(self, name: bytes) -> tuple[int, bytes]:
         return split_name(name)
+
+    def may_hang(self, command: bytes) -> bool:
+        return may_hang(command)
 
     def writes_stream(self, command: bytes) -> bool:
         return STREAM_COMMAND.match(command) is not None

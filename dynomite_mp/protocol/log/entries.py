@@ -93,7 +93,7 @@ def pack(value: Any) -> bytes:
     return packed
 
 
-unpack: Final[Callable[[bytes], Any]] = partial(msgpack.unpackb, use_list=False, strict_map_key=False)
+unpack: Final[Callable[[bytes | bytearray], Any]] = partial(msgpack.unpackb, use_list=False, strict_map_key=False)
 
 
 def entry_of(packed: bytes) -> Entry:

@@ -12,7 +12,10 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
-from dynomite_mp.protocol.log.entries import Position, Write, pack, unpack
+from dynomite_mp.protocol.log.entries import START, Position, Write, pack, unpack
+
+VERSION: Final = 2
+"""Of the protocol. Release 0.3.0 has version 1, which ends with Touch and with `Status.is_founder`."""
 
 # The kinds of a request
 READ: Final = 0
@@ -52,6 +55,41 @@ class Contents(IntEnum):
     MIXED = 2  # entries were applied on top of that, so no leader ever had this state
     LOST = 3  # the datastore has lost keys, or a full sync has begun
     UNKNOWN = 4  # it has keys and no position; they are never deleted unless they were merged
+
+
+class Remains(IntEnum):
+    """What the datastore of a replica that is LOST still holds."""
+
+    NOTHING = 0
+    KEYS = 1  # of this cluster and of unknown age, because the position is gone
+    PART = 2  # old and new keys of an unfinished sync
+
+
+class Handicap(IntEnum):
+    """Why another replica would be a better leader."""
+
+    NONE = 0
+    LITTLE_ROOM = 1  # its datastore is nearly or entirely out of memory
+    EXPIRED_EARLY = 2  # its clock was ahead, so keys with deadlines may be missing
+
+
+class Decision(NamedTuple):
+    """What an operator has ordered about a shard's elections. Replicas store and pass on the one with the highest
+    serial number."""
+
+    serial: int = 0
+    lost: tuple[str, ...] = ()
+    """No election waits for these members."""
+    leader: str = ""
+    """This member wins the next unclean election."""
+
+
+class Keys(IntEnum):
+    """The keys that a scan lists."""
+
+    ALL = 0
+    EXPIRING = 1  # those with a deadline, of their own or of a field, up to a time
+    CHANGED = 2  # those that were written behind an entry
 
 
 class RemoteStatus(NamedTuple):
@@ -105,6 +143,16 @@ class Status(NamedTuple):
     """A RemoteStatus."""
     is_founder: bool = False
     """Its keys predate the log, and are still to be merged with the leader's."""
+    remains: int = Remains.NOTHING
+    reach: Position = START
+    """Its datastore may have the writes up to here, although its position is lower or unknown."""
+    sync: int = 0
+    """Not 0 while it needs a sync. The number rises with the sync's progress."""
+    admitted: str = ""
+    """Of a leader: the replica that may sync."""
+    handicap: int = Handicap.NONE
+    decision: Sequence[Any] = ()
+    """A Decision."""
 
 
 class Heartbeat(NamedTuple):
@@ -117,6 +165,7 @@ class Heartbeat(NamedTuple):
     hears: Sequence[str]
     hears_directly: Sequence[str]
     statuses: dict[str, Sequence[Any]]
+    version: int = 1
 
 
 class Relay(NamedTuple):
@@ -157,6 +206,8 @@ class Outline(NamedTuple):
     """Of the Follow that it answers, or 0. An older outline would make the follower drop acknowledged entries."""
     base: int = 0
     """That of the leader's ballot."""
+    known_after: int | None = None
+    """The leader knows the keys of all writes behind this entry."""
 
 
 class Append(NamedTuple):
@@ -181,15 +232,27 @@ class Ack(NamedTuple):
 
 
 class Fetch(NamedTuple):
-    """Asks for the values of keys (a key reload), or for the next page of all keys (a full sync)."""
+    """Asks for the values of keys (a key reload), or for the next page of a scan."""
 
     epoch: int
     number: int
     keys: Sequence[bytes]
-    cursor: int | None
+    cursor: int | bytes | None
+    """0 begins a scan."""
     page_keys: int
     is_portable: bool
     """The follower's datastore has refused the compact form of values."""
+    after: int = 0
+    """The values must include this entry."""
+    scan: int = 0
+    """A random number for each scan; 0: the sender has version 1."""
+    which: int = Keys.ALL
+    bound: int = 0
+    """The time or the entry that `which` refers to."""
+    skip: Sequence[bytes] = ()
+    """Large keys that the sender already has."""
+    only_missing: bool = False
+    """Of `keys`, only those that do not exist are wanted."""
 
 
 class Values(NamedTuple):
@@ -199,8 +262,29 @@ class Values(NamedTuple):
     number: int
     seq: int
     writes: Sequence[Write]
-    cursor: int | None
+    cursor: int | bytes | None
     origins: dict[int, int]
+    term: int | None = None
+    """Of that entry. None: it is `epoch`."""
+    is_void: bool = False
+    """The scan cannot go on, and nothing else in this message counts."""
+
+
+class Part(NamedTuple):
+    """A piece of a frame that is too large to send at once. See replication.log.bulk."""
+
+    channel: int
+    queue: int
+    number: int
+    is_last: bool
+    content: bytes | memoryview
+
+
+class Receipt(NamedTuple):
+    channel: int
+    queue: int
+    received: int
+    """The number of parts."""
 
 
 class Touch(NamedTuple):
@@ -230,12 +314,40 @@ class Replies(NamedTuple):
     """To another datacenter: it has these writes when it has merged this origin up to this number."""
 
 
+class Inquiry(NamedTuple):
+    """Asks which requests the leader has, so that only lost ones are sent again."""
+
+    term: int
+    origin: int
+    through: int
+    """The number of the last request that was sent."""
+
+
+class Held(NamedTuple):
+    term: int
+    origin: int
+    through: int
+    idle_ms: dict[int, int]
+    """The unanswered requests that the leader has, each with the time since it last made progress."""
+    stuck: Sequence[int]
+    """Those that may be the reason why its datastore does not answer."""
+
+
+class Decide(NamedTuple):
+    """An operator's order, from any node."""
+
+    lost: Sequence[str] = ()
+    leader: str = ""
+    accepts_loss: bool = False
+
+
 Message = (
     Heartbeat | Relay | VoteRequest | Vote | Follow | Outline | Append | Ack | Fetch | Values | Requests | Replies
-    | Touch
+    | Touch | Part | Receipt | Inquiry | Held | Decide
 )  # fmt: skip
 MESSAGES: Final[tuple[Any, ...]] = (
     Heartbeat, Relay, VoteRequest, Vote, Follow, Outline, Append, Ack, Fetch, Values, Requests, Replies, Touch,
+    Part, Receipt, Inquiry, Held, Decide,
 )  # fmt: skip
 COMPRESSED_BYTES_LEAST: Final = 128
 ZLIB_MARK: Final = 0x78  # the first byte of its format; no msgpack array starts so
@@ -252,7 +364,7 @@ def compressed(frame: bytes) -> bytes:
     return smaller if len(smaller) < len(frame) else frame
 
 
-def opened(frame: bytes) -> tuple[str, list[tuple[str, Message]]]:
+def opened(frame: bytes | bytearray) -> tuple[str, list[tuple[str, Message]]]:
     """The sender of a frame, and its messages with their shards."""
     sender, rows = unpack(zlib.decompress(frame) if frame[0] == ZLIB_MARK else frame)
     messages = []

@@ -9,6 +9,8 @@ from functools import cache
 from typing import Final
 
 from dynomite_mp.protocol.redis.commands import COMMANDS
+from dynomite_mp.protocol.redis.databases import unaddressed
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 LISTED: Final = """
 @admin acl|deluser acl|dryrun acl|getuser acl|list acl|load acl|log acl|save acl|setuser acl|users bgrewriteaof bgsave
@@ -72,6 +74,8 @@ LISTED: Final = """
     set setex setnx setrange strlen substr
 @transaction discard exec multi unwatch watch
 """
+QUICK: Final = frozenset("del getrange hgetall lmove lrange mset psetex rpoplpush set setex".split())  # noqa: SIM905
+"""Slow by their category, but their time is bounded by the size of their arguments or of one value."""
 
 
 @cache
@@ -85,3 +89,12 @@ def categories() -> Mapping[str, frozenset[str]]:
     for access in ("read", "write"):
         found[access] = frozenset(row.name for row in rows if row.access == access and row.resp3_shape != "script")
     return found
+
+
+def may_hang(command: bytes) -> bool:
+    """Whether a request between nodes, or a command of its transaction, is not known to be quick."""
+    name, *words = words_in(unaddressed(command)[1])
+    if name.upper() == b"DYNO:UNIT":
+        return any(not one.startswith(b"*") or may_hang(one) for one in words[int(words[0]) + 3 :])
+    text = name.decode(errors="replace").lower()
+    return text not in QUICK and text not in categories()["fast"]

@@ -27,8 +27,9 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.replication.datacenters.exchange import Exchange
 from dynomite_mp.replication.datacenters.origins import remote_origins
+from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, Overwrites, StoredReplies
-from dynomite_mp.replication.log.local_copy import ALL_KEYS, LocalCopy
+from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.surroundings import Surroundings
 
 WORKS_MOST: Final = 1024
@@ -113,6 +114,7 @@ class Batches:
         self._overwrites = Overwrites(copy)
         self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
         self.waiting: deque[Asked] = deque()
+        self.running: Batch | None = None
 
     def forget_old(self) -> None:
         """To be called about once a second, between two batches."""
@@ -122,14 +124,29 @@ class Batches:
         merges = self._merges.items()
         self._merges = {source: (merge, idle + 1) for source, (merge, idle) in merges if idle < MERGE_IDLE_ROUNDS}
 
-    def restate(self) -> Job[Batch]:
-        """An entry with this replica's values of its dirty keys, which are the truth from now on."""
+    def numbers_of(self, origin: int) -> list[int]:
+        """Return that origin's requests that are being executed or waiting."""
+        running = [asked for asked, _, _ in self.running.asked] if self.running else []
+        return [request[0] for _, own, request in (*running, *self.waiting) if own == origin]
+
+    def hanging(self, origin: int) -> list[int]:
+        """Return those of them that are being executed, and that can keep a datastore busy for long."""
+        found, may_hang = [], self._around.host.commands.may_hang
+        for (_, own, (number, kind, _, _, payload, _, _)), _, _ in self.running.asked if self.running else ():
+            if own == origin and kind < BLIND and any(map(may_hang, [payload] if type(payload) is bytes else payload)):
+                found.append(number)
+        return found
+
+    def restate(self, notes: Sequence[bytes] = ()) -> Job[Batch]:
+        """An entry with this replica's values of its dirty keys, which are the truth from now on. `notes` are reserved
+        names, which the entry lists among its keys."""
         copy = self._copy
         batch = Batch(self._around.host.wall_us())
         keys = [key for key in copy.dirty if not key.startswith(RESERVED)]
         values = yield from copy.datastore.values(keys, False, batch.started_us // 1000)
         writes = [(RESTATE, *write[1:]) for write in values]
         operations: list[Operation] = [(0, 0, batch.started_us, None, writes, AT_QUORUM)] if writes else []
+        keys += notes
         batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
         if self._exchange is not None:
             batch.entry = self._exchange.stamp(batch.entry, copy.origins, is_sent=True)
@@ -137,7 +154,7 @@ class Batches:
 
     def execute(self) -> Job[Batch]:
         copy, waiting = self._copy, self.waiting
-        batch = Batch(self._around.host.wall_us())
+        batch = self.running = Batch(self._around.host.wall_us())
         is_merge = waiting[0][2][1] >= MERGE
         first_origin = waiting[0][1]
         while waiting and batch.has_room:
@@ -181,6 +198,7 @@ class Batches:
                 yield from self._add_merged(batch, origin, asked[2])
             batch.asked.append((asked, first, len(batch.works)))
         yield from self._run(batch)
+        self.running = None
         return batch
 
     def _is_elsewhere(self, command: bytes | Sequence[bytes]) -> bool:

@@ -6,6 +6,7 @@
 Invariants:
 - a request that is refused was never sent. One that was sent and is given up gets "outcome unknown";
 - this node reads directly only from replicas that have every write that it has been answered;
+- a request that may have hung one leader's datastore is not sent to another leader;
 - no request fails over to another datacenter ahead of a write of its key that is in the outbox or in flight, and no
   write ahead of such a read.
 """
@@ -24,12 +25,14 @@ from dynomite_mp.protocol.log.messages import (
     BLIND,
     READ,
     WRITE,
+    Held,
     RemoteStatus,
     Replies,
     Status,
     known,
 )
 from dynomite_mp.replication.datacenters.forwarding import Forwarding
+from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.log.surroundings import Surroundings
@@ -40,29 +43,6 @@ OUTBOX_WRITES_MOST: Final = 4096  # beyond these a client waits for the leader, 
 OUTBOX_BYTES_MOST: Final = 16 << 20
 RUN_MOST: Final = 256
 GIVE_UP_SILENCES: Final = 4  # without a leader for so long, requests are refused at once
-
-
-class Outboxes:
-    """The acknowledged overwrites of all shards that no leader has confirmed yet."""
-
-    def __init__(self) -> None:
-        self.tokens: dict[int, Pending] = {}
-        """The newest one of each token. A read of such a key must not go to a replica directly."""
-        self.serial = 0
-        self.is_delaying = False
-        """More overwrites are expected soon, so those in the outboxes are sent only with other requests."""
-        self.coordinators: list[Coordinator] = []
-
-    def is_confirmed(self, serial: int) -> bool:
-        """Whether the leaders have every overwrite up to that one."""
-        return not any(one.lacks(serial) for one in self.coordinators)
-
-    def has_earlier(self, serial: int, asking: "Coordinator") -> bool:
-        """Whether another shard still waits for an overwrite that was acknowledged before a request came.
-
-        Programs store a job's data and then push its id, so whoever pops the id must find the data.
-        """
-        return any(one is not asking and one.leader and one.lacks(serial) for one in self.coordinators)
 
 
 class Coordinator:
@@ -147,8 +127,9 @@ class Coordinator:
         if self._outbox is None:
             return []
         number = self._outbox.first
-        while number <= self._outbox.last and (records := self._outbox.read(number, 1 << 20)):
-            number += len(records)
+        while number <= self._outbox.last:
+            records = self._outbox.read(number, 1 << 20)
+            number = max(number + len(records), self._outbox.first)  # behind a damaged record, which was reported
             for origin, requests in map(unpack, records):
                 stream = streams.setdefault(origin, Stream(self._around, self.shard.name, origin, lambda *_: None))
                 for own, kind, level, protocol, payload, since, timestamp in requests:
@@ -366,6 +347,11 @@ class Coordinator:
         if self._blind:
             self._drop_confirmed()
 
+    def on_held(self, sender: str, message: Held) -> None:
+        for stream in (self._stream, *self._earlier):
+            if stream.origin == message.origin and (sender, message.term) == (stream.leader, stream.term):
+                stream.on_held(message)
+
     def _done(self, pending: Pending, reply: bytes | None) -> None:
         if pending.tokens is not None:
             self._reply_all(pending, self._commands.ok)
@@ -413,6 +399,8 @@ class Coordinator:
             self.forwarding.note_status(known(RemoteStatus, status.remote))
         self._leaderless_ms = None
         self._since = status.commit[1]
+        for pending in stream.stuck_elsewhere(leader):
+            self._give_up(pending, "outcome_unknown")
         stream.aim(leader, status.term)
         self._set_in_sync(status.in_sync)
         if status.term < 0:  # an isolated leader must not execute these
@@ -469,9 +457,9 @@ class Coordinator:
     def _refuse(self, pending: Pending) -> None:
         self._reply_all(pending, self._commands.error("no_home" if self._is_remote and pending.then else "no_leader"))
 
-    def _give_up(self, pending: Pending) -> None:
+    def _give_up(self, pending: Pending, error: str = "") -> None:
         del self._stream.sent[pending.number]
-        error = "outcome_unknown" if pending.kind == WRITE else "no_leader"
+        error = error or ("outcome_unknown" if pending.kind == WRITE else "no_leader")
         self._reply_all(pending, self._commands.error(error))
 
     def close(self) -> None:

@@ -1,31 +1,75 @@
-"""A replica's log: its entries, and the term in which each was made.
+"""A replica's log: its entries, the term in which each was made, and the keys of the entries that it had no room for.
 
-Invariant (log matching): two logs that have an entry with the same term and sequence number are equal up to it.
+Invariants:
+- log matching: two logs that have an entry with the same term and sequence number are equal up to it;
+- an entry that somebody still needs leaves the log only when the table of changed keys has its keys.
 """
 
+import logging
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
+from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import START, Entry, Position, entry_of, pack, unpack
-from dynomite_mp.replication.log.ports import Disk
+from dynomite_mp.protocol.log.entries import RESERVED, START, Entry, Position, entry_of
+from dynomite_mp.replication.log.checksums import sealed, unsealed
+from dynomite_mp.replication.log.ports import Change, Disk
+
+log = logging.getLogger("dynomite_mp.io")
 
 Terms = list[tuple[int, int]]
 """Each term with its first sequence number, oldest first. They are kept longer than their entries."""
 
 TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
+UNLIMITED: Final = 1 << 62
+ALL_KEYS: Final = RESERVED + b"*"
+"""Among dirty or changed keys: there are more, and only a full sync finds them."""
+KEYS_OF: Final = itemgetter(2)  # a write
+
+
+def may_write_any_key(entry: Entry) -> bool:
+    """A flush names no key, and neither does a script whose effect is unknown."""
+    return not all(all(map(KEYS_OF, operation[4])) for operation in entry.operations)
 
 
 class EntryLog:
+    """`was_damaged`: at the start, the files did not have all that had been written to them."""
+
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._records = disk.records("entries")
+        self.changes = disk.changes()
         self.last = self._records.last  # an attribute, because it is read dozens of times for each entry
-        stored = disk.load("terms")
-        self.terms: Terms = [(term, first) for term, first in (unpack(stored) if stored else ()) if first <= self.last]
+        self._first_with_room = 0
+        self._table_bytes = UNLIMITED
+        stored = unsealed(disk.load("terms"))
+        self.terms: Terms = [(term, first) for term, first in stored or () if first <= self.last]
         newest = self.read(self.last, 0)
+        self.was_damaged = self._records.was_damaged
         if self.last and (not self.terms or (newest and entry_of(newest[0]).term != self.term)):
-            self.reset([], 0)  # the machine has failed, and only one of the two files is up to date
+            self.was_damaged = True
+            self._find_terms()
+
+    def _find_terms(self) -> None:
+        """Read the terms from the entries, because their file is damaged or outdated."""
+
+        def term_of(seq: int) -> int:
+            return next((entry_of(packed).term for packed in self.read(seq, 0)), 0)
+
+        while True:
+            first = seq = self.first
+            found: Terms = []
+            while seq <= self.last:
+                found.append((term_of(seq), seq))
+                seq += bisect_left(range(seq, self.last + 1), True, 1, key=lambda one: term_of(one) != found[-1][0])
+            if first == self.first:  # else a damaged entry has shortened the log meanwhile
+                break
+        if found:
+            self.terms = found
+            self._save(found)
+        else:
+            self.reset([], 0)
 
     @property
     def first(self) -> int:
@@ -71,42 +115,87 @@ class EntryLog:
         self.terms, self.last = terms, self._records.last
 
     def read(self, seq: int, size_bytes: int = READ_BYTES) -> list[bytes]:
-        """Packed entries from `seq` on; none if the log no longer has that one."""
+        """Packed entries from `seq` on; none if the log no longer has that one. A damaged entry moves `first`."""
         return self._records.read(seq, size_bytes) if self.first <= seq <= self.last else []
 
     def pages(self, after: int) -> Iterator[list[Entry]]:
-        """The entries behind `after` that the log still has, a few at a time."""
-        while packed := self.read(max(after + 1, self.first)):
-            page = [entry_of(one) for one in packed]
-            after = page[-1].seq
-            yield page
+        """The entries behind `after` that the log still has, a few at a time. Damage leaves a gap between two pages."""
+        while (seq := max(after + 1, self.first)) <= self.last:
+            if page := [entry_of(one) for one in self.read(seq)]:
+                after = page[-1].seq
+                yield page
 
     def truncate(self, last: int) -> None:
+        if self.changes.span[1] > last:
+            self.changes.reset(0)
         self._cut(self._records.truncate, last)
         self.terms = [(term, first) for term, first in self.terms if first <= last]
         self._save(self.terms)
 
     def reset(self, terms: Sequence[tuple[int, int]], last: int) -> None:
         """Drops all entries and continues behind `last`."""
+        self.changes.reset(0)
         self._cut(self._records.reset, 0)
         self.terms = [(term, first) for term, first in terms if first <= last]
         self._save(self.terms)
         self._cut(self._records.reset, last)
 
     def _cut(self, action: Callable[[int], None], last: int) -> None:
+        self._first_with_room = 0
         try:
             action(last)
         finally:  # it may have failed half-way
             self.last = self._records.last
 
     def trim(self, keep_from: int, least_bytes: int, most_bytes: int) -> None:
-        self._records.trim(keep_from, least_bytes, most_bytes)
+        """Remove the entries that nobody needs. Those beyond `most_bytes` are left to `compact`."""
+        self._records.trim(keep_from, least_bytes, UNLIMITED)
+        self._first_with_room, self._table_bytes = self._records.first_within(most_bytes), most_bytes
+        after, through = self.changes.span
+        if after < through < keep_from:
+            self.changes.reset(0)
         terms = self.terms
-        while len(terms) > TERMS_KEPT and terms[1][1] < self.first and any(term > 0 for term, _ in terms[1:]):
+        oldest = min(self.first, after if after < through else UNLIMITED)
+        while len(terms) > TERMS_KEPT and terms[1][1] < oldest and any(term > 0 for term, _ in terms[1:]):
             del terms[0]
 
+    def compact(self) -> None:
+        """Replace a few entries that have no room by their keys. Called for each entry, it keeps up with any load."""
+        if self._first_with_room and self.index(self._first_with_room - 1):
+            self._records.trim(self._first_with_room, 0, UNLIMITED)
+            self._first_with_room = 0
+
+    # ---- the table of changed keys
+
+    def index(self, until: int) -> bool:
+        """Add the keys of a few more entries to the table. Return whether it has all up to `until`."""
+        changes = self.changes
+        if until < self.first:
+            return True
+        if changes.span[1] < self.first - 1 or changes.span[1] > self.last:
+            changes.reset(self.first - 1)
+        elif changes.size_bytes > self._table_bytes:
+            log.error("the table of changed keys exceeds hint_log_bytes_max, and starts anew")
+            changes.reset(changes.span[1])
+        if changes.span[1] < until and (page := [entry_of(one) for one in self.read(changes.span[1] + 1)]):
+            rows: dict[bytes, Change] = {}
+            for entry in page:
+                has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
+                rows |= dict.fromkeys([ALL_KEYS] if has_note else entry.absent, Change(entry.seq, 0))
+                for _, _, timestamp, _, writes, _ in entry.operations:
+                    change = Change(entry.seq, timestamp)
+                    rows |= {key: change for write in writes for key in write[2] or (ALL_KEYS,)}
+            changes.add(page[-1].seq, rows)
+        return changes.span[1] >= until
+
+    @property
+    def known_after(self) -> int:
+        """The table and the entries together name the keys of all writes behind this entry."""
+        after, through = self.changes.span
+        return min(after, self.first - 1) if through + 1 >= self.first else self.first - 1
+
     def _save(self, terms: Terms) -> None:
-        self._disk.save("terms", pack(terms), sync=False)
+        self._disk.save("terms", sealed(terms), sync=False)
 
 
 def _ends(terms: Sequence[tuple[int, int]], last: int) -> dict[int, int]:

@@ -2,7 +2,8 @@
 
     1. the entries whose replies it gave without a majority, one request each; the leader merges them
     2. the whole values of the keys for which the leader has no merge rule
-    3. all its keys, if its datastore predates the log, or if its log has overflowed
+    3. the whole values of the keys in its table of changed keys, if its log has overflowed
+    4. all its keys, if its datastore predates the log, or if that table has overflowed too
 
 Entries are numbered by their sequence numbers under an origin that is kept in the ballot, so a hand-over that is
 interrupted can start again, with any leader, and merges each entry once.
@@ -23,6 +24,7 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, Replies
+from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
@@ -60,19 +62,33 @@ class HandOver:
         self._flying_bytes = 0
         self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
         self._wanted: dict[bytes, None] = {}
-        self._has_overflowed = after + 1 < copy.log.first and copy.has_position
-        self._cursor = 0 if self._has_overflowed or ballot.is_founder else None
-        if self._has_overflowed:
-            around.host.count("log_incomplete_merges")
-            log.error(
-                "shard %s: the log had no room for all writes of the partition, so whole keys are merged; overwrites "
-                "and deletions of that time may be lost. Raise hint_log_bytes_max",
-                shard.name,
-            )
+        self._name = shard.name
+        self._after = self._read = after
+        self._has_gap = False
+        self._changed_from: bytes | None = None  # where the table of changed keys goes on
+        self._cursor = 0 if ballot.is_founder else None
+
+    def _note_gap(self) -> None:
+        """The log had no room for some of the entries, or they are damaged."""
+        copy, self._has_gap = self._copy, True
+        self._around.host.count("log_incomplete_merges")
+        log.error(
+            "shard %s: the log does not have all writes of the partition, so whole keys are merged; of a key that both "
+            "sides wrote, only the later value stays. Raise hint_log_bytes_max",
+            self._name,
+        )
+        if copy.has_position and copy.log.known_after <= self._after:
+            self._changed_from = b""
+        elif copy.has_position:
+            self._cursor = 0
 
     @property
     def is_done(self) -> bool:
-        return self._pages is None and self._cursor is None and not (self._entries or self._values or self._wanted)
+        return self._pages is None and not (self._entries or self._values or self._has_values)
+
+    @property
+    def _has_values(self) -> bool:
+        return bool(self._wanted) or self._changed_from is not None or self._cursor is not None
 
     def on_replies(self, message: Replies) -> None:
         for stream in (self._entries, self._values):
@@ -96,12 +112,15 @@ class HandOver:
             return self._send_entries() if self._flying_bytes < BYTES_IN_FLIGHT else None
         if self._entries or len(self._values) >= VALUES_IN_FLIGHT:
             return None
-        return self._send_values() if self._wanted or self._cursor is not None else None
+        return self._send_values() if self._has_values else None
 
     def _send_entries(self) -> Job[None]:
         assert self._pages is not None
         fresh = []
         page = next(self._pages, None)
+        if (page[0].seq if page else self._copy.log.last + 1) > self._read + 1 and not self._has_gap:
+            self._note_gap()
+        self._read = page[-1].seq if page else self._read
         for entry in page or ():
             if operations := [_whole(one) for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
                 self._written |= {key: one[2] for one in operations for write in one[4] for key in write[2]}
@@ -116,6 +135,10 @@ class HandOver:
 
     def _send_values(self) -> Job[None]:
         datastore = self._copy.datastore
+        if self._changed_from is not None and not self._wanted:
+            self._want_changed(self._changed_from)
+            yield from datastore.pause()
+            return
         is_wanted = bool(self._wanted)
         if self._is_following:  # each page is a merge of its own, so the leader keeps only a few entries in memory
             self._source, self._fork = self._around.host.nonce(), self._copy.clean
@@ -127,13 +150,23 @@ class HandOver:
             after, keys = yield from datastore.scan(self._cursor, KEYS_AT_ONCE)
             cursor = after or None
         writes = yield from datastore.values(keys, False, self._around.wall_ms())
-        if not (is_wanted or self._has_overflowed):
+        if not (is_wanted or self._has_gap):
             writes = datastore.if_absent(writes)
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
         pending = Pending(VALUES, AT_ANY, 0, (self._source, writes, timestamps), since=self._fork)
         self._values.take(pending)
         self._values.send([pending])
         self._cursor = cursor
+
+    def _want_changed(self, start: bytes) -> None:
+        rows = self._copy.log.changes.page(start, KEYS_AT_ONCE)
+        self._changed_from = max(rows) + b"\0" if rows else None
+        if self._copy.log.known_after > self._after:  # the table was found damaged
+            self._cursor = 0
+        for key, change in rows.items():
+            if change.seq > self._after and key != ALL_KEYS:
+                self._wanted[key] = None
+                self._written.setdefault(key, change.timestamp)
 
 
 def _whole(operation: Operation) -> Operation:

@@ -141,6 +141,7 @@ class Merge:
         self._requests: set[tuple[int, int]] = set()
         self._highest: dict[int, int] = {}  # the request number of each origin
         self._restated: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
+        self._since, self._first = since, copy.log.first
         self.is_complete = since + 1 >= copy.log.first
 
     def read_log(self) -> Job[None]:
@@ -203,6 +204,8 @@ class Merge:
         wanted: list[bytes] = []
         for write in (part for whole in operation[4] for part in self._copy.datastore.by_key(whole)):
             keys = write[2]
+            if write[0] == OVERWRITE and keys and self._is_outdated(keys[0], operation[2]):
+                continue
             deadline = write[5] if write[0] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
             merged = self._conflicts_of(keys[0]).merge(operation[2], write, deadline, now_ms) if keys else []
             if merged is None:
@@ -214,4 +217,10 @@ class Merge:
     def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
         """Those of the other side's whole values that win."""
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
+        losing.update(key for key, timestamp in timestamps.items() if self._is_outdated(key, timestamp))
         return [write for write in writes if write[2][0] not in losing]
+
+    def _is_outdated(self, key: bytes, timestamp: int) -> bool:
+        """Whether the leader's side wrote the key later, in an entry that its log had no room for."""
+        change = None if self.is_complete else self._copy.log.changes.get([key]).get(key)
+        return change is not None and self._since < change.seq < self._first and change.timestamp > timestamp

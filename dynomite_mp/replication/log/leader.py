@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Job
-from dynomite_mp.protocol.log.entries import RESERVED, RESET, pack
+from dynomite_mp.protocol.log.entries import RESET, pack
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
@@ -26,17 +26,22 @@ from dynomite_mp.protocol.log.messages import (
     Append,
     Asked,
     Contents,
-    Fetch,
+    Held,
+    Inquiry,
     Outline,
+    Remains,
     Replies,
     Requests,
     Status,
-    Values,
 )
+from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.exchange import Exchange
 from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.log.admission import Admission
 from dynomite_mp.replication.log.batches import Answer, Batch, Batches
-from dynomite_mp.replication.log.local_copy import ALL_KEYS, LocalCopy
+from dynomite_mp.replication.log.bulk import ENTRIES
+from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.log.surroundings import Surroundings
 
@@ -48,6 +53,7 @@ RESTATED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the f
 RETRIED_ENTRIES: Final = 10_000
 OVERTAKING_MOST: Final = 4096
 FORGET_MS: Final = 1000
+STUCK_SHARE: Final = 0.2  # of a request's timeout; well before the leader is replaced
 
 
 @dataclass(slots=True)
@@ -83,7 +89,8 @@ class Unanswered:
 class Leader:
     """`term` is the epoch in which it was elected, or negative for an isolated leader."""
 
-    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, term: int) -> None:
+    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, source: Source, term: int) -> None:
+        self._source = source
         self._around = around
         self._shard = shard
         self._majority = shard.majority
@@ -98,7 +105,6 @@ class Leader:
         self._round = self._confirmed = 0
         self._received: dict[int, int] = {}  # the highest request number of each origin
         self._overtaking: dict[tuple[int, int], Requests] = {}  # by origin, and the number that each comes behind
-        self._fetches: dict[str, Fetch] = {}
         self._waiting: list[deque[Unanswered]] = [deque(), deque(), deque()]  # by level
         self._answered = 0  # the last entry whose replies were given
         self._early = 0  # the last entry whose replies were given early
@@ -107,6 +113,9 @@ class Leader:
         self.in_sync: tuple[str, ...] = (around.me,)
         self.has_quorum = term > 0
         self.is_leaving = False
+        self.awaits_successor = True  # if its keys have expired early: a follower that has them is catching up
+        self.admission = Admission()
+        self.step_ms = self._commit_ms = around.now_ms  # when its datastore last answered, and the last commit
 
     @property
     def is_sole(self) -> bool:
@@ -135,13 +144,13 @@ class Leader:
         ]
 
     def note_statuses(self, statuses: dict[str, Status]) -> None:
-        able = sum(status.is_open and status.contents != Contents.UNKNOWN for status in statuses.values())
-        syncing = sum(
-            status.is_open and status.contents == Contents.LOST
+        able = (
+            status.is_open and status.epoch == self.term and status.contents < Contents.LOST and not status.sync
             for one, status in statuses.items()
             if one != self._around.me
         )
-        if able - syncing >= self._shard.majority:
+        self._around.has_news |= self.admission.update(statuses, self._around.now_ms, self._around.limits.timeout_ms)
+        if 1 + sum(able) >= self._shard.majority:
             self._quorum_ms = self._around.now_ms
         # A datastore that reconnects counts as absent no sooner than a node that is silent.
         has_quorum = self.term > 0 and self._around.now_ms < self._quorum_ms + self._around.limits.silence_ms
@@ -158,21 +167,25 @@ class Leader:
     def next_job(self) -> Job[None] | None:
         if not self._first:
             return self._begin()
-        if self._fetches:
-            return self._give_values(*self._fetches.popitem())
+        if self._source.fetches and self.term > 0 and (job := self._source.next_job()):
+            return job
         if self._around.now_ms > self._forget_ms + FORGET_MS:
             self._forget_ms = self._around.now_ms
             self._batches.forget_old()
             if self.exchange is not None:
                 self.exchange.forget_old()
-            self._copy.log.trim(self._keep_from(), self._around.limits.recent_bytes, self._around.limits.log_bytes)
+            keep_from = min(self._keep_from(), self._source.keep_from)
+            self._copy.log.trim(keep_from, self._around.limits.recent_bytes, self._around.limits.log_bytes)
         elif self.exchange is not None and self.exchange.has_more_to_forget:
             self.exchange.forget_old()
+        self._copy.log.compact()
         if self.term > 0 and self._copy.dirty:
             return self._restate()
         if self.is_leaving:
             self._around.has_news |= self.is_idle  # it steps down now, and not at the next heartbeat
             return None
+        if self.term > 0 and self._copy.expired_ms:
+            return None if self.awaits_successor else self._accept_expiry()
         syncing = [one for one in self.exchange.shippers if one.wants_page] if self.exchange is not None else []
         return self._sync(syncing[0]) if syncing else self._execute() if self._batches.waiting else None
 
@@ -206,16 +219,27 @@ class Leader:
         if not copy.has_position and self.exchange is not None:  # so the other datacenters send all their keys
             copy.origins = {one: last for one, last in copy.origins.items() if one < RESET}
             copy.origins[RESET] = self._around.host.nonce()
-        copy.mark_lost(max(copy.contents, Contents.LOST))
+        self._source.end_scans()
+        copy.mark_lost(Remains.KEYS, max(copy.contents, Contents.LOST))
         yield from copy.save()
         copy.log.reset([*copy.log.terms, (-self._around.host.nonce(), copy.log.last + 1)], copy.log.last + 1)
         copy.contents = Contents.EXACT
         yield from copy.save()
 
-    def _restate(self) -> Job[None]:
+    def _accept_expiry(self) -> Job[None]:
+        """No reachable replica has the keys that expired early here. The followers compare theirs with these."""
+        copy, doubts = self._copy, self._copy.expiry_doubts
+        log.warning("shard %s: a clock was ahead, so keys with deadlines may have expired early", self._shard.name)
+        yield from self._restate([EXPIRED + b"%d" % copy.expired_ms])
+        if doubts == copy.expiry_doubts:
+            copy.expired_ms = 0
+            yield from copy.save()
+        self._around.has_news = True
+
+    def _restate(self, notes: Sequence[bytes] = ()) -> Job[None]:
         """Puts this replica's values of its dirty keys into the log."""
         copy = self._copy
-        batch = yield from self._batches.restate()
+        batch = yield from self._batches.restate(notes)
         assert batch.entry is not None
         keys, is_behind = list(copy.dirty), copy.clean < copy.log.last or copy.contents is not Contents.EXACT
         if not is_behind:  # the record's journal says the same
@@ -268,18 +292,6 @@ class Leader:
         self._release()
         self._advance()
 
-    def _give_values(self, member: str, fetch: Fetch) -> Job[None]:
-        copy = self._copy
-        cursor, keys = None, [key for key in fetch.keys if not key.startswith(RESERVED)]
-        if fetch.cursor is not None:
-            after, keys = yield from copy.datastore.scan(fetch.cursor, fetch.page_keys)
-            cursor = after or None
-        read = copy.datastore.values if fetch.cursor is None else copy.datastore.page_values
-        writes = yield from read(keys, fetch.is_portable, self._around.wall_ms())
-        self._around.send(
-            member, self._shard.name, Values(self.term, fetch.number, copy.log.last, writes, cursor, copy.origins)
-        )
-
     # ---- messages
 
     def on_requests(self, sender: str, message: Requests) -> None:
@@ -323,7 +335,9 @@ class Leader:
             self._followers[member] = Progress(current_ms=known.current_ms, applied=known.applied)
             self._drop([member])
             copy = self._copy
-            outline = Outline(self.term, copy.log.terms, copy.log.first, copy.log.last, number, copy.ballot.base)
+            bounds = copy.log.terms, copy.log.first, copy.log.last
+            outline = Outline(self.term, *bounds, number, copy.ballot.base, copy.log.known_after)
+            self._around.bulk.cancel(member, (self._shard.name, ENTRIES))
             self._around.send(member, self._shard.name, outline)
 
     def on_remote_replies(self, sender: str, shard: str, message: Replies) -> None:
@@ -331,8 +345,22 @@ class Leader:
             self.exchange.on_replies(sender, shard, message)
             self._answer()
 
-    def on_fetch(self, member: str, fetch: Fetch) -> None:
-        self._fetches[member] = fetch
+    def on_inquiry(self, sender: str, inquiry: Inquiry) -> None:
+        """A request makes progress while the datastore works on it or on those before it, and then while entries are
+        transferred and committed."""
+        around, origin = self._around, inquiry.origin
+        if inquiry.term != self.term:
+            return
+        since_ms = dict.fromkeys(self._batches.numbers_of(origin), self.step_ms if self._batches.running else 0.0)
+        sent_ms = (around.bulk.sent_ms(one, (self._shard.name, ENTRIES)) for one in self._followers)
+        moved_ms = max((self._commit_ms, *sent_ms))
+        for one in (one for waiting in self._waiting for one in waiting):
+            own_ms = max(one.made_ms, moved_ms if one.seq > self._copy.commit else 0)
+            since_ms |= {number: own_ms for _, own, _, number, _ in one.answers if own == origin}
+        is_stuck = around.now_ms > self.step_ms + STUCK_SHARE * around.limits.timeout_ms
+        stuck = self._batches.hanging(origin) if is_stuck else []
+        idle_ms = {number: int(around.now_ms - own_ms) for number, own_ms in since_ms.items()}
+        around.send(sender, self._shard.name, Held(self.term, origin, inquiry.through, idle_ms, stuck))
 
     def on_ack(self, member: str, ack: Ack) -> None:
         progress = self._followers[member]
@@ -341,6 +369,7 @@ class Leader:
         if ack.resume or not progress.next:
             progress.next, progress.in_flight_bytes = ack.resume or ack.applied + 1, 0
             progress.in_flight.clear()
+            self._around.bulk.cancel(member, (self._shard.name, ENTRIES))
         progress.clean, progress.applied, progress.round = ack.clean, ack.applied, max(progress.round, ack.round)
         while progress.in_flight and progress.in_flight[0][0] <= ack.applied:
             progress.in_flight_bytes -= progress.in_flight.popleft()[1]
@@ -406,7 +435,7 @@ class Leader:
     def _commit(self, seq: int) -> None:
         copy = self._copy
         assert copy.log.term_at(seq) == self.term and seq <= copy.log.last
-        copy.commit = seq
+        copy.commit, self._commit_ms = seq, self._around.now_ms
         while self._uncommitted and self._uncommitted[0][0] <= seq:
             self._uncommitted.popleft()
         if not copy.ballot.log_id:

@@ -10,34 +10,43 @@ a new leader puts its own values of them into the log.
 Invariants:
 - the datastore holds the result of the log up to `clean`, and apart from dirty keys up to `log.last`;
 - a stored record never claims more than that, whenever the process is killed;
-- a datastore with keys and no record is UNKNOWN, and nothing is written to it.
+- a replica that may have forgotten what it has acknowledged says so, and still keeps the position that it can verify;
+- keys are UNKNOWN only if neither the record nor the files show that they are of this log. Nothing is written to them.
 """
 
 import logging
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import astuple, dataclass, replace
-from operator import itemgetter
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
-from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, InterruptedRecord, Job, JournalledRecord
-from dynomite_mp.protocol.log.entries import RESERVED, RESET, START, Entry, Position, Write, entry_of, pack, unpack
-from dynomite_mp.protocol.log.messages import Contents
-from dynomite_mp.replication.log.entry_log import EntryLog
+from dynomite_mp.datastore.interface import (
+    FUNCTIONS,
+    Datastore,
+    DatastoreTrouble,
+    InterruptedRecord,
+    Job,
+    JournalledRecord,
+)
+from dynomite_mp.protocol.log.entries import RESERVED, RESET, START, Entry, Position, Write, entry_of, pack
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
+from dynomite_mp.replication.log.checksums import checksum_of, sealed, unsealed
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key
 from dynomite_mp.replication.log.ports import Disk
 
 log = logging.getLogger("dynomite_mp.io")
 
-FORMAT: Final = 1
-ALL_KEYS: Final = RESERVED + b"*"
-"""Among dirty keys: there are more, and only a full sync finds them."""
+FORMAT: Final = 2
 ORIGINS: Final = RESERVED + b"origins"
 """Among dirty keys: `origins` may name requests that the log does not have."""
+EXPIRED: Final = RESERVED + b"expired:"
+"""Among an entry's keys, before a time: the leader may lack keys with deadlines up to then, and its keys count."""
 DIRTY_KEYS_STORED: Final = 1000
+PUT_BYTES: Final = 16 << 20  # of one transaction; a datastore limits what it queues
 PAGE_KEYS: Final = 1000
-KEYS_OF: Final = itemgetter(2)  # a write
 FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
 
+T = TypeVar("T")
 Dirty = dict[bytes, int]
 """The first entry that each key does not reflect, lowest first."""
 
@@ -56,6 +65,13 @@ class Record(NamedTuple):
     contents: int
     dirty: dict[bytes, int]
     origins: dict[int, int]
+    remains: int = Remains.PART
+    ahead: Position = START
+    """If it is AHEAD because the log lacks its last transaction: the position behind that."""
+    clock_ms: int = 0
+    """The highest reading of the machine's clock since it was last set back."""
+    expired_ms: int = 0
+    """Keys with deadlines up to this time may have expired early; 0: none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +83,7 @@ class Ballot:
     is_member: bool = False
     """False on a new disk, until the replica knows the highest epoch that it can have voted in."""
     remembers: bool = False
-    """It knows what it has acknowledged. False on a new disk and after a power failure, until it has caught up."""
+    """It knows what it has acknowledged. False while its files may be incomplete, until it has caught up."""
     floor: Position = START
     """It has acknowledged entries up to here, whatever it holds now."""
     is_founder: bool = False
@@ -78,6 +94,12 @@ class Ballot:
     """The origin under which those entries are handed to a leader."""
     base: int = 0
     """Changes when a founder is elected before its keys are merged. A follower with another one merges again."""
+    decision: Decision = Decision()  # noqa: RUF009  # it is immutable
+    has_lost_writes: bool = False
+    """It was elected without writes that were known to be committed, and no operator has taken note of that."""
+
+    def stored(self) -> bytes:
+        return sealed((FORMAT, *astuple(self)))
 
 
 class LocalCopy:
@@ -87,29 +109,56 @@ class LocalCopy:
         self.log = EntryLog(disk)
         self._disk = disk
         self._origins_most = origins_most
-        stored = disk.load("ballot")
-        self.ballot = Ballot(*_fields_of(stored, "the ballot file")[1:]) if stored else Ballot()
         self.contents = Contents.LOST
+        self._remains = Remains.NOTHING
+        self._ahead = START
         self.dirty: Dirty = {}
         self.origins: dict[int, int] = {}  # the highest request number of each; the most recent origin last
         newest = self.log.read(self.log.last, 0)
         self.commit = entry_of(newest[0]).commit if newest else 0
         self.refusal = ""  # the datastore's last reason not to apply a write
-        if has_crashed and self.ballot.remembers:
+        self.clock_ms = self.expired_ms = 0  # see Record
+        self.expiry_doubts = 0  # counts the reasons for `expired_ms`
+        self.needs_full_scan = False  # during a sync, an entry has moved keys that it does not name
+        self.ballot = self._load_ballot()
+        if has_crashed or self.log.was_damaged:
+            self._doubt("the machine has failed" if has_crashed else "its log is damaged")
+        if disk.is_copy:  # the original may have voted since, and may have seen an operator's decision end
+            self._doubt("its files are copies")
+            self.promise(is_member=False, decision=Decision())
+        disk.claim()
+
+    def _load_ballot(self) -> Ballot:
+        stored = self._disk.load("ballot")
+        if ballot := _made(Ballot, unsealed(stored), "the ballot file"):
+            return replace(ballot, decision=Decision(*ballot.decision))
+        if not (stored or self.log.last):
+            return Ballot()
+        log.error("shard %s: the ballot file is damaged or missing; the other replicas replace it", self.name)
+        ballot = Ballot(epoch=self.log.position_at(self.log.last)[0], voted_for="?")
+        if self.log.first <= self.commit + 1 <= self.log.last:  # it may have answered those without a majority
+            origin = (1 << 40) + checksum_of(self.log.read(self.log.last, 0)[0])
+            return replace(ballot, unmerged_from=self.commit + 1, unmerged_origin=origin)
+        return ballot
+
+    def _doubt(self, why: str) -> None:
+        if self.ballot.remembers:
+            log.warning("shard %s: %s, so this replica counts in no clean election until it catches up", self.name, why)
             self.promise(remembers=False)
 
     def promise(self, **changes: Any) -> None:
         ballot = replace(self.ballot, **changes)
         if ballot != self.ballot:
             assert ballot.epoch >= self.ballot.epoch
-            self._disk.save("ballot", pack((FORMAT, *astuple(ballot))), sync=True)
+            self._disk.save("ballot", ballot.stored(), sync=True)
             self.ballot = ballot
 
     def forget(self) -> None:
         """Starts anew, for a log that this replica has not been part of."""
+        assert self.contents is Contents.LOST and not self.remains
         self.log.reset([], 0)
         self.ballot, self.commit, self.origins = Ballot(), 0, {}
-        self._disk.save("ballot", pack((FORMAT, *astuple(self.ballot))), sync=True)
+        self._disk.save("ballot", self.ballot.stored(), sync=True)
 
     # ---- what it holds
 
@@ -131,6 +180,17 @@ class LocalCopy:
     def acknowledged(self) -> Position | None:
         return max(self.ballot.floor, self.position) if self.ballot.remembers else None
 
+    @property
+    def remains(self) -> Remains:
+        return self._remains if self.contents is Contents.LOST else Remains.NOTHING
+
+    @property
+    def reach(self) -> Position:
+        """The datastore may have the writes up to here, although its position is lower or unknown."""
+        if self.remains is Remains.PART:
+            return max(self.ballot.floor, self.log.position_at(self.log.first - 1))
+        return self.ballot.floor if self.remains else self._ahead if self.contents is Contents.AHEAD else START
+
     def mark_dirty(self, keys: Iterable[bytes], seq: int) -> None:
         highest = next(reversed(self.dirty.values()), seq)
         for key in keys:
@@ -138,10 +198,17 @@ class LocalCopy:
         if seq < highest:
             self.dirty = dict(sorted(self.dirty.items(), key=lambda item: item[1]))
 
-    def mark_lost(self, contents: Contents = Contents.LOST) -> None:
+    def mark_lost(self, remains: Remains, contents: Contents = Contents.LOST) -> None:
         """From now on it has no position. It still votes by what it has acknowledged."""
-        self.promise(floor=max(self.ballot.floor, self.log.position_at(self.log.last)))
-        self.contents, self.dirty = contents, {}
+        self._raise_floor()
+        self.contents, self._remains, self.dirty = contents, remains, {}
+
+    def _raise_floor(self) -> None:
+        if not self.remains:  # the entries of a sync were never acknowledged
+            self.promise(floor=max(self.ballot.floor, self.log.position_at(self.log.last)))
+
+    def note_early_expiry(self, until_ms: int) -> None:
+        self.expired_ms, self.expiry_doubts = max(self.expired_ms, until_ms), self.expiry_doubts + 1
 
     # ---- the record
 
@@ -149,8 +216,15 @@ class LocalCopy:
         self, term: int, seq: int, journal: Sequence[bytes], origins: dict[int, int], dirty: Dirty | None = None
     ) -> bytes:
         """For a transaction that takes the datastore from the end of the log to `seq`."""
-        fields = term, seq, min(seq, self.log.last), journal, self.contents, _stored(dirty or self.dirty), origins
-        return pack((FORMAT, self.ballot.log_id, *fields))
+        return self._record(term, seq, journal, self.contents, dirty or self.dirty, origins)
+
+    def _record(
+        self, term: int, seq: int, journal: Sequence[bytes], contents: Contents, dirty: Dirty, origins: dict[int, int]
+    ) -> bytes:
+        return pack((
+            FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
+            self._remains, self._ahead, self.clock_ms, self.expired_ms,
+        ))  # fmt: skip
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
         yield from self.datastore.save(self.record(self.log.term, self.log.last, (), self.origins), remove)
@@ -165,37 +239,44 @@ class LocalCopy:
                 del origins[origin]
         return origins
 
-    def open(self) -> Job[None]:
-        """Reads from the record what the datastore holds, on every new connection."""
+    def open(self, latest_ms: int) -> Job[None]:
+        """Reads from the record what the datastore holds, on every new connection. No clock that is right shows more
+        than `latest_ms`."""
         stored = yield from self.datastore.open()
-        record = Record(*_fields_of(stored, "the stored position")) if stored else None
+        record = _made(Record, unsealed(stored), "the stored position")
         if record is not None and isinstance(stored, JournalledRecord):
             record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
         is_foreign = record is not None and 0 not in (record.log_id, self.ballot.log_id)
         if record is None or (is_foreign and record.log_id != self.ballot.log_id):
-            yield from self._open_without_record(is_evicted=record is None and self.datastore.evicts)
+            yield from self._open_without_record(may_be_own=record is None)
         else:
             self.contents, self.dirty, self.origins = Contents(record.contents), record.dirty, record.origins
-            self.promise(log_id=record.log_id or self.ballot.log_id)
+            self._remains, self._ahead = Remains(record.remains), record.ahead
+            self.promise(log_id=record.log_id or self.ballot.log_id, epoch=max(record.term, self.ballot.epoch))
+            if record.clock_ms > latest_ms:  # it is not known how long the clock went on from there
+                self.note_early_expiry(UNLIMITED)
+            elif record.expired_ms:
+                self.note_early_expiry(record.expired_ms)
             if self.has_position:
                 yield from self._meet_log(record)
                 if isinstance(stored, InterruptedRecord) and ORIGINS in self.dirty:
                     # `origins` may name requests that were never executed, so this state must not lead.
                     self.contents = max(self.contents, Contents.MIXED)
             else:
-                self.mark_lost(self.contents)
+                self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
         self.commit = min(self.commit, self.log.last)
         if self.contents is not Contents.UNKNOWN:
             yield from self.save()
 
-    def _open_without_record(self, *, is_evicted: bool) -> Job[None]:
-        if (yield from self.has_keys()) and not (is_evicted and self.log.last):
-            self.mark_lost(Contents.UNKNOWN)
-        elif self.log.last:
+    def _open_without_record(self, *, may_be_own: bool) -> Job[None]:
+        has_keys = yield from self.has_keys()
+        if has_keys and not (may_be_own and (self.log.last or self.ballot.floor > START)):
+            self.mark_lost(Remains.NOTHING, Contents.UNKNOWN)
+        elif has_keys or self.log.last:
             log.warning("shard %s: the datastore has lost its keys or its position; it needs a full sync", self.name)
-            self.mark_lost()
+            self.mark_lost(max(self.remains, Remains.KEYS) if has_keys else Remains.NOTHING)
         else:
-            self.contents, self.dirty = Contents.EXACT, {}
+            self.contents, self.dirty, self.origins = Contents.EXACT, {}, {}
 
     def has_keys(self) -> Job[bool]:
         cursor = 0
@@ -206,23 +287,28 @@ class LocalCopy:
 
     def _meet_log(self, record: Record) -> Job[None]:
         last = self.log.last
-        if record.seq <= last:
-            if record.seq and self.log.term_at(record.seq) != record.term:
-                self.mark_lost()
-            elif record.seq < last:
+        if record.seq <= last and (not record.seq or self.log.term_at(record.seq) == record.term):
+            if record.seq < last:
                 yield from self._replay(record.seq)
-        elif record.previous == last or self.ballot.unmerged_from:
-            # The process ended between the transaction and the log. If more is missing, the machine has failed.
+            return
+        is_next = record.previous == last < record.seq  # the process has ended between the transaction and the log
+        if record.seq > last and not is_next:
+            self._doubt("its log ends before the stored position")
+        if is_next or (self.ballot.unmerged_from and record.seq > last):
             self.contents = max(self.contents, Contents.AHEAD)
-            self.mark_dirty([ORIGINS, *(record.journal if record.previous == last else [ALL_KEYS])], last + 1)
-        else:
+            self._ahead = (record.term, record.seq) if record.term > 0 else START
+            self.mark_dirty([ORIGINS, *(record.journal if is_next else [ALL_KEYS])], last + 1)
+        elif self.ballot.unmerged_from:
+            self.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
+        else:  # the datastore's position is verified by its keys, so the log goes on from there
+            self._raise_floor()
             self.log.reset([(record.term, record.seq)], record.seq)
             self.mark_dirty(record.journal, record.seq + 1)
 
     def _replay(self, seq: int) -> Job[None]:
         """The datastore has lost its last writes, or was restored from an older copy."""
         log.warning("shard %s: the datastore is at entry %d of %d; replaying the log", self.name, seq, self.log.last)
-        self.promise(floor=max(self.ballot.floor, self.log.position_at(self.log.last)))
+        self._raise_floor()
         for page in self.log.pages(seq):
             if page[0].seq != seq + 1:
                 break
@@ -233,7 +319,7 @@ class LocalCopy:
             seq = page[-1].seq
             yield from self.datastore.save(self.record(page[-1].term, seq, (), self.origins))
         if seq < self.log.last and self.ballot.unmerged_from:
-            self.mark_lost()  # the log stays, because it has entries that no other replica has
+            self.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
         elif seq < self.log.last:
             self.log.reset(self.log.terms, seq)
 
@@ -245,22 +331,27 @@ class LocalCopy:
         self.contents = Contents.EXACT
         yield from self.save()
 
-    def apply(self, entries: Sequence[Entry], packed: Sequence[bytes]) -> Job[None]:
-        origins = yield from self._execute(entries, self.dirty)
+    def apply(self, entries: Sequence[Entry], packed: Sequence[bytes], is_partial: bool) -> Job[None]:
+        """`is_partial`: a sync is scanning, so any key may be missing or stale."""
+        origins = yield from self._execute(entries, self.dirty, is_partial)
         self.log.append(entries, packed)
         self.origins = origins
 
-    def _execute(self, entries: Sequence[Entry], stored_dirty: Dirty) -> Job[dict[int, int]]:
+    def _execute(self, entries: Sequence[Entry], stored_dirty: Dirty, is_partial: bool = False) -> Job[dict[int, int]]:
         """Applies entries to the datastore, and returns the origins that include theirs."""
         if self.contents is Contents.AHEAD:
             self.contents = Contents.MIXED
         journal = [key for entry in entries for key in entry.keys]
-        if any(map(_may_write_any_key, entries)):
-            journal.append(ALL_KEYS)
+        for entry in entries:
+            if may_write_any_key(entry):
+                journal.append(ALL_KEYS)
+            elif not entry.operations and entry.keys and entry.keys[0].startswith(EXPIRED):
+                self.note_early_expiry(int(entry.keys[0].removeprefix(EXPIRED)))
         origins = self.origins_with(entry.origins for entry in entries)
         term, seq = entries[-1][:2]
         record = self.record(term, seq, journal, origins, stored_dirty)
-        applied = yield from self.datastore.apply(entries, self.dirty, record, self.contents is Contents.LOST)
+        applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
+        self.needs_full_scan |= applied.has_moved_keys
         if not applied.dirty.keys() <= self.dirty.keys():
             self.refusal = applied.refusal
             for key, since in sorted(applied.dirty.items(), key=lambda item: item[1]):
@@ -268,22 +359,27 @@ class LocalCopy:
             yield from self.datastore.save(self.record(term, seq, journal, origins), applied.partial)
         return origins
 
-    def put(self, writes: Sequence[Write], origins: dict[int, int]) -> Job[Collection[bytes]]:
-        """Takes values that the leader had at the end of this log. Returns the keys that the datastore has refused."""
-        keys = [write[2][0] for write in writes]
-        self.mark_dirty(keys, self.log.last + 1)
-        entry = Entry(self.log.term, self.log.last, 0, [(0, 0, 0, None, writes, 0)])
-        record = self.record(entry.term, entry.seq, (), self.origins)
-        applied = yield from self.datastore.apply([entry], (), record, False)
-        self.refusal = applied.refusal
-        reloaded = {*keys, ORIGINS} - applied.dirty.keys()
+    def put(self, writes: Sequence[Write], origins: dict[int, int], asked: Sequence[bytes]) -> Job[Collection[bytes]]:
+        """Takes the values of the end of this log. Returns the keys that the datastore has refused."""
+        term, seq = self.log.term, self.log.last
+        keys = [key for write in writes for key in write[2]] if self.has_position or self.dirty else []
+        if self.has_position:
+            self.mark_dirty(keys, seq + 1)
+        refused: Dirty = {}
+        for part in _transactions_of(writes):
+            entry = Entry(term, seq, 0, [(0, 0, 0, None, part, 0)])
+            applied = yield from self.datastore.apply([entry], (), self.record(term, seq, (), self.origins), False)
+            refused, self.refusal = refused | applied.dirty, applied.refusal or self.refusal
+        if refused.pop(FUNCTIONS, None) is not None:
+            log.error("shard %s: the function libraries cannot be copied: %s", self.name, self.refusal)
+        self.mark_dirty(refused, seq + 1)
+        reloaded = {*keys, ORIGINS, *(key for key in asked if key.startswith(RESERVED))} - {*refused, ALL_KEYS}
         left = {key: since for key, since in self.dirty.items() if key not in reloaded}
         contents = Contents.EXACT if self.has_position and not left else self.contents
         if self.has_position:  # the record first: an acknowledgement must not be ahead of it
-            fields = entry.term, entry.seq, entry.seq, (), contents, _stored(left), origins
-            yield from self.datastore.save(pack((FORMAT, self.ballot.log_id, *fields)))
+            yield from self.datastore.save(self._record(term, seq, (), contents, left, origins))
         self.contents, self.dirty, self.origins = contents, left, origins
-        return applied.dirty.keys()
+        return refused.keys()
 
     def roll_back(self, seq: int) -> Job[None]:
         """Drops the entries behind `seq`, which the leader does not have. Their keys become dirty."""
@@ -291,44 +387,38 @@ class LocalCopy:
         keys = {ORIGINS}
         for page in self.log.pages(seq):
             keys.update(key for entry in page for key in entry.keys)
-            if any(map(_may_write_any_key, page)):
+            if any(map(may_write_any_key, page)):
                 keys.add(ALL_KEYS)
             yield from self.datastore.pause()
-        self.contents = max(self.contents, Contents.AHEAD)
-        self.mark_dirty([*keys, *(key for key, since in self.dirty.items() if since > seq)], seq + 1)
+        if seq + 1 < self.log.first:
+            raise DatastoreTrouble("an entry that it has to undo is damaged", "wait for its full sync")
+        self.contents, self._ahead = max(self.contents, Contents.AHEAD), START
+        self.mark_dirty([*sorted(keys), *(key for key, since in self.dirty.items() if since > seq)], seq + 1)
         yield from self.datastore.save(self.record(self.log.term_at(seq), seq, (), self.origins))
         self.log.truncate(seq)
         self.commit = min(self.commit, seq)
 
-    def wipe(self) -> Job[None]:
-        """Deletes the shard's keys, as the start of a full sync."""
-        self.mark_lost()
-        yield from self.save()
-        cursor = 0
-        while True:
-            cursor, keys = yield from self.datastore.scan(cursor, PAGE_KEYS)
-            if keys:
-                yield from self.save(keys)
-            if not cursor:
-                return
 
-
-def _may_write_any_key(entry: Entry) -> bool:
-    """A flush names no key, and neither does a script whose effect is unknown."""
-    return not all(all(map(KEYS_OF, operation[4])) for operation in entry.operations)
+def _transactions_of(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
+    start = size_bytes = 0
+    for at, write in enumerate(writes, 1):
+        size_bytes += len(write[3])
+        if size_bytes >= PUT_BYTES or at == len(writes):
+            yield writes[start:at]
+            start, size_bytes = at, 0
 
 
 def _stored(dirty: dict[bytes, int]) -> dict[bytes, int]:
     return dirty if len(dirty) <= DIRTY_KEYS_STORED else {ALL_KEYS: next(iter(dirty.values()))}
 
 
-def _fields_of(stored: bytes, what: str) -> tuple[Any, ...]:
+def _made(kind: Callable[..., T], fields: tuple[Any, ...] | None, what: str) -> T | None:
+    """Build a Ballot or a Record from its stored fields. Return None if those are missing or damaged."""
+    if not fields or not isinstance(fields[0], int):
+        return None
+    if fields[0] > FORMAT:
+        raise DatastoreTrouble(f"{what} is of a later release", "run the release that wrote it")
     try:
-        fields = unpack(stored)
-    except ValueError:
-        fields = None
-    if not isinstance(fields, tuple) or not fields or fields[0] != FORMAT:
-        raise DatastoreTrouble(
-            f"{what} is damaged or of a later release", "run the release that wrote it, or remove it"
-        )
-    return fields
+        return kind(*fields[kind is Ballot :])
+    except TypeError:
+        return None

@@ -16,9 +16,14 @@ from dynomite_mp.protocol.log.entries import RESET
 from dynomite_mp.protocol.log.messages import (
     AT_MAJORITY,
     MOVE_HOME,
+    VERSION,
     WANT_KEYS,
+    Decide,
     Heartbeat,
+    Held,
     Message,
+    Part,
+    Receipt,
     Relay,
     Replies,
     Status,
@@ -27,7 +32,8 @@ from dynomite_mp.protocol.log.messages import (
     frame_of,
     opened,
 )
-from dynomite_mp.replication.log.coordinator import Coordinator, Outboxes
+from dynomite_mp.replication.log.coordinator import Coordinator
+from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.peers import Peers
 from dynomite_mp.replication.log.ports import Host, Limits
 from dynomite_mp.replication.log.replica import Replica
@@ -106,7 +112,7 @@ class LogNode:
         self._around.read_clock()
         self.replicas[shard.name].on_replies(replies)
 
-    def on_frame(self, frame: bytes, *, is_direct: bool = True) -> None:
+    def on_frame(self, frame: bytes | bytearray, *, is_direct: bool = True) -> None:
         sender, messages = opened(frame)
         if sender not in self.peers.all:
             return
@@ -117,6 +123,13 @@ class LogNode:
             if type(message) is Heartbeat:
                 if self.peers.note_heartbeat(sender, message, self._host.monotonic_us(), self._host.wall_us()):
                     self._reconsider()  # the messages behind it may be for the role that follows from it
+            elif type(message) is Part:
+                receipt, whole = self._around.bulk.on_part(sender, shard, message, self._around.now_ms)
+                self._around.send(sender, shard, receipt)
+                if whole is not None:
+                    self.on_frame(whole, is_direct=is_direct)
+            elif type(message) is Receipt:
+                self._around.bulk.on_receipt(sender, shard, message, self._around.now_ms)
             elif type(message) is not Relay:
                 self._deliver(sender, shard, message)
             elif message.target == self._me:
@@ -132,7 +145,11 @@ class LogNode:
                 return
             for coordinator in self._by_name.get(shard, ()):
                 coordinator.on_replies(sender, message)
-        if (replica := self.replicas.get(shard)) and not self._is_frozen:
+        elif type(message) is Held:
+            for coordinator in self._by_name.get(shard, ()):
+                coordinator.on_held(sender, message)
+            return
+        if (replica := self.replicas.get(shard)) and (not self._is_frozen or type(message) is Decide):
             replica.on_message(sender, message)
 
     def tick(self) -> None:
@@ -142,6 +159,7 @@ class LogNode:
             around.has_news = True
         elif any(replica.role is None for replica in self.replicas.values()):
             self._has_changed = True
+        around.bulk.tick(around.now_ms)
         for replica in () if self._is_frozen else self.replicas.values():
             replica.tick()
         for coordinator in self._all:
@@ -159,6 +177,12 @@ class LogNode:
             if coordinator.leader:
                 order = rule, datacenter, is_forced
                 coordinator.enqueue(Pending(MOVE_HOME, AT_MAJORITY, 0, order, deadline_ms=deadline_ms))
+
+    def decide(self, order: Decide) -> None:
+        """Pass an operator's order to every reachable replica of every datacenter."""
+        for coordinator in self._all:
+            for member in coordinator.shard.members:
+                self._around.send(member, coordinator.shard.name, order)
 
     def want_keys(self, shard: Shard, datacenter: str, keys: Sequence[bytes]) -> None:
         """The shard's leader asks that datacenter for the whole values."""
@@ -204,7 +228,7 @@ class LogNode:
         self._around.limits = limits
 
     def note_order(self) -> None:
-        """To be called after a replica's `is_leaving`, `is_resting` or `is_forced` was changed."""
+        """To be called after a replica's `is_leaving` or `is_resting` was changed."""
         self._around.has_news = True
 
     # ---- acting
@@ -215,6 +239,8 @@ class LogNode:
             self._around.has_news = True
         for replica in () if self._is_frozen else self.replicas.values():
             replica.reconsider()
+        if not self._is_frozen:
+            self._around.stepped_back_from_ms = 0
         for coordinator in self._all:
             coordinator.choose_leader()
 
@@ -235,7 +261,7 @@ class LogNode:
                 break
         if has_news:
             self._beat()
-        if around.outgoing:
+        if around.outgoing or around.bulk.queues:
             self._send_all()
 
     def _can_send_more(self) -> bool:
@@ -248,7 +274,7 @@ class LogNode:
         statuses: dict[str, Sequence[Any]] = {name: replica.status() for name, replica in self.replicas.items()}
         times = self._boot, host.monotonic_us(), host.wall_us()
         for member, peer in peers.all.items():
-            heartbeat = Heartbeat(*times, peer.echo_us, peers.hears, peers.hears_directly, statuses)
+            heartbeat = Heartbeat(*times, peer.echo_us, peers.hears, peers.hears_directly, statuses, VERSION)
             if peers.routes.get(member) != member:
                 frame = frame_of(self._me, [("", heartbeat)])
                 host.send(member, frame)
@@ -257,9 +283,16 @@ class LogNode:
             around.outgoing.setdefault(member, []).insert(0, ("", heartbeat))
 
     def _send_all(self) -> None:
-        outgoing, self._around.outgoing = self._around.outgoing, {}
+        around = self._around
+        outgoing, around.outgoing, queues = around.outgoing, {}, around.bulk.queues
+        for member in queues:
+            outgoing.setdefault(member, [])
         for member, messages in outgoing.items():
             if route := self.peers.routes.get(member):
-                frame = frame_of(self._me, messages)
-                frame = compressed(frame) if self.peers.all[member].is_remote else frame
-                self._host.send(route, frame if route == member else frame_of(self._me, [("", Relay(member, frame))]))
+                peer, frame = self.peers.all[member], b"" if member in queues else frame_of(self._me, messages)
+                if frame and (len(frame) <= around.limits.part_bytes or not peer.is_current):
+                    frames = [compressed(frame) if peer.is_remote else frame]
+                else:
+                    frames = around.bulk.frames(member, messages, around.now_ms)
+                for one in frames:
+                    self._host.send(route, one if route == member else frame_of(self._me, [("", Relay(member, one))]))

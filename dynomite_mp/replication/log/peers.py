@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import START
-from dynomite_mp.protocol.log.messages import Heartbeat, Status, known
+from dynomite_mp.protocol.log.messages import VERSION, Heartbeat, Status, known
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.shards import datacenter_of
 
@@ -39,6 +39,8 @@ class Peer:
     """Boot and time of its last heartbeat."""
     standing: object = None
     """The parts of that heartbeat on which roles and routes depend."""
+    is_current: bool = False
+    """It is in this datacenter, and has this version of the protocol or a later one."""
     echo_us: int | None = None
     lowest_us: int = 0
     highest_us: deque[int] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES))
@@ -81,6 +83,7 @@ class Peers:
         peer.newest = heartbeat.boot, heartbeat.sent_us
         peer.hears, peer.hears_directly = heartbeat.hears, heartbeat.hears_directly
         peer.statuses = {shard: known(Status, fields) for shard, fields in heartbeat.statuses.items()}
+        peer.is_current = heartbeat.version >= VERSION and not peer.is_remote
         peer.echo_us = wall_us - heartbeat.sent_us
         peer.lowest_us = heartbeat.wall_us - monotonic_us
         if peer.highest_us and min(peer.highest_us) < peer.lowest_us:  # its clock has jumped ahead
@@ -119,6 +122,9 @@ class Peers:
     def status_of(self, member: str, shard: str) -> Status | None:
         return self.all[member].statuses.get(shard) if member in self.routes else None
 
+    def is_current(self, member: str) -> bool:
+        return member == self._me or self.all[member].is_current
+
     def offset_us(self, member: str) -> int | None:
         """At least the difference between its wall clock and this node's monotonic clock."""
         samples = self.all[member].highest_us
@@ -147,6 +153,8 @@ def _standing(statuses: dict[str, Status]) -> dict[str, Status]:
     """The statuses without the fields that change with every entry. Elections need those, so a replica that has no
     leader keeps them."""
     return {
-        shard: status._replace(position=START, acknowledged=None, commit=START, lags=()) if status.leader else status
+        shard: status._replace(position=START, acknowledged=None, commit=START, lags=(), sync=min(status.sync, 1))
+        if status.leader
+        else status
         for shard, status in statuses.items()
     }

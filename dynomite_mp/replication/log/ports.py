@@ -1,6 +1,6 @@
 """What the replication log needs from its surroundings. The io worker provides it, and so does the simulator."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from dynomite_mp.datastore.interface import Commands, Datastore, Exchange
@@ -18,6 +18,10 @@ class Limits(NamedTuple):
     """The most that a shard keeps for replicas that lag."""
     recent_bytes: int = 16 << 20
     """The least that it keeps, for retried requests."""
+    part_bytes: int = 64 << 10
+    """A larger message travels in parts."""
+    is_cache: bool = False
+    """Its datastores are meant to start empty, so lost writes need no operator's attention."""
     reads_remote: bool = False
     """Another datacenter answers the reads of a shard that has no leader."""
     homes: Sequence[tuple[str, str]] = ()
@@ -38,11 +42,16 @@ class Records(Protocol):
     def last(self) -> int:
         """`first` - 1 when it is empty."""
 
+    @property
+    def was_damaged(self) -> bool:
+        """Whether it was found torn or damaged when it was opened."""
+
     def append(self, records: Sequence[bytes]) -> None:
         """Without records, it only makes sure that the disk has room for the next ones."""
 
     def read(self, number: int, size_bytes: int) -> list[bytes]:
-        """From that one on: at least one, unless they are damaged, and otherwise about that many bytes."""
+        """From that one on: about that many bytes, and at least one record. If that one is damaged, there are none,
+        and `first` moves behind it."""
 
     def truncate(self, last: int) -> None: ...
 
@@ -52,11 +61,50 @@ class Records(Protocol):
     def trim(self, keep_from: int, least_bytes: int, most_bytes: int) -> None:
         """Removes old ones that are not wanted beyond `least_bytes`, and any beyond `most_bytes`."""
 
+    def first_within(self, most_bytes: int) -> int:
+        """Return what `first` would be if all beyond `most_bytes` were removed."""
+
+
+class Change(NamedTuple):
+    """The last write of a key."""
+
+    seq: int
+    timestamp: int
+
+
+class Changes(Protocol):
+    """The table of changed keys. It becomes empty if it is found damaged. Any method may raise OSError."""
+
+    @property
+    def span(self) -> tuple[int, int]:
+        """It has the keys of the entries behind the first number, up to the second."""
+
+    @property
+    def size_bytes(self) -> int: ...
+
+    def add(self, through: int, rows: Mapping[bytes, Change]) -> None: ...
+
+    def reset(self, seq: int) -> None:
+        """Remove all keys. The span then begins and ends at `seq`."""
+
+    def get(self, keys: Iterable[bytes]) -> dict[bytes, Change]: ...
+
+    def page(self, start: bytes, count: int) -> dict[bytes, Change]:
+        """Return the first keys from `start` on, in order."""
+
 
 class Disk(Protocol):
     """The files of one shard."""
 
+    @property
+    def is_copy(self) -> bool:
+        """Whether the files were copied or restored since `claim`, so that they may be older than the replica was."""
+
+    def claim(self) -> None:
+        """Mark the files as this replica's own."""
+
     def records(self, name: str) -> Records: ...
+    def changes(self) -> Changes: ...
     def load(self, name: str) -> bytes | None: ...
 
     def save(self, name: str, content: bytes, *, sync: bool) -> None:

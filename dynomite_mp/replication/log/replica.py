@@ -15,14 +15,17 @@ Invariants:
 
 import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from functools import partial
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Job
 from dynomite_mp.protocol.log import messages
 from dynomite_mp.protocol.log.entries import START
-from dynomite_mp.protocol.log.messages import Contents, Status, Vote, VoteRequest, known
-from dynomite_mp.replication.log.election import Verdict, is_new, preference, verdict
+from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Status, Vote, VoteRequest, known
+from dynomite_mp.replication.copy import Copier, Goal, Source
+from dynomite_mp.replication.log.diagnosis import Diagnosis, diagnose
+from dynomite_mp.replication.log.election import Verdict, awaited, best, is_new, preference, verdict
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -33,13 +36,10 @@ log = logging.getLogger("dynomite_mp.io")
 
 CHECK_MS: Final = 1000
 TOUCHED_MOST: Final = 4096
-FIRST_ELECTION_SILENCES: Final = 4  # so long a new cluster waits for all its racks
 BUSY_SHARE: Final = 0.6  # of a request's timeout: a datastore that is silent for longer is not merely busy
-EXPIRED_EARLY_MS: Final = 60_000  # a clock that was further ahead has expired keys that are still wanted
-IS_NO_MEMBER: Final = (
-    "its data directory is new, so it cannot vote or follow until more of the other replicas are reachable. If they "
-    "are lost for good, request /election/force at every remaining replica"
-)
+FENCE_EPOCHS: Final = 1024
+"""A leader that is elected without replicas that were declared lost skips so many epochs. If those return and elect a
+leader among themselves, its epochs stay below, and its log loses."""
 
 
 class Replica:
@@ -49,10 +49,11 @@ class Replica:
         self.shard = shard
         origins_most = 4 * len(around.peers.all) + 16
         self.copy = LocalCopy(shard.name, host.datastore(shard), host.disk(shard), origins_most, has_crashed)
+        self._source = Source(around, shard, self.copy)
+        self._copier = Copier(around, shard, self.copy, self._source)
         self.role: Leader | Follower | None = None
         self.is_leaving = False
         self.is_resting = False  # by an operator's order
-        self.is_forced = False  # the same: it does without the absent replicas, until it is part of a majority
         # A log that a move has prepared starts on all replicas at once. Two candidates would prolong the pause.
         is_prepared = self.copy.ballot.floor == (self.copy.ballot.epoch, 1) and not self.copy.log.last
         self._yields_ms = around.limits.silence_ms / 2 if is_prepared and shard.members[0] != around.me else 0.0
@@ -66,8 +67,8 @@ class Replica:
         self._may_stand_ms: float | None = None
         self._votes: dict[str, Status] | None = None
         self._campaign_ends_ms = self._leave_ms = self._can_lead_ms = 0.0
-        self._clock_error_us = self._ahead_us = 0
-        self._trusted_ms = 0.0
+        self._clock_error_us = 0
+        self._stored_jumps = 0  # of the clock, when `_check` last stored its reading
         self._has_foreign_log = False
         self._touched: set[bytes] = set()
         self._chores: deque[Job[None]] = deque()
@@ -82,6 +83,8 @@ class Replica:
             ballot.log_id, ballot.epoch, self._leader, 0, copy.position, copy.acknowledged,
             copy.log.position_at(copy.commit), copy.contents, bool(copy.dirty), self._is_open and not self.is_resting,
             self._can_lead, max(unmerged, bool(ballot.unmerged_from)), is_founder=ballot.is_founder,
+            remains=copy.remains, reach=copy.reach, sync=self._copier.progress if self._needs_sync else 0,
+            handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
         )  # fmt: skip
         if not isinstance(role, Leader):
             return status
@@ -93,7 +96,21 @@ class Replica:
             is_full=copy.datastore.is_full,
             lags=role.lags(),
             remote=role.exchange.status() if role.exchange else None,
+            admitted=role.admission.member,
         )
+
+    @property
+    def _needs_sync(self) -> bool:
+        return isinstance(self.role, Follower) and (self.role.needs_sync or self._copier.goal is Goal.SYNC)
+
+    @property
+    def _handicap(self) -> Handicap:
+        if self.copy.expired_ms or self._clock_error_us > 0:
+            return Handicap.EXPIRED_EARLY
+        return Handicap.NONE if self.copy.datastore.has_room else Handicap.LITTLE_ROOM
+
+    def diagnosis(self) -> Diagnosis | None:
+        return diagnose(self.shard, self.statuses(), self.copy.ballot.decision)
 
     @property
     def trouble(self) -> str:
@@ -105,9 +122,15 @@ class Replica:
             return f"this node's clock is {abs(self._clock_error_us) / 1e6:.1f} s {side} the others; set the clock"
         if not self._is_connected:
             return "the datastore is not connected"
-        if not self.copy.ballot.is_member and any(status.epoch for status in self.statuses().values()):
-            return IS_NO_MEMBER
-        return self._trouble or (self.role.trouble if isinstance(self.role, Follower) else "")
+        if own := self._trouble or (isinstance(self.role, Follower) and self.role.trouble) or self._copier.trouble:
+            return own
+        if self.copy.expired_ms:
+            return "a clock was ahead, so it is reloading the keys with deadlines; wait"
+        is_waiting = self._around.now_ms > self._leaderless_ms + self._around.limits.timeout_ms / 2
+        if is_waiting and (stuck := self.diagnosis()):
+            start = f"start {', '.join(stuck.waits_for)}, or " if stuck.waits_for else ""
+            return f"{stuck.reason}; {start}run `dynomite-mp recover`"
+        return ""
 
     @property
     def is_busy(self) -> bool:
@@ -171,6 +194,8 @@ class Replica:
             raise
         else:
             self._job_ms = self._around.now_ms
+            if isinstance(self.role, Leader):
+                self.role.step_ms = self._job_ms
             self._host.exchange(self.shard, exchange)
 
     def _guarded(self, action: Any, *arguments: Any) -> Any:
@@ -207,17 +232,22 @@ class Replica:
     def _open(self) -> Job[None]:
         copy = self.copy
         before = copy.position
+        self._copier.stop()  # the datastore may have lost what was copied, and its cursors
+        self._source.end_scans()
         try:
-            yield from copy.open()
+            yield from copy.open(self._around.wall_ms() + self._around.limits.skew_ms)
         finally:
             if copy.position != before or copy.contents is not Contents.EXACT:
                 self._set_readable(False)
         self._is_open, self._trouble, self._check_ms = True, "", self._around.now_ms
 
     def _check(self) -> Job[None]:
-        """Notices that an operator has emptied the datastore."""
+        """Notices that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""
         if self.copy.contents is not Contents.UNKNOWN:
             yield from self.copy.datastore.check()
+            jumps, self._stored_jumps = self._stored_jumps, self._around.clock_jumps
+            if self._clock_error_us or jumps != self._stored_jumps:
+                yield from self.copy.save()
         elif not (yield from self.copy.has_keys()):
             self._is_open = False
             self._set_role(None)
@@ -275,6 +305,11 @@ class Replica:
         if kind is messages.Requests:
             if isinstance(role, Leader):
                 role.on_requests(sender, message)
+        elif kind is messages.Inquiry:
+            if isinstance(role, Leader):
+                role.on_inquiry(sender, message)
+        elif kind is messages.Decide:
+            self._on_decide(message)
         elif kind is messages.Touch:
             self._touch(message.keys)
         elif sender not in self.shard.members:
@@ -284,6 +319,11 @@ class Replica:
                 role.on_replies(message)
         elif kind is VoteRequest:
             self._on_vote_request(sender, message)
+        elif kind is messages.Fetch:
+            if not self._is_other_log(sender):
+                self._source.on_fetch(sender, message)
+        elif kind is messages.Values:
+            self._copier.on_values(sender, message)
         elif message.epoch != self.copy.ballot.epoch:
             return
         elif kind is Vote:
@@ -295,15 +335,11 @@ class Replica:
                 role.on_ack(sender, message)
             elif kind is messages.Follow:
                 role.on_follow(sender, message.number)
-            elif kind is messages.Fetch:
-                role.on_fetch(sender, message)
         elif isinstance(role, Follower) and role.leader == sender:
             if kind is messages.Append:
                 role.on_append(message)
             elif kind is messages.Outline:
                 role.on_outline(message)
-            elif kind is messages.Values:
-                role.on_values(message)
 
     def _on_vote_request(self, sender: str, request: VoteRequest) -> None:
         ballot, own = self.copy.ballot, self.status()
@@ -325,6 +361,49 @@ class Replica:
             self._votes = None
         self.copy.promise(epoch=epoch, voted_for=voted_for, **changes)
         self._around.has_news = True
+
+    # ---- an operator's orders
+
+    def _on_decide(self, order: messages.Decide) -> None:
+        """A leader is chosen only where that choice is on offer, because a node has replicas of several shards."""
+        stuck = self.diagnosis()
+        is_offered = stuck is not None and any(choice.leader == order.leader for choice in stuck.choices)
+        self.decide(order.lost, order.leader if is_offered else "")
+        if order.accepts_loss:
+            self.accept_loss()
+
+    def decide(self, lost: Collection[str] = (), leader: str = "") -> None:
+        """Declare members lost for good, or name the winner of the next unclean election."""
+        statuses = self.statuses()
+        self._guarded(self._update_decision, statuses)
+        before = self.copy.ballot.decision
+        members = [one for one in self.shard.members if one != self._around.me and (one in lost or one in before.lost)]
+        decision = Decision(before.serial + 1, tuple(members), leader if leader in statuses else before.leader)
+        if decision[1:] != before[1:]:
+            self._guarded(partial(self.copy.promise, decision=decision))
+            self._around.has_news = True
+
+    def force_election(self) -> None:
+        """Do without every replica that is absent, if the shard is waiting."""
+        if self.diagnosis() is not None:
+            statuses = self.statuses()
+            present = [one for one, status in statuses.items() if status.is_open]
+            leader = max(best(statuses) or present, key=lambda one: self._rank(one, statuses), default="")
+            self.decide(awaited(self.shard, statuses, Decision()), leader)
+
+    def accept_loss(self) -> None:
+        self._guarded(partial(self.copy.promise, has_lost_writes=False))
+
+    def _update_decision(self, statuses: dict[str, Status]) -> None:
+        """A decision ends for a member before that one can count in a majority. Otherwise this replica could later be
+        elected without it, and would undo what that majority has committed."""
+        if decisions := [known(Decision, status.decision) for status in statuses.values() if status.decision]:
+            newest = max(decisions)
+            lost = tuple(one for one in newest.lost if not (one in statuses and statuses[one].is_open))
+            leader = "" if any(status.term > 0 for status in statuses.values()) else newest.leader
+            decision = newest if (lost, leader) == newest[1:] else Decision(newest.serial + 1, lost, leader)
+            self._around.has_news |= decision != self.copy.ballot.decision
+            self.copy.promise(decision=decision)
 
     # ---- its role
 
@@ -356,6 +435,7 @@ class Replica:
         self._meet_other_log()
         self._set_can_lead()
         statuses = self.statuses()
+        self._update_decision(statuses)
         self._follow_epochs(statuses)
         me, role, epoch = self._around.me, self.role, self.copy.ballot.epoch
         elected = next((one for one, status in statuses.items() if one != me and 0 < epoch == status.term), "")
@@ -370,34 +450,33 @@ class Replica:
         if isinstance(self.role, Leader):
             self.role.note_statuses(statuses)
             is_whole = self.copy.contents is not Contents.UNKNOWN and bool(self.role.readable)
-            self._set_readable(is_whole and not self._clock_error_us)
+            self._set_readable(is_whole and not (self._clock_error_us or self.copy.expired_ms))
+            others = filter(self._around.peers.is_current, self.role.in_sync[1:])
+            self.copy.datastore.yield_when_full(any(_is_fit(statuses[one], Handicap.NONE) for one in others))
 
     def _set_can_lead(self) -> None:
         now_ms, limits = self._around.now_ms, self._around.limits
         is_stalled = self._job is not None and now_ms > self._job_ms + BUSY_SHARE * limits.timeout_ms
         can_lead = self._is_open and not (self.is_leaving or self.is_resting or is_stalled or self._has_foreign_log)
-        can_lead = can_lead and not self._clock_error_us and now_ms >= self._trusted_ms
+        is_chosen = self.copy.ballot.decision.leader == self._around.me or isinstance(self.role, Leader)
+        can_lead = can_lead and not self._clock_error_us and (self.copy.remains is not Remains.PART or is_chosen)
         if can_lead != self._can_lead:
             self._can_lead, self._can_lead_ms, self._around.has_news = can_lead, now_ms, True
 
     def _watch_clock(self) -> None:
-        """A datastore expires keys by its machine's clock, so one that was ahead lacks keys for as long again."""
-        error_us = self._around.clock_error_us()
+        """A datastore expires keys by its machine's clock. So after that clock was set back, keys with deadlines up to
+        its highest reading may be missing, until they are reloaded or that time has come."""
+        copy, now_ms, error_us = self.copy, self._around.wall_ms(), self._around.clock_error_us()
         if bool(error_us) != bool(self._clock_error_us):
             self._clock_error_us = error_us
             (log.error if error_us else log.info)("shard %s: %s", self.shard.name, self.trouble or "the clock is right")
-        self._clock_error_us, self._ahead_us = error_us, max(self._ahead_us, error_us)
-        if error_us or self._around.now_ms < self._trusted_ms:
+        self._clock_error_us, copy.clock_ms = error_us, now_ms
+        if self._around.stepped_back_from_ms:
+            copy.note_early_expiry(self._around.stepped_back_from_ms)
+        if 0 < copy.expired_ms < now_ms and not error_us:
+            copy.expired_ms, self._around.has_news = 0, True
+        if error_us or copy.expired_ms:
             self._set_readable(False)
-        if self._ahead_us and not error_us and self._job is None:
-            if self._ahead_us > EXPIRED_EARLY_MS * 1000 and self.copy.has_position and self._is_open:
-                self._set_role(None)
-                self.copy.mark_lost()
-                self._job = self.copy.save()
-                self._step(None)
-            elif self._ahead_us <= EXPIRED_EARLY_MS * 1000:
-                self._trusted_ms = self._around.now_ms + self._ahead_us / 1000
-            self._ahead_us = 0
 
     def _meet_other_log(self) -> None:
         """A majority has started another log for this shard. Only an empty replica can join it."""
@@ -409,7 +488,7 @@ class Replica:
             one and one.term > 0 and 0 not in (one.log_id, copy.ballot.log_id) and one.log_id != copy.ballot.log_id
             for one in statuses
         )
-        if is_led and self._is_open and self._job is None and copy.contents is Contents.LOST:
+        if is_led and self._is_open and self._job is None and copy.contents is Contents.LOST and not copy.remains:
             self._set_role(None)
             copy.forget()
             is_led = False
@@ -423,7 +502,8 @@ class Replica:
         highest = max(status.epoch for status in statuses.values())
         if not ballot.is_member:
             # On a new disk it may have voted before. Any majority that it was part of has one of these others.
-            if len(statuses) - 1 > len(shard.members) - shard.majority or self.is_forced:
+            are_all = all(one in statuses or one in ballot.decision.lost for one in shard.members)
+            if len(statuses) - 1 > len(shard.members) - shard.majority or are_all:
                 self._enter(highest, "?" if highest else "", is_member=True)
         elif highest > ballot.epoch:
             self._enter(highest, "")
@@ -433,21 +513,23 @@ class Replica:
     def _follow(self, leader: str, status: Status) -> None:
         role = self.role
         self._set_leader(leader)
-        self._votes, self.is_forced = None, False
+        self._votes = None
         if not self._is_open or self.is_resting:
             self._set_role(None)
         elif not (isinstance(role, Follower) and role.leader == leader):
-            self._set_role(Follower(self._around, self.shard, self.copy, leader, status.term))
-        is_trusted = not self._clock_error_us and self._around.now_ms >= self._trusted_ms
+            parts = self.copy, self._copier, self._source
+            self._set_role(Follower(self._around, self.shard, *parts, leader, status.term))
+        if isinstance(self.role, Follower):
+            self.role.is_admitted = status.admitted == self._around.me or not self._around.peers.is_current(leader)
+        is_trusted = not (self._clock_error_us or self.copy.expired_ms)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
         is_current = self._around.me in status.in_sync and self.copy.clean >= status.commit[1]
         self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)
 
     def _may_go_on(self, role: Leader, statuses: dict[str, Status]) -> bool:
         me, now_ms = self._around.me, self._around.now_ms
-        if role.term > 0 and len(statuses) >= self.shard.majority:
-            self.is_forced = False
-        elif role.term > 0 and not self.is_forced:
+        is_alone = len(statuses) < self.shard.majority
+        if role.term > 0 and is_alone and awaited(self.shard, statuses, self.copy.ballot.decision):
             log.warning("shard %s: this leader has lost its majority", self.shard.name)
             return False
         if role.term < 0 and not statuses[me].unmerged:  # one isolated leader for each side of a partition
@@ -455,8 +537,10 @@ class Replica:
             if max(rivals, key=lambda one: (bool(statuses[one].leader), self._rank(one, statuses))) != me:
                 return False
         if self._can_lead:
-            role.is_leaving = False
-            return True
+            others = statuses.items() if self.copy.expired_ms and role.term > 0 else ()
+            fitter = [one for one, status in others if one != me and _is_fit(status, Handicap.LITTLE_ROOM)]
+            role.is_leaving, role.awaits_successor = False, bool(fitter)
+            return not (any(one in role.in_sync for one in fitter) and role.is_idle and self._job is None)
         if self._job is not None and not self.is_leaving and not any(one.can_lead for one in statuses.values()):
             return True
         if self.is_leaving and role.is_sole and now_ms < self._can_lead_ms + self._around.heartbeat_ms / 2:
@@ -479,7 +563,8 @@ class Replica:
             better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)
             self._may_stand_ms = now_ms if self._may_stand_ms is None else self._may_stand_ms
             if now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * self._around.heartbeat_ms):
-                self._stand(max(status.epoch for status in statuses.values()) + 1)
+                is_fencing = self._verdict(me, voters) is not Verdict.CLEAN and self.copy.ballot.decision.lost
+                self._stand(max(status.epoch for status in statuses.values()) + (FENCE_EPOCHS if is_fencing else 1))
             return
         self._may_stand_ms = None
         absent = [self._around.peers.all[one] for one in self.shard.members if one not in statuses]
@@ -497,13 +582,10 @@ class Replica:
                 return  # an empty replica would serve as if those keys did not exist
             if usable and max(usable, key=lambda one: self._rank(one, statuses)) == me:
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
-                self._set_role(Leader(self._around, self.shard, self.copy, -self._host.nonce()))
+                self._set_role(Leader(self._around, self.shard, self.copy, self._source, -self._host.nonce()))
 
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
-        has_waited = self._around.now_ms > FIRST_ELECTION_SILENCES * self._around.limits.silence_ms
-        is_forced = self.is_forced and member == self._around.me
-        seniors = self._around.limits.seniors
-        return verdict(self.shard, member, voters, has_waited=has_waited, is_forced=is_forced, seniors=seniors)
+        return verdict(self.shard, member, voters, self.copy.ballot.decision, self._around.limits.seniors)
 
     def _stand(self, epoch: int) -> None:
         own = self.status()
@@ -521,10 +603,13 @@ class Replica:
             if outcome is Verdict.UNCLEAN:
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
+                commit = max(status.commit for status in (own, *self._votes.values()))
+                if commit > max(own.position, own.reach) and not self._around.limits.is_cache:
+                    self.copy.promise(has_lost_writes=True)
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
             self._votes = None
-            self._set_role(Leader(self._around, self.shard, self.copy, epoch))
+            self._set_role(Leader(self._around, self.shard, self.copy, self._source, epoch))
             self._set_leader(me)
         elif self._around.now_ms > self._campaign_ends_ms:
             self._votes = None
@@ -533,9 +618,16 @@ class Replica:
         if role is not self.role:
             if isinstance(self.role, Leader) and self.role.term > 0:
                 self._set_leader("")
+            if isinstance(role, Leader):
+                self._copier.stop()
             self.role, self._around.has_news = role, True
 
     def _set_leader(self, leader: str) -> None:
         if leader != self._leader:
             self._leader, self._leaderless_ms, self._around.has_news = leader, self._around.now_ms, True
             self._may_stand_ms = None
+
+
+def _is_fit(status: Status, most: Handicap) -> bool:
+    """Whether a follower could take over once it has caught up."""
+    return status.can_lead and status.contents < Contents.LOST and not status.sync and status.handicap <= most

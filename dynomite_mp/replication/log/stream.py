@@ -2,14 +2,17 @@
 
 A leader executes an origin's requests in the order of their numbers, and its log says how far it got. So a request
 can be sent to one leader after another, and is still executed once.
+
+A request may be large, or slow to execute. So the same leader gets it again only after saying that it does not have it.
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.messages import Replies, Request, Requests
+from dynomite_mp.protocol.log.messages import Held, Inquiry, Replies, Request, Requests
+from dynomite_mp.replication.log.bulk import REPLIES, REQUESTS
 from dynomite_mp.replication.log.surroundings import Surroundings
 
 REQUESTS_AT_ONCE: Final = 1024
@@ -61,7 +64,11 @@ class Stream:
         self.term = 0
         self.last_number = 0
         self._previous = 0
-        self.is_due = False  # everything in `sent` is to be sent again
+        self.is_due = False  # everything in `sent` is to be sent again, except what is in `_held`
+        self._held: Collection[int] = ()
+        self._through = 0  # the highest number that was sent
+        self._is_inquiring = False
+        self._stuck: tuple[str, Sequence[int]] = "", ()  # see Held, with the leader that has said so
         self._resend_ms = 0.0
         self._patience_ms = 0.0
         self._first_patience_ms = patience_ms or around.limits.silence_ms / 2
@@ -72,7 +79,13 @@ class Stream:
     def aim(self, leader: str, term: int) -> None:
         if (leader, term) != (self.leader, self.term):
             self.leader, self.term, self.is_due = leader, term, True
+            self._held = ()
             self._note_progress()
+
+    def stuck_elsewhere(self, leader: str) -> list[Pending]:
+        """Return the requests that may have hung the datastore of an earlier leader, and could hang this one's too."""
+        holder, numbers = self._stuck
+        return [self.sent[one] for one in numbers if one in self.sent] if leader not in ("", holder) else []
 
     def take(self, pending: Pending) -> None:
         """Takes a request out of `unsent`, or one that was never there, into the numbered sequence."""
@@ -84,7 +97,8 @@ class Stream:
         if not self.leader or not (fresh or self.is_due):
             return
         if self.is_due:
-            fresh, self._previous, self.is_due = list(self.sent.values()), 0, False
+            fresh = [pending for number, pending in self.sent.items() if number not in self._held]
+            self._previous, self.is_due, self._held = 0 if fresh else self._previous, False, ()
         elif len(fresh) == len(self.sent):
             self._previous = 0
             self._note_progress()
@@ -92,6 +106,7 @@ class Stream:
             requests = [pending.request() for pending in fresh[at : at + REQUESTS_AT_ONCE]]
             self._around.send(self.leader, self._shard, Requests(self.term, self.origin, self._previous, requests))
             self._previous = requests[-1][0]
+            self._through = max(self._through, self._previous)
 
     def on_replies(self, message: Replies) -> None:
         self._note_progress()
@@ -99,13 +114,36 @@ class Stream:
             if pending := self.sent.pop(number, None):
                 self._done(pending, reply)
 
+    def on_held(self, message: Held) -> None:
+        self._is_inquiring, self._stuck = False, (self.leader, message.stuck)
+        for number, pending in self.sent.items():
+            if number in message.idle_ms:
+                self._extend(pending, self._around.now_ms - message.idle_ms[number])
+            elif number <= message.through and not self.is_due:
+                self.is_due, self._held = True, message.idle_ms
+
+    def _extend(self, pending: Pending, progress_ms: float) -> None:
+        """A request times out only when it has made no progress for the whole timeout."""
+        pending.deadline_ms = max(pending.deadline_ms, progress_ms + self._around.limits.timeout_ms)
+
     def tick(self) -> None:
         """Frames are lost when a connection ends."""
-        if self.sent and self._around.now_ms > self._resend_ms:
+        around = self._around
+        if not self.sent or around.now_ms <= self._resend_ms:
+            return
+        if self.leader and around.peers.is_current(self.leader):
+            if self._is_inquiring:  # the answer may be waiting behind large requests or replies
+                sent_ms = around.bulk.sent_ms(self.leader, (self._shard, REQUESTS))
+                moved_ms = max(sent_ms, around.bulk.received_ms(self.leader, (self._shard, REPLIES)))
+                for pending in self.sent.values():
+                    self._extend(pending, moved_ms)
+            self._is_inquiring, self._resend_ms = True, around.now_ms + self._first_patience_ms
+            around.send(self.leader, self._shard, Inquiry(self.term, self.origin, self._through))
+        else:
             self.is_due = True
             self._patience_ms *= 2
-            self._resend_ms = self._around.now_ms + min(self._patience_ms, self._around.limits.timeout_ms / 2)
+            self._resend_ms = around.now_ms + min(self._patience_ms, around.limits.timeout_ms / 2)
 
     def _note_progress(self) -> None:
-        self._patience_ms = self._first_patience_ms
+        self._patience_ms, self._is_inquiring = self._first_patience_ms, False
         self._resend_ms = self._around.now_ms + self._patience_ms

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.protocol.log.messages import Message
+from dynomite_mp.replication.log.bulk import Bulk
 from dynomite_mp.replication.log.peers import Peers
 from dynomite_mp.replication.log.ports import Host, Limits
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
@@ -31,6 +32,9 @@ class Surroundings:
         self._read_us = host.monotonic_us()
         self._offset_us = host.wall_us() - self._read_us
         self.clock_jumps = 0
+        self.stepped_back_from_ms = 0
+        """What the wall clock showed when it was last set back."""
+        self.bulk = Bulk(me, limits, host.nonce)
         self.outgoing: dict[str, list[tuple[str, Message]]] = {}
         self.own: deque[tuple[str, Message]] = deque()
         self.has_news = True
@@ -44,6 +48,8 @@ class Surroundings:
         if abs(offset_us - self._offset_us) > self.limits.skew_ms * 1000:
             self.clock_jumps += 1
             self.has_news = True
+            if offset_us < self._offset_us:
+                self.stepped_back_from_ms = max(self.stepped_back_from_ms, (now_us + self._offset_us) // 1000)
         self._offset_us = offset_us
 
     def wall_ms(self) -> int:

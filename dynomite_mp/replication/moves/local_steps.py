@@ -30,7 +30,7 @@ from dynomite_mp.replication.moves.transfer import Interrupted, is_exact
 
 log = logging.getLogger("dynomite_mp.io")
 
-NO_LEADER: Final = "shard %s has no elected leader; if most of its replicas are lost, request /election/force"
+NO_LEADER: Final = "shard %s has no elected leader; if most of its replicas are lost, run `dynomite-mp recover`"
 
 
 def agreed_positions(reports: Mapping[str, Report | None]) -> dict[str, Position] | None:

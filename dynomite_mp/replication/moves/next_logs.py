@@ -7,11 +7,10 @@ causes a full sync. Each log has merged entry 1 of the other datacenters' logs, 
 
 import zlib
 from collections.abc import Collection, Iterable
-from dataclasses import astuple
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import HOME, pack
-from dynomite_mp.protocol.log.messages import Contents
+from dynomite_mp.protocol.log.messages import Contents, Remains
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.origins import LOG_BITS, SEQ_BITS, RemoteShard, origin_of, overlaps
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -68,7 +67,7 @@ def _log_id(cluster_map: ClusterMap) -> int:
 
 def empty_record(cluster_map: ClusterMap) -> bytes:
     """Stored before the copy. If the datastore loses the first record, its keys are then not of unknown origin."""
-    return pack(Record(FORMAT, _log_id(cluster_map), 0, 0, 0, (), Contents.LOST, {}, {}))
+    return pack(Record(FORMAT, _log_id(cluster_map), 0, 0, 0, (), Contents.LOST, {}, {}, Remains.PART))
 
 
 def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: dict[int, int]) -> bytes:
@@ -87,4 +86,4 @@ def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: 
 def first_ballot(cluster_map: ClusterMap) -> bytes:
     term = cluster_map.version
     ballot = Ballot(_log_id(cluster_map), term, is_member=True, remembers=True, floor=(term, 1))
-    return pack((FORMAT, *astuple(ballot)))
+    return ballot.stored()

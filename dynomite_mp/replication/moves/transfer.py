@@ -18,6 +18,7 @@ from dynomite_mp.datastore.interface import Datastore, Job, owned_writes
 from dynomite_mp.protocol.log.entries import CANCELLED, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Pull, Pulled
+from dynomite_mp.replication.copy import next_page_keys
 from dynomite_mp.replication.log.follower import Follower
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.replica import Replica
@@ -40,7 +41,7 @@ def is_exact(replica: Replica) -> bool:
     is_led = (isinstance(role, Leader) and role.term == copy.log.term > 0) or (
         isinstance(role, Follower) and role.is_matched
     )
-    return is_led and copy.contents is Contents.EXACT and not (copy.dirty or copy.ballot.is_founder)
+    return is_led and copy.contents is Contents.EXACT and not (copy.dirty or copy.ballot.is_founder or copy.expired_ms)
 
 
 def serve(
@@ -116,8 +117,7 @@ class Transfer:
         )
 
     def _keys_after(self, page: Sequence[Write]) -> int:
-        is_large = sum(len(write[3]) for write in page) > self._bytes_most
-        return max(1, self._page_keys // 2) if is_large else min(2 * self._page_keys, self._keys_most)
+        return next_page_keys(self._page_keys, page, self._keys_most, self._bytes_most)
 
     def take(self, store: Datastore, pull: Pull, pulled: Pulled) -> Job[None]:
         """Raises Interrupted."""
@@ -137,7 +137,7 @@ class Transfer:
 
     def _put(self, store: Datastore, writes: Sequence[Write], are_portable: bool) -> Job[None]:
         applied = yield from store.apply([Entry(0, 0, 0, [(0, 0, 0, None, list(writes), 0)])], (), RECORD, False)
-        keys = {write[2][0] for write in writes}
+        keys = {key for write in writes for key in write[2]}
         self.dirty = {key: None for key in self.dirty if key not in keys} | dict.fromkeys(applied.dirty)
         self.copied_keys += len(keys)
         self.copied_bytes += sum(len(write[3]) for write in writes)

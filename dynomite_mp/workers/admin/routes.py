@@ -26,6 +26,7 @@ from dynomite_mp.metrics import health
 from dynomite_mp.metrics.describe import ClusterDocument
 from dynomite_mp.metrics.node import NodeMetrics
 from dynomite_mp.metrics.overview import health_document, hotspots_document
+from dynomite_mp.metrics.recovery import objection_to, recovery_document
 from dynomite_mp.metrics.report import NodeReport
 from dynomite_mp.workers.admin import console
 from dynomite_mp.workers.admin.backup_service import BackupService
@@ -294,6 +295,31 @@ class RestService:
         status, body = await self.ask_topology(verb, words.get("changes", ""))
         return Answer(status, body.encode() + b"\n", JSON if status == 200 else TEXT)
 
+    async def recovery(self, words: Words) -> Answer:
+        assert self._watch is not None
+        return Answer.json(recovery_document(await self._watch.survey.get()))
+
+    async def check_recovery(self, words: Words) -> Answer:
+        return await self.recover(words, is_dry_run=True)
+
+    async def recover(self, words: Words, *, is_dry_run: bool = False) -> Answer:
+        assert self._watch is not None
+        verb, survey, names = words["verb"], await self._watch.survey.get(), []
+        if verb not in (("lost", "elect") if "nodes" in words else ("accept-loss",)):
+            return Answer.text("recover takes lost/NODES, elect/NODE or accept-loss\n", 400)
+        if not survey.has_log:
+            return Answer.text("this node has no replication log; see `replication:`\n", 409)
+        for word in words["nodes"].split(",") if "nodes" in words else ():
+            found = [name for name, node in survey.nodes.items() if word in (node.name, node.host, node.address)]
+            if len(found) != 1:
+                known = ", ".join(node.address for node in survey.nodes.values())
+                return Answer.text(f"{word} does not name one node; known are {known}\n", 400)
+            names += found
+        if names and (objection := objection_to(survey, verb, names)):
+            return Answer.text(f"{objection}\n", 409)
+        done = Answer.json({"nodes": list(map(survey.address, names))})
+        return done if is_dry_run else await self._set("recover", json.dumps([verb, names]), done)
+
     async def force_election(self, words: Words) -> Answer:
         if not self._source.figures().cluster.replicas:
             return Answer.text("this node has no replication log; see `replication:`\n", 409)
@@ -531,6 +557,22 @@ ROUTES: Final[tuple[Route, ...]] = (
         {"verb": "plan|apply", "changes": "changes"},
     ),
     Route("/topology/{verb}", RestService.topology, MUTATING, "ends that change", {"verb": "abort"}),
+    Route("/recover", RestService.recovery, READ_ONLY, "the shards that are stuck, and the choices, as JSON"),
+    Route(
+        "/recover/check/{verb}/{nodes}",
+        RestService.check_recovery,
+        READ_ONLY,
+        "checks one of the next orders, and changes nothing",
+        {"verb": "lost|elect", "nodes": "nodes"},
+    ),
+    Route(
+        "/recover/{verb}/{nodes}",
+        RestService.recover,
+        MUTATING,
+        "declares nodes lost, or names a leader; acknowledged writes may be lost",
+        {"verb": "lost|elect", "nodes": "nodes"},
+    ),
+    Route("/recover/{verb}", RestService.recover, MUTATING, "ends the warning of a loss", {"verb": "accept-loss"}),
     Route(
         "/election/force",
         RestService.force_election,

@@ -180,7 +180,7 @@ def test_no_rack_builds_on_a_key_that_it_alone_has_evicted_and_a_full_datastore_
         with fault(stage, "full", follower):  # it applies what the leader has accepted
             write(other, [("RPUSH", "list", "c"), ("SET", "k", "v"), ("SADD", "set", *range(20_000))])
             cluster.wait_equal()
-        with fault(stage, "full", leader):
+        with fault(stage, "full", leader), fault(stage, "full", follower), fault(stage, "full", other):
             assert is_error(other.call("RPUSH", "list", "refused"), "OOM")
             wait_for(lambda: is_error(other.call("SET", "k", "v"), "OOM"), 10, "overwrites to be refused")
             assert (other.call("DEL", "large"), other.call("LPOP", "list"), other.call("GET", "k")) == (1, b"a", b"v")
@@ -189,6 +189,7 @@ def test_no_rack_builds_on_a_key_that_it_alone_has_evicted_and_a_full_datastore_
 
         for node in cluster.nodes:
             limit_memory(node, 1 << 30, "allkeys-lru")
+        leader, follower, other = leader_first(cluster)
         wait_policy_read(follower)
         stored(follower, "DEL", "list")
         stored(leader, "DEL", "hash")

@@ -114,8 +114,6 @@ def test_a_forced_election_lets_the_last_rack_lead_and_a_new_rack_follow_it():
                 assert node.call("INCR", "n") == 2
                 assert "OK" in rest(node, "/election/force")
                 wait_role(node, "leader")
-            wait_for(lambda: "/election/force" in str(replaced.status()["problems"]), 30, "advice in the status")
-            assert "OK" in rest(replaced, "/election/force")
             wait_role(replaced, "follower")
             assert (client.call("INCR", "n"), figures(node)["log_unclean_elections"]) == (3, 1)
         stage.cluster.wait_leading()

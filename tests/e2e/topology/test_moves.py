@@ -276,7 +276,7 @@ def test_half_of_the_racks_are_declared_lost(nodes):
     wait_equal_racks([first, second])
     crash(second)
     begin(first, lost=[second])
-    wait_for(lambda: "/election/force" in order(first)["nodes"][0]["waits_for"], 30)
+    wait_for(lambda: "dynomite-mp recover" in order(first)["nodes"][0]["waits_for"], 30)
     rest(first, "/election/force")
     wait_stable(first)
     with checked_load([first], "DC_QUORUM"):

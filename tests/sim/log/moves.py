@@ -16,8 +16,9 @@ from dynomite_mp.replication.moves.mover import Mover
 from dynomite_mp.replication.moves.ports import MapStore, Stored
 
 from . import runs
+from .disk import MemoryDisk
 from .store import Connection
-from .world import BUSY_TICK_US, IDLE_TICK_US, Machine, MemoryDisk, World
+from .world import BUSY_TICK_US, IDLE_TICK_US, Machine, World
 
 SPACE = 2**32
 MOVE = Shard("move", (), ())  # names the move's datastore connection

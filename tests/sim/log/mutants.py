@@ -2,10 +2,17 @@
 
 from unittest import mock
 
-from dynomite_mp.protocol.log.messages import Ack, Append, Contents
+from dynomite_mp.protocol.log.entries import RELOAD
+from dynomite_mp.protocol.log.messages import Ack, Append, Contents, frame_of
+from dynomite_mp.replication.copy import Copier
+from dynomite_mp.replication.log import checksums, election, replica
+from dynomite_mp.replication.log.batches import Batches
+from dynomite_mp.replication.log.bulk import Bulk
+from dynomite_mp.replication.log.follower import Follower
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.peers import Peers
 from dynomite_mp.replication.log.replica import Replica
+from dynomite_mp.replication.log.stream import Stream
 
 
 def without_fencing():
@@ -29,7 +36,7 @@ def without_fencing():
 def without_stored_position():
     """A replica takes its datastore to hold the result of its log, whatever the datastore says."""
 
-    def opened(self):
+    def opened(self, _latest_ms):
         yield from self.datastore.open()
         if self.contents is Contents.LOST:
             self.contents = Contents.EXACT
@@ -55,4 +62,101 @@ MUTANTS = {
     "without fencing": without_fencing,
     "without the stored position": without_stored_position,
     "without reconnecting": without_reconnecting,
+}
+
+
+# ---- one for each rule of recovery
+
+
+def with_a_wipe():
+    """A full sync deletes the old keys first, and copies the new ones a moment later."""
+    begin_sync = Follower._begin_sync
+
+    def wiping(self, outline, passes):
+        cursor = None
+        while cursor != 0:
+            cursor, keys = yield from self._copy.datastore.scan(cursor or 0, 1000)
+            yield from self._copy.save(keys)
+        yield from begin_sync(self, outline, passes)
+
+    return mock.patch.object(Follower, "_begin_sync", wiping)
+
+
+def without_doubt():
+    """A replica that may have forgotten what it has acknowledged counts in clean elections."""
+    return mock.patch.object(LocalCopy, "_doubt", lambda *_: None)
+
+
+def with_founding_by_a_majority():
+    def verdict(shard, candidate, voters, *others):
+        if len(voters) >= shard.majority and all(map(election.is_new, voters.values())):
+            return election.Verdict.FIRST
+        return election.verdict(shard, candidate, voters, *others)
+
+    return mock.patch.object(replica, "verdict", verdict)
+
+
+def with_own_keys_as_foreign():
+    """Keys without a position are foreign, whatever the data directory shows."""
+    opened = LocalCopy._open_without_record
+    return mock.patch.object(LocalCopy, "_open_without_record", lambda self, **_: opened(self, may_be_own=False))
+
+
+def without_checksums():
+    return mock.patch.object(checksums, "is_intact", lambda *_: True)
+
+
+def with_reloads_in_entries():
+    """The last write of a transaction is logged as a request to reload its key."""
+    run = Batches._run
+
+    def reloading(self, batch):
+        yield from run(self, batch)
+        for writes in (one[4] for one in batch.entry.operations) if batch.entry else ():
+            if isinstance(writes, list) and len(writes) > 1:
+                writes[-1] = (RELOAD, *writes[-1][1:3], b"", b"", 0)
+
+    return mock.patch.object(Batches, "_run", reloading)
+
+
+def with_values_at_any_position():
+    """Copied values are applied when they arrive, and not behind the entry at which they were read."""
+    on_values = Copier.on_values
+
+    def at_once(self, sender, values):
+        on_values(self, sender, values._replace(seq=self._copy.log.last, term=self._copy.log.term))
+
+    return mock.patch.object(Copier, "on_values", at_once)
+
+
+def without_parts():
+    """Heartbeats queue behind large messages."""
+    frames = Bulk.frames
+
+    def whole(self, member, messages, now_ms):
+        return [frame_of(self._me, messages), *frames(self, member, [], now_ms)]
+
+    return mock.patch.object(Bulk, "frames", whole)
+
+
+def with_hanging_requests_sent_again():
+    return mock.patch.object(Stream, "stuck_elsewhere", lambda *_: [])
+
+
+def without_reloading_expired_keys():
+    return mock.patch.object(LocalCopy, "note_early_expiry", lambda *_: None)
+
+
+RECOVERY_MUTANTS = {
+    # name: the mutant, and the faults of the runs that must catch it
+    "with a wipe": (with_a_wipe, ("lost_position", "kill")),
+    "without doubt": (without_doubt, ("older_machine", "power", "partition")),
+    "with founding by a majority": (with_founding_by_a_majority, ("new_disk", "kill")),
+    "with own keys as foreign": (with_own_keys_as_foreign, ("lost_position", "kill")),
+    "without checksums": (without_checksums, ("rotten_entry",)),
+    "with reloads in entries": (with_reloads_in_entries, ("kill_after_entry",)),
+    "with values at any position": (with_values_at_any_position, ("empty_datastore", "lost_position")),
+    "without parts": (without_parts, ("kill",)),
+    "with hanging requests sent again": (with_hanging_requests_sent_again, ("poison",)),
+    "without reloading expired keys": (without_reloading_expired_keys, ("clock",)),
 }

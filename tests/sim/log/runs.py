@@ -178,6 +178,7 @@ def _power_failure(world, machine):
         if world.rng.random() < 0.7:
             machine.store.keys = keys
         for name, disk in machine.disks.items():
+            disk.table.reset(0)
             if world.rng.random() < 0.7 and "entries" in disk.logs:
                 disk.logs["entries"], disk.files = disks[name].logs["entries"], disks[name].files | disk.synced
         machine.has_crashed = machine.is_store_up = True
@@ -292,7 +293,7 @@ class Run:
                     self.problems.append(f"epoch {term} of shard {name} has two leaders")
                 first = max(copy.log.first, min(self._looked.get((machine, name), 0), copy.commit))
                 for seq in range(first, copy.commit + 1):
-                    (packed,) = copy.log.read(seq, 0)
+                    packed = machine.disks[name].logs["entries"].items[seq - copy.log.first][1]  # its checksum
                     if self._committed.setdefault((name, seq), packed) != packed:
                         self.problems.append(f"{machine.member} has committed another entry {seq} of shard {name}")
                 self._looked[machine, name] = copy.commit

@@ -27,6 +27,7 @@ class Store:
     def __init__(self):
         self.keys = Keys()
         self.evicts = False
+        self.evicted = 0
         self.touched = []
         self._versions = {}
         self._scripts = set()
@@ -36,6 +37,7 @@ class Store:
 
     def evict(self, key):
         self.keys.delete(key)
+        self.evicted += 1
         self._versions[key] = self._versions.get(key, 0) + 1
 
     def serve(self, connection, payload, now_ms):
@@ -78,6 +80,10 @@ class Store:
         if name == b"TOUCH":
             self.touched.append(words[1])
             return number(int(keys.get(words[1]) is not None))
+        if name in (b"CONFIG", b"FUNCTION", b"HPTTL"):
+            return b"-ERR unknown command\r\n"
+        if name == b"INFO" and words[1] == b"stats":
+            return bulk(b"#\r\nevicted_keys:%d\r\n" % self.evicted)
         if name == b"INFO":
             return bulk(b"#\r\nmaxmemory:9\r\nmaxmemory_policy:allkeys-lru\r\n" if self.evicts else b"#\r\n")
         if name == b"SCAN":

@@ -5,9 +5,9 @@ between its datastore's transaction and the reply.
 """
 
 import copy
-import errno
 import heapq
 import itertools
+import re
 from collections import Counter, deque
 from dataclasses import dataclass, replace
 from random import Random
@@ -24,72 +24,15 @@ from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.shards import ShardMap, datacenter_of, member_of, shards_of
 
+from .disk import MemoryDisk
 from .store import Connection, Store
 
 UNIX_START_US = 1_800_000_000_000_000
 PACKET_BYTES, RETRANSMIT_US = 1400, 200_000
 BUSY_TICK_US, IDLE_TICK_US = 10_000, 100_000
-
-
-def _no_space():
-    return OSError(errno.ENOSPC, "No space left on device")
-
-
-class MemoryRecords:
-    def __init__(self):
-        self.is_full = False
-        self.first = 1
-        self.items = []
-
-    @property
-    def last(self):
-        return self.first + len(self.items) - 1
-
-    def append(self, records):
-        if self.is_full:
-            raise _no_space()
-        self.items += records
-
-    def read(self, number, size_bytes):
-        at = number - self.first
-        return self.items[at : at + 1 + size_bytes // 8192]
-
-    def truncate(self, last):
-        del self.items[last + 1 - self.first :]
-
-    def reset(self, last):
-        self.first, self.items = last + 1, []
-
-    def trim(self, keep_from, least_bytes, most_bytes):
-        size = sum(map(len, self.items))
-        while self.items and (size > most_bytes or (size > least_bytes and self.first < keep_from)):
-            size -= len(self.items.pop(0))
-            self.first += 1
-
-
-class MemoryDisk:
-    def __init__(self):
-        self.logs, self.files, self.synced = {}, {}, {}
-        self._room_bytes = None
-
-    def fill(self, room_bytes):
-        """No record fits, and no file above `room_bytes`: a real disk often has room for a small one. None ends it."""
-        self._room_bytes = room_bytes
-        for records in self.logs.values():
-            records.is_full = room_bytes is not None
-
-    def records(self, name):
-        return self.logs.setdefault(name, MemoryRecords())
-
-    def load(self, name):
-        return self.files.get(name)
-
-    def save(self, name, content, *, sync):
-        if self._room_bytes is not None and len(content) > self._room_bytes:
-            raise _no_space()
-        self.files[name] = content
-        if sync:
-            self.synced[name] = content
+POISON = re.compile(rb"SUNIONSTORE\r\n\$\d+\r\n\{poison\d+")
+"""A request that keeps each datastore that executes it busy for HANG_US."""
+HANG_US = 4_500_000
 
 
 @dataclass
@@ -134,18 +77,20 @@ class World:
         self.link = Link()
         self.backoff_us = 0  # the wait of a node before it tries again to connect to one that was down
         self.remote_bytes = 0  # that were sent between datacenters
+        self.local_bytes_per_s = 0  # that each machine can send within its datacenter; 0: no limit
+        self.local_bytes = 0
         self._free_us = {}  # by pair of datacenters: when the link has sent all that it was given
 
     def at(self, delay_us, call, *arguments):
         heapq.heappush(self._events, (self.now_us + int(delay_us), next(self._order), call, arguments))
 
-    def run(self, seconds, until=None):
+    def run(self, seconds, until=None, every_us=1000):
         """Returns whether `until()` has come true."""
         end_us, looked_us = self.now_us + int(seconds * 1e6), -1
         while self._events and self._events[0][0] <= end_us:
             self.now_us, _, call, arguments = heapq.heappop(self._events)
             call(*arguments)
-            if until is not None and self.now_us > looked_us + 1000:
+            if until is not None and self.now_us > looked_us + every_us:
                 looked_us = self.now_us
                 if until():
                     return True
@@ -177,6 +122,11 @@ class World:
             delay_us += 2 * self.delay_us + RETRANSMIT_US
         return int(delay_us)
 
+    def _queued_us(self, sender, size_bytes):
+        free_us = max(self._free_us.get(sender, 0), self.now_us) + size_bytes * 1e6 / self.local_bytes_per_s
+        self._free_us[sender] = free_us
+        return int(free_us - self.now_us)
+
     def stall(self, senders, targets, seconds):
         """Hold back what the senders send to the targets during that time. Nothing is lost."""
         for pair in itertools.product(senders, targets):
@@ -187,6 +137,9 @@ class World:
         if (sender, target) not in self.cut:
             way = datacenter_of(sender), datacenter_of(target)
             delay_us = self.latency_us() + (self.far_delay_us(way, size_bytes) if way[0] != way[1] else 0)
+            if way[0] == way[1]:
+                self.local_bytes += size_bytes
+                delay_us += self._queued_us(sender, size_bytes) if self.local_bytes_per_s else 0
             arrival_us = max(self._arrivals.get((sender, target), 0), self.now_us + delay_us)
             self._arrivals[sender, target] = arrival_us
             self.at(arrival_us - self.now_us, call, *arguments)
@@ -256,6 +209,7 @@ class Machine:
         self.allowed = {}
         self.readable = {}
         self.askers = set()
+        self.poisons = set()  # those that have hung this datastore
 
     # ---- its life
 
@@ -346,6 +300,11 @@ class Machine:
     def files(self):
         return copy.deepcopy(self.disks)
 
+    def restore(self, disks):
+        self.disks = disks
+        for disk in disks.values():
+            disk.is_copy = True
+
     def happen(self, life, call, *arguments):
         """An event of the process; one of an earlier life is void."""
         if life != self._life or self.node is None:
@@ -435,6 +394,11 @@ class Machine:
         """What a killed process has sent is still executed."""
         if self._is_store_paused:
             self._store_inbox.append((shard, connection, exchange))
+        elif connection.is_open and (poison := POISON.search(exchange.payload)) and poison[0] not in self.poisons:
+            self.poisons.add(poison[0])
+            self.pause_store(True)
+            self._store_inbox.append((shard, connection, exchange))
+            self.world.at(HANG_US, self.pause_store, False)
         elif connection.is_open:
             replies = self.store.serve(connection, exchange.payload, self.wall_us() // 1000)
             assert len(replies) == exchange.replies

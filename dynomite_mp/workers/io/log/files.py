@@ -3,6 +3,8 @@
     running                    the machine's boot id while the node runs; another one at the start means a power failure
     members                    the nodes of the datacenter, so that a restart under gossip does not shrink a majority
     SHARD/ballot, SHARD/terms  see replication.log.local_copy and entry_log
+    SHARD/identity             its own inode and birth time, which no copy of it has
+    SHARD/changes              see changed_keys
     SHARD/spare                disk space for the entries of the transaction during which the disk fills up
     SHARD/entries-N, outbox-N  segments; N is the number of the first record
 
@@ -10,18 +12,21 @@ A record is its length and its CRC-32, four bytes each and little-endian, and th
 the page cache, which outlives the process. The replication process syncs the segments (workers.replication.file_sync).
 """
 
+import ctypes
 import errno
 import logging
 import os
 import struct
-import zlib
 from array import array
 from bisect import bisect_right
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
+
+from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
+from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -29,6 +34,8 @@ SEGMENT_BYTES: Final = 4 << 20
 SPARE_BYTES: Final = 8 << 20
 HEAD: Final = struct.Struct("<II")
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+AT_FDCWD, STATX_BTIME = -100, 0x800
+STATX: Final = struct.Struct("=I76xqI164x")  # which fields are valid, and the birth time
 
 
 def log_directory(data_dir: Path) -> Path:
@@ -42,19 +49,37 @@ class Segment:
     size_bytes: int
     ends: "array[int] | None" = None
     """Where each record ends; read when it is first needed."""
+    damaged: list[int] = field(default_factory=list)
+    """The places of the records that fail their checksums, and are followed by one that does not."""
 
     def index(self) -> "array[int]":
-        """Up to the first record that is torn or damaged."""
+        """Up to the last intact record that can be found."""
         if self.ends is None:
-            content, at, self.ends = memoryview(self.path.read_bytes()), 0, array("Q")
+            content, at, intact, self.ends = memoryview(_content_of(self.path)), 0, 0, array("Q")
             while at + HEAD.size <= len(content):
                 size, checksum = HEAD.unpack_from(content, at)
                 record = content[at + HEAD.size : at + HEAD.size + size]
-                if not size or len(record) < size or zlib.crc32(record) != checksum:
-                    break
+                if not size or len(record) < size or len(self.ends) > intact + 1:
+                    break  # behind a wrong length, the records cannot be numbered
                 at += HEAD.size + size
                 self.ends.append(at)
+                if is_intact(record, checksum):
+                    self.damaged += range(intact, len(self.ends) - 1)
+                    intact = len(self.ends)
+            del self.ends[intact:]
         return self.ends
+
+
+def _content_of(path: Path, start: int = 0, size_bytes: int = -1) -> bytes:
+    """A file that is gone or unreadable counts as damaged, so that the replica goes on without it."""
+    try:
+        with path.open("rb") as file:
+            file.seek(start)
+            return file.read(size_bytes)
+    except OSError as failure:
+        if failure.errno not in (errno.ENOENT, errno.EIO):
+            raise
+        return b""
 
 
 class SpareSpace:
@@ -82,24 +107,24 @@ class SpareSpace:
 class SegmentFiles:
     """See replication.log.ports.Records. The newest segment may be empty; its name keeps the numbering."""
 
-    def __init__(self, directory: Path, name: str, *, verifies: bool = False, spare: SpareSpace | None = None) -> None:
+    def __init__(self, directory: Path, name: str, *, spare: SpareSpace | None = None) -> None:
         self._directory = directory
         self._spare = spare
         self._name = name
         self._fd = -1
-        paths = sorted(directory.glob(f"{name}-*"))
+        self._readable_from = 0
+        paths = sorted(directory.glob(f"{name}-*[0-9]"))
         self._segments = [Segment(int(path.name.rpartition("-")[2]), path, path.stat().st_size) for path in paths]
-        for at, (segment, following) in enumerate(zip(self._segments, self._segments[1:], strict=False)):
-            if verifies and segment.first + len(segment.index()) != following.first:
-                self._drop(at + 1, len(self._segments))
-                break
-        if not self._segments:
-            self._segments = [self._new_segment(1)]
+        self._segments = self._segments or [self._new_segment(1)]
+        newest = self._segments[-1]
+        self.was_damaged = bool(newest.size_bytes != (newest.index() or [0])[-1] or newest.damaged)
+        if self.was_damaged:
+            log.warning("%s is torn or damaged; its intact records are kept", newest.path)
         self._reopen()
 
     @property
     def first(self) -> int:
-        return self._segments[0].first
+        return max(self._segments[0].first, self._readable_from)
 
     def _new_segment(self, first: int) -> Segment:
         path = self._directory / f"{self._name}-{first:020d}"
@@ -113,7 +138,7 @@ class SegmentFiles:
         del ends[len(ends) if records is None else records :]
         newest.size_bytes, self.last = ends[-1] if ends else 0, newest.first + len(ends) - 1
         self.close()
-        self._fd = os.open(newest.path, os.O_RDWR | os.O_CLOEXEC)
+        self._fd = os.open(newest.path, os.O_RDWR | os.O_CLOEXEC | os.O_CREAT, 0o600)
         os.ftruncate(self._fd, newest.size_bytes)
 
     def _drop(self, start: int, end: int) -> None:
@@ -142,7 +167,7 @@ class SegmentFiles:
         newest = self._segments[-1]
         parts, ends, end = [], [], newest.size_bytes
         for record in records:
-            parts += [HEAD.pack(len(record), zlib.crc32(record)), record]
+            parts += [HEAD.pack(len(record), checksum_of(record)), record]
             end += HEAD.size + len(record)
             ends.append(end)
         content = b"".join(parts)
@@ -162,24 +187,34 @@ class SegmentFiles:
         segment = self._segments[place]
         ends, at = segment.index(), number - segment.first
         if at >= len(ends):
-            log.error("%s is damaged; the log is kept from the next segment on", segment.path)
-            self._drop(0, min(place + 1, len(self._segments) - 1))
-            return []
+            return self._skip_damage(segment, self._segments[place + 1].first)
         start = ends[at - 1] if at else 0
         stop = max(at + 1, bisect_right(ends, start + size_bytes))
-        with segment.path.open("rb", buffering=0) as file:
-            content = os.pread(file.fileno(), ends[stop - 1] - start, start)
-        spans = pairwise([start, *ends[at:stop]])
-        return [content[begin - start + HEAD.size : end - start] for begin, end in spans]
+        content, found = _content_of(segment.path, start, ends[stop - 1] - start), []
+        for begin, end in pairwise([start, *ends[at:stop]]):
+            record = content[begin - start + HEAD.size : end - start]
+            if not record or not is_intact(record, HEAD.unpack_from(content, begin - start)[1]):
+                break
+            found.append(record)
+        return found or self._skip_damage(segment, number + 1)
+
+    def _skip_damage(self, segment: Segment, following: int) -> list[bytes]:
+        log.error("%s is damaged before its record %d; only the later records are used", segment.path, following)
+        self._readable_from = following
+        return []
 
     def truncate(self, last: int) -> None:
+        self._readable_from = min(self._readable_from, last + 1)
         place = max(bisect_right(self._segments, last + 1, key=lambda segment: segment.first), 1)
         self._drop(place, len(self._segments))
         self._reopen(last + 1 - self._segments[-1].first)
+        if self.last != last:  # the segment is damaged before that record
+            self.reset(last)
 
     def reset(self, last: int) -> None:
         self._drop(0, len(self._segments) - 1)
         self._reopen(0)
+        self._readable_from = 0
         old, path = self._segments[0].path, self._directory / f"{self._name}-{last + 1:020d}"
         old.rename(path)
         self._segments, self.last = [Segment(last + 1, path, 0, array("Q"))], last
@@ -192,6 +227,14 @@ class SegmentFiles:
                 break
             size_bytes, count = size_bytes - segment.size_bytes, count + 1
         self._drop(0, count)
+
+    def first_within(self, most_bytes: int) -> int:
+        size_bytes = sum(segment.size_bytes for segment in self._segments)
+        for segment in self._segments:
+            if size_bytes <= most_bytes:
+                break
+            size_bytes -= segment.size_bytes
+        return segment.first
 
     def close(self) -> None:
         if self._fd >= 0:
@@ -208,11 +251,38 @@ class ShardFiles:
         self._has_crashed = has_crashed
         self._spare = SpareSpace(directory / "spare")
         self._records: dict[str, SegmentFiles] = {}
+        self._changes: ChangedKeysFile | None = None
+
+    @property
+    def is_copy(self) -> bool:
+        path = self._directory / "identity"
+        return path.exists() and unsealed(path.read_bytes()) != _identity_of(path)
+
+    def claim(self) -> None:
+        """A new file at every start tells apart even an earlier copy that was written over the old one."""
+        fresh = self._directory / "identity.new"
+        try:
+            with fresh.open("wb") as file:
+                file.write(sealed(_identity_of(fresh)))
+                file.flush()
+                os.fdatasync(file.fileno())
+            fresh.replace(self._directory / "identity")
+        except OSError as failure:  # the old file stays, so a copy is still taken for one
+            log.error("%s cannot be written: %s; check the disk of data_dir", fresh, failure.strerror)
+
+    def mark_as_copy(self) -> None:
+        """For files that were rolled back together with their disk, which keeps the inodes."""
+        self.save("identity", sealed(()), sync=True)
+
+    def changes(self) -> ChangedKeysFile:
+        if self._changes is None:
+            self._changes = ChangedKeysFile(self._directory / "changes", has_crashed=self._has_crashed or self.is_copy)
+        return self._changes
 
     def records(self, name: str) -> SegmentFiles:
         if name not in self._records:
             spare = self._spare if name == "entries" else None
-            self._records[name] = SegmentFiles(self._directory, name, verifies=self._has_crashed, spare=spare)
+            self._records[name] = SegmentFiles(self._directory, name, spare=spare)
         return self._records[name]
 
     def load(self, name: str) -> bytes | None:
@@ -243,6 +313,16 @@ class ShardFiles:
     def close(self) -> None:
         for records in self._records.values():
             records.close()
+        if self._changes is not None:
+            self._changes.close()
+
+
+def _identity_of(path: Path) -> tuple[int, ...]:
+    """Return the inode, and the birth time if the file system keeps one. Python's `stat` has no birth time on Linux."""
+    found, statx = ctypes.create_string_buffer(STATX.size), getattr(ctypes.CDLL(None), "statx", None)
+    has_failed = statx is None or statx(AT_FDCWD, os.fsencode(path), 0, STATX_BTIME, found)
+    valid, *birth = STATX.unpack(found.raw)
+    return path.stat().st_ino, *(birth if valid & STATX_BTIME and not has_failed else ())
 
 
 def sync_path(path: Path) -> None:
@@ -259,7 +339,7 @@ class RunningMark:
     def __init__(self, directory: Path) -> None:
         self._files = ShardFiles(directory)
         self._directory = directory
-        self.has_crashed = self._files.load("running") not in (None, BOOT_ID.read_bytes())
+        self.has_crashed = (directory / "running").exists() and self._files.load("running") != BOOT_ID.read_bytes()
 
     def begin(self) -> None:
         """To be called when the replicas have taken note of `has_crashed`."""

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from dynomite_mp.ipc.bulletin import LagRow, ReplicaRow
+from dynomite_mp.ipc.bulletin import DECLARED, LOSS, UNDECIDED, WAITING, LagRow, RecoveryRow, ReplicaRow
 from dynomite_mp.protocol.log.messages import Contents, Status
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.node import LogNode
@@ -35,6 +35,28 @@ def replica_rows(
     return tuple(rows)
 
 
+def node_id_of(member: str) -> str:
+    """Return the id that metrics.report.node_id gives the member's node."""
+    rack, _, rest = member.partition("/")
+    token, _, datacenter = rest.partition("@")
+    return f"{datacenter}/{rack}/{token.partition('.')[0]}"
+
+
+def recovery_rows(node: LogNode) -> tuple[RecoveryRow, ...]:
+    rows = []
+    for name, replica in node.replicas.items():
+        stuck, ballot = replica.diagnosis(), replica.copy.ballot
+        for choice in stuck.choices if stuck else ():
+            assert stuck is not None
+            state, members = (UNDECIDED, [choice.leader]) if choice.leader else (WAITING, choice.lost)
+            rows.append(RecoveryRow(name, state, tuple(map(node_id_of, members)), stuck.reason, choice.gives_up))
+        if ballot.decision.lost:
+            rows.append(RecoveryRow(name, DECLARED, tuple(map(node_id_of, ballot.decision.lost))))
+        if ballot.has_lost_writes:
+            rows.append(RecoveryRow(name, LOSS))
+    return tuple(rows)
+
+
 def lag_rows(node: LogNode) -> tuple[LagRow, ...]:
     """For each other datacenter, what the shards that this node leads have still to send it."""
     exchanges = (one.role.exchange for one in node.replicas.values() if isinstance(one.role, Leader))
@@ -58,6 +80,6 @@ def _role(member: str, status: Status | None, leader: Status | None) -> str:
         return "no leader"
     if status.contents >= Contents.LOST:
         return "full sync" if status.contents == Contents.LOST else "unknown data"
-    if status.is_founder:
+    if status.is_founder or status.sync:
         return "full sync"
     return "follower" if member in leader.in_sync else "catching up"

@@ -14,14 +14,16 @@ from functools import partial
 from typing import Final
 
 from dynomite_mp.config.reading import Config
+from dynomite_mp.config.values import DatastorePersistence
 from dynomite_mp.datastore.interface import Datastore, Exchange, StoreOptions
 from dynomite_mp.datastore.log_stores import LOG_STORES
-from dynomite_mp.enums import NodeState
+from dynomite_mp.enums import DataStore, NodeState
 from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.membership.token import KeysIn, hash_key, tagged
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.dnode.questions import log_request
 from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.replica import Replica
@@ -30,7 +32,7 @@ from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.conflicts import ConflictTally
 from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles, log_directory
 from dynomite_mp.workers.io.log.members import remember
-from dynomite_mp.workers.io.log.report import replica_rows
+from dynomite_mp.workers.io.log.report import node_id_of, replica_rows
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
@@ -57,7 +59,8 @@ def limits_of(config: Config) -> Limits:
     skew_ms = min(config.max_clock_skew_ms, SKEW_MS_MOST)
     limits = Limits(config.peer_silence_ms, config.timeout, skew_ms, config.hint_log_bytes_max)
     homes = [(one.rule, one.datacenter) for one in config.homes]
-    return limits._replace(reads_remote=config.read_other_datacenters, homes=homes)
+    is_cache = config.data_store is DataStore.MEMCACHE or config.datastore_persistence is DatastorePersistence.NONE
+    return limits._replace(is_cache=is_cache, reads_remote=config.read_other_datacenters, homes=homes)
 
 
 class LogService:
@@ -230,8 +233,15 @@ class LogService:
 
     def force_election(self) -> None:
         for replica in self.node.replicas.values():
-            replica.is_forced = not replica.status().leader
+            replica.force_election()
         self._note_order()
+
+    def decide(self, verb: str, nodes: Sequence[str]) -> None:
+        """Carry out an order of `recover`. `nodes` are node ids."""
+        members = [one for one in (self._me, *self.node.peers.all) if node_id_of(one) in nodes]
+        leader = members[0] if verb == "elect" and members else ""
+        self.node.decide(Decide(members if verb == "lost" else (), leader, verb == "accept-loss"))
+        self._log_path.wake()
 
     def move_home(self, rule: str, datacenter: str, *, is_forced: bool) -> None:
         self.node.move_home(rule, datacenter, is_forced=is_forced)

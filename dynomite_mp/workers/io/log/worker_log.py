@@ -5,6 +5,7 @@ first io worker runs it; the others pass their requests to that one.
 """
 
 import asyncio
+import json
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -20,7 +21,7 @@ from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.log.files import log_directory
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
-from dynomite_mp.workers.io.log.report import lag_rows
+from dynomite_mp.workers.io.log.report import lag_rows, recovery_rows
 from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker, limits_of
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
@@ -118,7 +119,9 @@ class WorkerLog:
             self._service.set_state(state)
 
     def take_order(self, key: str, value: str) -> None:
-        """An order about a home."""
+        """An order about a home, or of `recover`."""
+        if key == "recover" and self._service is not None:
+            self._service.decide(*json.loads(value))
         if key == "home" and self._service is not None:
             verb, datacenter, rule = value.split("\n", 2)
             self._service.move_home(rule, datacenter, is_forced=verb == "force")
@@ -148,6 +151,7 @@ class WorkerLog:
         return replace(
             bulletin, replicas=service.rows(), datacenters=lag_rows(service.node), homes=homes,
             conflict_counts=service.conflicts.counts(), conflicts=service.conflicts.latest(),
+            recoveries=recovery_rows(service.node),
         )  # fmt: skip
 
     def _on_readable(self, is_readable: bool) -> None:

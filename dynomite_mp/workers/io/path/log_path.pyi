@@ -1,8 +1,9 @@
 from collections.abc import Callable, Sequence
 from typing import Any, final
 
-from dynomite_mp.replication.log.coordinator import Coordinator, Outboxes
+from dynomite_mp.replication.log.coordinator import Coordinator
 from dynomite_mp.replication.log.gathering import Gathered
+from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.workers.links.hooks import DataPath
 from dynomite_mp.workers.links.peer_out_conn import PeerOutConn
 from dynomite_mp.workers.links.target_conn import TargetConn

@@ -86,10 +86,10 @@ def test_a_key_whose_expiry_was_extended_is_whole_at_a_node_that_returns_after_t
 @pytest.mark.parametrize("writes_before", range(3))
 def test_an_increment_that_reaches_a_follower_after_the_deadline_does_not_revive_the_key(world, writes_before):
     leader, _, follower = leader_first(world)
-    for number, words in enumerate((("INCR", "n"), ("PEXPIRE", "n", 200), ("INCR", "n"))):
+    for number, words in enumerate((("INCR", "n"), ("PEXPIRE", "n", 600), ("INCR", "n"))):
         follower.pause_store(number >= writes_before)
         assert isinstance(ask(leader, *words), int)
-    world.run(0.3)
+    world.run(0.7)
     follower.pause_store(False)
     settle(world)
     assert [stored(machine, "n") for machine in world.machines.values()] == [None] * 3
@@ -177,13 +177,13 @@ def test_a_node_that_is_restored_from_an_older_copy_catches_up(world):
     assert (ask(victim, "GET", "n"), ask(victim, "INCR", "n")) == (b"2", 3)
 
 
-def test_a_follower_that_is_further_behind_than_the_log_gets_a_full_sync():
+def test_a_follower_that_is_further_behind_than_the_log_and_the_changed_keys_gets_a_full_sync():
     world = started(limits=Limits(log_bytes=2000, recent_bytes=500))
     leader, _, follower = leader_first(world)
     assert ask(leader, "SET", "deleted", 1, **QUORUM) == b"OK"
     end = FAULTS["kill"](world, follower)
     assert ask(leader, "DEL", "deleted") == 1
-    for number in range(100):
+    for number in range(200):
         assert ask(leader, "INCR", f"k{number}") == 1
     world.run(2)
     end()
@@ -256,19 +256,19 @@ def test_a_replica_serves_no_reads_however_long_it_catches_up():
         world.run(10)
 
 
-def test_a_forced_leader_stays_and_a_new_replica_follows_it_when_it_is_forced_too(world):
+def test_a_forced_leader_stays_and_a_new_replica_follows_it(world):
     gone, replaced, last = leader_first(world)
     assert ask(last, "INCR", "n", **QUORUM) == 1
     returns = FAULTS["kill"](world, gone)
     FAULTS["new_machine"](world, replaced)()
     world.run(3)
-    assert "/election/force" in replica_of(replaced).trouble and isinstance(ask(last, "INCR", "n", **QUORUM), Error)
-    for machine in world.rng.sample([last, replaced], 2):
-        replica_of(machine).is_forced = True
-        world.run(2)
+    assert "recover" in replica_of(replaced).trouble and isinstance(ask(last, "INCR", "n", **QUORUM), Error)
+    replica_of(world.rng.choice([last, replaced])).force_election()
+    world.run(2)
     assert leader_first(world)[0] is last and ask(replaced, "INCR", "n", **QUORUM) == 2
-    assert not (replica_of(last).is_forced or replica_of(replaced).is_forced)
     returns()
+    settle(world)
+    assert not any(replica_of(one).copy.ballot.decision.lost for one in world.machines.values())
 
 
 def test_delayed_overwrites_outlast_their_coordinator_and_stay_before_later_writes(world):

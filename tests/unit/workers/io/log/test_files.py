@@ -3,10 +3,12 @@
 import errno
 import os
 import resource
+import shutil
 import signal
 
 import pytest
 
+from dynomite_mp.replication.log.ports import Change
 from dynomite_mp.workers.io.log import files
 from dynomite_mp.workers.io.log.files import HEAD, RunningMark, SegmentFiles, ShardFiles
 
@@ -42,7 +44,8 @@ def segments(directory):
 def everything(records):
     found = []
     while (number := records.first + len(found)) <= records.last:
-        found += records.read(number, 1 << 20)
+        page = records.read(number, 1 << 20)
+        found = found + page if page else []
     return found
 
 
@@ -55,7 +58,9 @@ def assert_goes_on(records, reopen, first, last):
     assert_holds(records, first, last)
     records.append([record(last + 1), record(last + 2)])
     assert_holds(records, first, last + 2)
-    assert_holds(reopen(verifies=True), first, last + 2)
+    records = reopen()
+    everything(records)  # finds the damage again
+    assert_holds(records, first, last + 2)
 
 
 def flip_byte(path, at):
@@ -78,7 +83,10 @@ def test_a_read_gives_at_least_one_record_and_about_the_size_asked_for(reopen):
 @pytest.mark.parametrize("lost_bytes", [1, RECORD_BYTES, RECORD_BYTES + 3])
 def test_a_torn_last_record_is_dropped(reopen, tmp_path, lost_bytes):
     os.truncate(segments(tmp_path)[-1], 200 - lost_bytes)
-    assert_goes_on(reopen(), reopen, 1, 9)
+    records = reopen()
+    assert records.was_damaged
+    assert_goes_on(records, reopen, 1, 9)
+    assert not reopen().was_damaged
 
 
 def test_zeros_behind_the_last_record_are_dropped(reopen, tmp_path):
@@ -86,27 +94,71 @@ def test_zeros_behind_the_last_record_are_dropped(reopen, tmp_path):
     assert_goes_on(reopen(), reopen, 1, 10)
 
 
-def test_the_newest_segment_ends_before_a_damaged_record(reopen, tmp_path):
+def test_a_damaged_record_in_the_newest_segment_is_noticed_and_the_later_ones_stay(reopen, tmp_path):
     flip_byte(segments(tmp_path)[-1], 50)
-    assert_goes_on(reopen(), reopen, 1, 8)
+    records = reopen()
+    assert records.was_damaged and records.read(9, 0) == []
+    assert_goes_on(records, reopen, 10, 10)
 
 
-def test_after_a_power_failure_the_log_ends_at_the_first_damage(reopen, tmp_path):
-    flip_byte(segments(tmp_path)[1], 150)
-    assert_goes_on(reopen(verifies=True), reopen, 1, 5)
-
-
-def test_after_a_power_failure_the_log_ends_before_a_missing_segment(reopen, tmp_path):
-    segments(tmp_path)[1].unlink()
-    assert_goes_on(reopen(verifies=True), reopen, 1, 4)
-
-
-def test_damage_in_an_old_segment_costs_the_records_up_to_its_end(reopen, tmp_path, caplog):
-    flip_byte(segments(tmp_path)[1], 150)
+@pytest.mark.parametrize(("at", "first"), [(150, 7), (100, 9)], ids=["content", "length"])
+def test_damage_in_an_old_segment_costs_the_records_up_to_it(reopen, tmp_path, caplog, at, first):
+    flip_byte(segments(tmp_path)[1], at)
     records = reopen()
     assert records.read(6, 0) == []
     assert "is damaged" in caplog.text
+    assert_goes_on(records, reopen, first, 10)
+
+
+def test_a_missing_segment_costs_the_records_up_to_its_end(reopen, tmp_path):
+    segments(tmp_path)[1].unlink()
+    records = reopen()
+    assert records.read(5, 0) == []
     assert_goes_on(records, reopen, 9, 10)
+
+
+@pytest.mark.parametrize("at", range(100, 200, 7))
+def test_a_bit_that_flips_after_a_record_was_read_never_gives_a_wrong_record(reopen, tmp_path, at):
+    records = reopen()
+    assert_holds(records, 1, 10)
+    flip_byte(segments(tmp_path)[-1], at)
+    assert records.read(9, 1000) in ([record(9)], [record(9), record(10)])
+
+
+def test_copied_files_are_told_from_the_originals_until_they_are_claimed(tmp_path):
+    own = ShardFiles(tmp_path / "own")
+    assert not own.is_copy
+    own.claim()
+    shutil.copytree(tmp_path / "own", tmp_path / "copy")
+    copy = ShardFiles(tmp_path / "copy")
+    assert copy.is_copy and not own.is_copy
+    own.claim()
+    (tmp_path / "own/identity").write_bytes((tmp_path / "copy/identity").read_bytes())  # as cp does, in place
+    assert own.is_copy
+    copy.claim()
+    assert not copy.is_copy
+    copy.mark_as_copy()
+    assert copy.is_copy
+
+
+def test_the_table_of_changed_keys_outlives_the_process_but_not_damage_or_a_power_failure(tmp_path, caplog):
+    def filled():
+        shard = ShardFiles(tmp_path)
+        shard.changes().reset(4)
+        shard.changes().add(6, {b"first": Change(5, 50), b"second": Change(6, 60)})
+        shard.changes().add(7, {b"first": Change(7, 70)})
+        shard.close()
+
+    filled()
+    table = ShardFiles(tmp_path).changes()
+    assert table.span == (4, 7) and table.get([b"first", b"none"]) == {b"first": (7, 70)}
+    assert table.page(b"first\0", 5) == {b"second": (6, 60)} and list(table.page(b"", 1)) == [b"first"]
+    table.close()
+    flip_byte(tmp_path / "changes", (tmp_path / "changes").read_bytes().index(b"second") + 3)
+    table = ShardFiles(tmp_path).changes()
+    assert (table.page(b"", 5), table.span) == ({}, (0, 0)) and "is damaged" in caplog.text
+    filled()
+    assert ShardFiles(tmp_path, has_crashed=True).changes().span == (0, 0)
 
 
 @pytest.mark.parametrize("last", range(11))

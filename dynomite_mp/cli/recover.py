@@ -1,0 +1,105 @@
+"""`dynomite-mp recover`: shows why shards are stuck, and passes on what the operator decides."""
+
+import json
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote
+
+import click
+
+from dynomite_mp.cli.console import conf_option, confirm, fail, load, yes_option
+from dynomite_mp.cli.topology import cluster_name, request
+from dynomite_mp.enums import ExitCode
+from dynomite_mp.errors import DynomiteError
+from dynomite_mp.node.lock import LockedFile
+from dynomite_mp.node.paths import NodePaths
+from dynomite_mp.workers.io.log.files import ShardFiles, log_directory
+
+if TYPE_CHECKING:
+    from dynomite_mp.config.reading import Config
+
+POLL_S: Final = 0.25
+
+Document = dict[str, Any]
+
+
+@click.command()
+@conf_option
+@click.option("--lost", metavar="NODES", multiple=True,
+              help="Stop waiting for these nodes, given as HOST or HOST:PORT with commas between them.")  # fmt: skip
+@click.option("--elect", metavar="NODE", help="Let this node lead the shards in which no replica has a whole copy.")
+@click.option("--accept-loss", is_flag=True, help="End the warning that an election has lost writes.")
+@click.option("--restored", is_flag=True,
+              help="Before this machine's node starts: its disk was rolled back to a snapshot.")  # fmt: skip
+@click.option("--json", "as_json", is_flag=True, help="Print the state as JSON.")
+@click.option("--wait", "wait_s", default=30.0, show_default=True, metavar="SECONDS", help="How long to wait.")
+@yes_option
+def recover(
+    conf: str | None, lost: tuple[str, ...], elect: str | None, accept_loss: bool, restored: bool, as_json: bool,
+    wait_s: float, yes: bool,
+) -> None:  # fmt: skip
+    """Show which shards are stuck, what they wait for, and what each choice would give up. Then make a choice."""
+    if sum(map(bool, (lost, elect, accept_loss, restored))) > 1:
+        raise click.UsageError("give only one of --lost, --elect, --accept-loss and --restored")
+    config = load(conf)
+    if restored:
+        _mark_restored(config)
+        return
+    if lost or elect:
+        verb, nodes = ("lost", ",".join(lost)) if lost else ("elect", elect or "")
+        name, path = cluster_name(config), f"{verb}/{quote(nodes, safe=',:')}"
+        named = set(request(config, "GET", f"/recover/check/{path}")["nodes"])
+        step = f"give up the writes that only {nodes} has" if lost else f"replace the other replicas' keys by {nodes}'s"
+        confirm(f"{step} in {name}", is_agreed=yes)
+        request(config, "POST", f"/recover/{path}")
+        _await(config, wait_s, lambda state: _has_taken(state, verb, named))
+    elif accept_loss:
+        cluster_name(config)
+        request(config, "POST", "/recover/accept-loss")
+        _await(config, wait_s, lambda state: not state["lost_writes"])
+    state = request(config, "GET", "/recover")
+    click.echo(json.dumps(state) if as_json else state_text(state))
+
+
+def _has_taken(state: Document, verb: str, nodes: set[str]) -> bool:
+    choices = (choice for shard in state["stuck"] for choice in shard["choices"] if choice["option"] == f"--{verb}")
+    return all(nodes.isdisjoint(choice["nodes"]) for choice in choices)
+
+
+def _await(config: "Config", wait_s: float, is_done: Callable[[Document], bool]) -> None:
+    end_s = time.monotonic() + wait_s
+    while not is_done(state := request(config, "GET", "/recover")):
+        if time.monotonic() > end_s:
+            fail(f"not every replica has taken the order; run the command again\n{state_text(state)}", ExitCode.FAILURE)
+        time.sleep(POLL_S)
+
+
+def _mark_restored(config: "Config") -> None:
+    paths = NodePaths.of(config)
+    try:
+        LockedFile.acquire(paths.lock_file)  # held until this process ends
+        shards = [path.parent for path in log_directory(paths.data_dir).glob("*/ballot")]
+        for shard in shards:
+            ShardFiles(shard).mark_as_copy()
+    except (DynomiteError, OSError) as problem:
+        fail(str(problem), ExitCode.FAILURE)
+    if not shards:
+        fail(f"{paths.data_dir} has no replica; check --conf", ExitCode.FAILURE)
+    click.echo("start the node; it counts in no clean election until it has caught up")
+
+
+def state_text(state: Document) -> str:
+    """Shards that are stuck in the same way are shown together."""
+    shards: dict[tuple[str, ...], list[str]] = {}
+    for one in state["stuck"]:
+        lines = [one["reason"], *([f"  waits for {', '.join(one['waits_for'])}"] if one["waits_for"] else [])]
+        for choice in one["choices"]:
+            lines.append(f"  recover {choice['option']} {','.join(choice['nodes'])}: gives up {choice['gives_up']}")
+        shards.setdefault(tuple(lines), []).append(f"{one['datacenter']}/{one['shard']}")
+    found = [f"{', '.join(names)}: " + "\n".join(lines) for lines, names in shards.items()] or ["no shard is stuck"]
+    if state["declared_lost"]:
+        found.append(f"declared lost: {', '.join(state['declared_lost'])}")
+    if state["lost_writes"]:
+        found.append(f"{', '.join(state['lost_writes'])}: an election has lost writes; see --accept-loss")
+    return "\n".join(found)

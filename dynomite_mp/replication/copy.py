@@ -1,0 +1,398 @@
+"""Copies values between the replicas of a shard, while the log goes on: key reloads, syncs, and the scans after a first
+start or a wrong clock.
+
+    Copier --Fetch(keys, or the cursor of a scan)--> Source, between two of its transactions
+           <--Values(as they were behind entry N)--
+           applies the log up to N, and then the values
+
+A sync deletes nothing beforehand. It overwrites the receiver's keys with the source's, and then asks which of the
+receiver's keys the source lacks. That order is needed, because a write on a stale key can leave a value that the source
+does not have.
+
+Invariants:
+- values are applied exactly behind the entry at which they were read. So the receiver applies no entry while it waits
+  for values, and no value is read twice;
+- a scan lists every key that exists throughout. Any other key is made by an entry, or by a reload at the source, which
+  the source adds to the scan's last page;
+- values depend only on the entries before them. If an election drops some of those, their keys become dirty, so a scan
+  outlasts elections.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from enum import Enum
+from itertools import islice
+from typing import Final, NamedTuple
+
+from dynomite_mp.datastore.interface import FUNCTIONS, Job
+from dynomite_mp.protocol.log.entries import RESERVED, Write
+from dynomite_mp.protocol.log.messages import Fetch, Keys, Outline, Values, frame_of
+from dynomite_mp.replication.log.bulk import VALUES
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
+from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+log = logging.getLogger("dynomite_mp.io")
+
+PAGE_BYTES: Final = 1 << 20
+PAGE_KEYS_FIRST, PAGE_KEYS_MOST = 16, 4096
+SKIPPED_MOST: Final = 64
+RELOADED_MOST: Final = 10_000
+UNUSED_TIMEOUTS: Final = 12
+RETRY_MS: Final = 5000  # after the datastore has refused values in every form
+
+Cursor = int | bytes
+Place = tuple[int, Cursor]
+"""The number of a pass, and the cursor in it."""
+
+
+def next_page_keys(page_keys: int, page: Sequence[Write], keys_most: int, bytes_most: int = PAGE_BYTES) -> int:
+    """Return how many keys to ask for after this page. The source's clients wait while it reads one."""
+    size_bytes = sum(len(write[3]) for write in page)
+    return max(1, min(2 * page_keys, keys_most, page_keys * bytes_most // max(size_bytes, 1)))
+
+
+# ---- the receiver
+
+
+class Goal(Enum):
+    NONE = 0
+    SYNC = 1  # the replica has no position until it is done
+    MERGE = 2  # a founder takes the leader's values
+    EXPIRY = 3  # keys with deadlines are compared with the leader's
+
+
+class Pass(NamedTuple):
+    """One scan, of the source's keys or of the receiver's own."""
+
+    is_own: bool = False
+    which: Keys = Keys.ALL
+    bound: int = 0
+    only_missing: bool = False
+
+
+FULL: Final = (Pass(), Pass(is_own=True, only_missing=True))
+
+
+class Asked(NamedTuple):
+    fetch: Fetch
+    place: Place | None
+    """None: it is for dirty keys."""
+    own_cursor: int = 0
+    """Where the scan of the receiver's keys goes on."""
+
+
+class Copier:
+    """Belongs to the replica, so that it outlives the follower of one epoch."""
+
+    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, source: "Source") -> None:
+        self._around = around
+        self._shard = shard
+        self._copy = copy
+        self._own_source = source
+        self.goal = Goal.NONE
+        self.progress = 1
+        self.trouble = ""
+        self._passes: Sequence[Pass] = ()
+        self._place: Place = 0, 0
+        self._scan = 0
+        self._leader = self._source = ""
+        self._outline = Outline(0, (), 0, 0, 0)
+        self._failures = 0
+        self._asked: Asked | None = None
+        self._arrived: deque[tuple[Asked, Values]] = deque()
+        self._sent_ms = self._moved_ms = self._again_ms = 0.0
+        self._page_keys = PAGE_KEYS_FIRST
+        self._large: dict[bytes, None] = {}
+        self._is_portable = False
+
+    @property
+    def is_scanning(self) -> bool:
+        return self._place[0] < len(self._passes) or any(asked.place for asked, _ in self._arrived)
+
+    @property
+    def is_done(self) -> bool:
+        return self.goal is not Goal.NONE and not (self.is_scanning or self._asked or self._arrived or self._copy.dirty)
+
+    @property
+    def last_to_apply(self) -> int:
+        return self._arrived[0][1].seq if self._arrived else self._copy.log.last if self._asked else UNLIMITED
+
+    def start(self, goal: Goal, passes: Sequence[Pass] = ()) -> None:
+        self.goal, self._failures, self._source, self.trouble = goal, 0, "", ""
+        self._scan_anew(passes)
+
+    def stop(self) -> None:
+        self.start(Goal.NONE)
+
+    def _scan_anew(self, passes: Sequence[Pass]) -> None:
+        self._passes, self._place, self._scan, self._asked = passes, (0, 0), self._around.host.nonce(), None
+        self._page_keys, self._large = PAGE_KEYS_FIRST, {}
+        self._arrived.clear()
+
+    def sync_all_keys(self) -> None:
+        """Begin again, because keys may have moved behind the scan. What is already copied stays."""
+        self._scan_anew(FULL)
+
+    def follow(self, leader: str, outline: Outline) -> None:
+        """Take note that the replica's log is now a prefix of this leader's."""
+        has_cursors = self._source and self._around.peers.is_current(self._source)  # version 1 does not check them
+        is_same = (leader, outline.epoch) == (self._leader, self._outline.epoch)
+        self._leader, self._outline, self._moved_ms = leader, outline, self._around.now_ms
+        if not (is_same or (has_cursors and (self.goal is Goal.SYNC or self._source == leader))):
+            self._leave_source()
+
+    def _leave_source(self) -> None:
+        self._source = ""
+        self._scan_anew(self._all_passes() if self.is_scanning else ())
+
+    def _all_passes(self) -> Sequence[Pass]:
+        """A receiver that began empty has keys by now, and the next scan may not list some of them."""
+        return FULL if self.goal is Goal.SYNC and self._passes[0].which is Keys.ALL else self._passes
+
+    def _choose_source(self) -> str:
+        """A sync prefers a follower, because reading a large value blocks the source. A replica that counts towards
+        commits asks only the leader, because it holds back entries while it waits."""
+        peers, status = self._around.peers, self._around.peers.status_of(self._leader, self._shard.name)
+        others = []
+        if self.goal is Goal.SYNC and status and peers.is_current(self._leader) and not self._copy.datastore.evicts:
+            others = [one for one in status.in_sync if one not in (self._leader, self._around.me)]
+        sources = [*filter(peers.is_current, others), self._leader]
+        return sources[self._failures % len(sources)]
+
+    # ---- asking
+
+    def next_job(self, *, may_scan: bool) -> Job[None] | None:
+        if self._arrived and not self._is_usable(self._arrived[0][1]):
+            self._place = next((asked.place for asked, _ in self._arrived if asked.place), self._place)
+            self._asked = None
+            self._arrived.clear()
+        dirty, (at, cursor) = self._copy.dirty, self._place
+        if not (dirty or self._arrived or at < len(self._passes)):
+            return None
+        if self._asked is None and len(self._arrived) < 2 and self._around.now_ms >= self._again_ms:
+            wants_page = may_scan and at < len(self._passes) and len(dirty) < self._page_keys
+            if wants_page and not self._passes[at].is_own:  # the source reads it while the last one is applied
+                self._ask((), cursor, self._place)
+            elif wants_page and not self._arrived:
+                return self._ask_about_own(self._passes[at])
+            elif dirty and not self._arrived:
+                self._ask(list(islice(dirty, self._page_keys)), None, None)
+        return self._put() if self._arrived and self._arrived[0][1].seq == self._copy.log.last else None
+
+    def _is_usable(self, values: Values) -> bool:
+        """Whether the entry at which they were read is in the leader's log, and not yet passed here."""
+        outline, term = self._outline, values.epoch if values.term is None else values.term
+        leaders = next((own for own, first in reversed(outline.terms) if first <= values.seq), 0)
+        return values.seq >= self._copy.log.last and term == leaders
+
+    def _ask_about_own(self, scan: Pass) -> Job[None]:
+        datastore, place, number = self._copy.datastore, self._place, self._scan
+        assert isinstance(place[1], int)
+        after, keys = yield from datastore.scan(place[1], self._page_keys)
+        if scan.which is Keys.EXPIRING:
+            keys = yield from datastore.expiring(keys, scan.bound)
+        self.progress += 1
+        if number == self._scan and keys:
+            self._ask(keys, None, place, after)
+        elif number == self._scan:
+            self._advance(after or None, ())
+
+    def _ask(self, keys: Sequence[bytes], cursor: Cursor | None, place: Place | None, own: int = 0) -> None:
+        scan, self._source = self._passes[place[0]] if place else Pass(), self._source or self._choose_source()
+        skip = () if cursor is None else [key for key in self._large if key not in self._copy.dirty]
+        fetch = Fetch(
+            0, self._around.host.nonce(), keys, cursor, self._page_keys, self._is_portable, 0, self._scan,
+            scan.which, scan.bound, skip, scan.only_missing,
+        )  # fmt: skip
+        self._asked, self._moved_ms = Asked(fetch, place, own), self._around.now_ms
+        self._send(fetch)
+
+    def _send(self, fetch: Fetch) -> None:
+        after, self._sent_ms = self.last_to_apply, self._around.now_ms
+        self._around.send(self._source, self._shard.name, fetch._replace(epoch=self._outline.epoch, after=after))
+
+    def _advance(self, cursor: Cursor | None, page: Sequence[Write]) -> None:
+        self._place = (self._place[0] + 1, 0) if cursor is None else (self._place[0], cursor)
+        self._resize(page)
+
+    def _resize(self, page: Sequence[Write]) -> None:
+        """With a position, a page's keys are dirty while it is applied, and the record must have room for them."""
+        keys_most = max(1, DIRTY_KEYS_STORED // 2) if self._copy.has_position else PAGE_KEYS_MOST
+        self._page_keys = next_page_keys(self._page_keys, page, keys_most)
+
+    def tick(self) -> None:
+        around, asked = self._around, self._asked
+        if asked is None:
+            return
+        if (received_ms := around.bulk.received_ms(self._source, (self._shard.name, VALUES))) > self._moved_ms:
+            self._moved_ms, self.progress = received_ms, self.progress + 1
+        patience_ms = 2 * (around.heartbeat_ms if around.peers.is_current(self._source) else around.limits.silence_ms)
+        is_stalled = around.now_ms > self._moved_ms + around.limits.timeout_ms * (1 + self._failures)
+        if self._source != self._leader and (is_stalled or around.peers.all[self._source].has_ended):
+            self._fail("it makes no progress")
+        elif around.now_ms > max(self._sent_ms, self._moved_ms) + patience_ms:
+            self._send(asked.fetch)
+
+    def _fail(self, why: str) -> None:
+        log.warning("shard %s: the copy from %s starts again, because %s", self._shard.name, self._source, why)
+        self._failures += 1
+        self._leave_source()
+
+    # ---- taking
+
+    def on_values(self, sender: str, values: Values) -> None:
+        asked = self._asked
+        if asked is None or (sender, values.number) != (self._source, asked.fetch.number):
+            return
+        self._asked, self.progress = None, self.progress + 1
+        if values.is_void:
+            if asked.fetch.which == Keys.CHANGED:
+                self._around.host.count("log_full_syncs")
+                self._passes = FULL
+            self._fail("the source cannot continue its scan")
+            return
+        self._arrived.append((asked, values))
+        if asked.place is None:
+            self._resize(values.writes)
+        else:
+            self._advance(asked.own_cursor or None if asked.fetch.cursor is None else values.cursor, values.writes)
+
+    def _put(self) -> Job[None]:
+        """The page stays in `_arrived` meanwhile, so that the scan does not count as finished."""
+        copy, (asked, values) = self._copy, self._arrived[0]
+        keys = [key for write in values.writes for key in write[2] if write[2][0] != FUNCTIONS]
+        self._own_source.note_reloaded(keys)
+        refused = yield from copy.put(values.writes, values.origins, asked.fetch.keys)
+        if self._arrived and self._arrived[0][0] is asked:
+            self._arrived.popleft()
+        self._around.host.count("log_synced_keys" if asked.place else "log_reloaded_keys", len(keys))
+        self._around.host.on_written(keys)
+        if self.is_scanning and len(self._large) < SKIPPED_MOST:
+            self._large |= {one[2][0]: None for one in values.writes if len(one[3]) > PAGE_BYTES and len(one[2]) == 1}
+        self.trouble = ""
+        if refused and asked.fetch.is_portable:
+            self.trouble = f"it cannot take the value of {next(iter(refused))!r:.200}: {copy.refusal}"
+            self._again_ms = self._around.now_ms + RETRY_MS
+        self._is_portable = self._is_portable or bool(refused)
+
+
+# ---- the source
+
+
+@dataclass(slots=True)
+class Scan:
+    id: int
+    used_ms: float
+    until: int
+    """The end of the log when it began."""
+    keep_from: int
+    reloaded: set[bytes] = field(default_factory=set)
+
+
+class Source:
+    """Answers the other replicas' Fetch messages, whether this replica leads or follows."""
+
+    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy) -> None:
+        self._around = around
+        self._name = shard.name
+        self._copy = copy
+        self.fetches: dict[str, Fetch] = {}
+        self._reading = 0
+        self._answered: dict[str, int] = {}
+        self._scans: dict[str, Scan] = {}
+
+    @property
+    def keep_from(self) -> int:
+        """The first entry whose keys a scan of the changed keys still needs."""
+        oldest_ms = self._around.now_ms - UNUSED_TIMEOUTS * self._around.limits.timeout_ms
+        self._scans = {member: scan for member, scan in self._scans.items() if scan.used_ms >= oldest_ms}
+        return min((scan.keep_from for scan in self._scans.values()), default=UNLIMITED)
+
+    def end_scans(self) -> None:
+        """The datastore may have restarted, or is about to change without entries, so the cursors are void."""
+        self._scans, self._reading = {}, 0
+
+    def note_reloaded(self, keys: Collection[bytes]) -> None:
+        for member, scan in list(self._scans.items()):
+            scan.reloaded.update(keys)
+            if len(scan.reloaded) > RELOADED_MOST:
+                del self._scans[member]
+
+    def on_fetch(self, member: str, fetch: Fetch) -> None:
+        is_on_its_way = self._around.bulk.is_sending(member, (self._name, VALUES))
+        if fetch.number != self._reading and not (is_on_its_way and self._answered.get(member) == fetch.number):
+            self.fetches[member] = fetch
+
+    def next_job(self) -> Job[None] | None:
+        """The caller's datastore must be the result of its log."""
+        if self._around.clock_error_us():
+            return None
+        for member, fetch in self.fetches.items():
+            if fetch.after <= self._copy.log.last and not (self._copy.expired_ms and fetch.cursor is not None):
+                return self._answer(member, self.fetches.pop(member))
+        return None
+
+    def _answer(self, member: str, fetch: Fetch) -> Job[None]:
+        around, copy, jumps = self._around, self._copy, self._around.clock_jumps
+        self._reading = fetch.number
+        values = Values(fetch.epoch, fetch.number, copy.log.last, (), None, copy.origins, copy.log.term)
+        if fetch.cursor is None:
+            values = values._replace(writes=(yield from self._values(fetch)))
+        elif page := (yield from self._page(member, fetch)):
+            keys = [key for key in page[1] if key not in fetch.skip] if fetch.skip else page[1]
+            writes = yield from copy.datastore.page_values(keys, fetch.is_portable, around.wall_ms())
+            values = values._replace(writes=writes, cursor=page[0])
+        else:
+            values = values._replace(is_void=True)
+        self._reading, self._answered[member] = 0, fetch.number
+        if jumps != around.clock_jumps:  # the datastore may have taken keys for expired that are not
+            return
+        if around.peers.is_current(member):
+            frame = frame_of(around.me, [(self._name, values)])
+            around.bulk.add(member, (self._name, VALUES), frame, around.now_ms)
+        else:
+            around.send(member, self._name, values)
+
+    def _values(self, fetch: Fetch) -> Job[list[Write]]:
+        datastore, keys = self._copy.datastore, [key for key in fetch.keys if not key.startswith(RESERVED)]
+        if fetch.only_missing:
+            keys = yield from datastore.missing(keys)
+        writes = yield from datastore.values(keys, fetch.is_portable, self._around.wall_ms())
+        return writes + (yield from datastore.functions()) if FUNCTIONS in fetch.keys else writes
+
+    def _page(self, member: str, fetch: Fetch) -> Job[tuple[Cursor | None, list[bytes]] | None]:
+        """Return the next cursor and the keys, or None if the scan is void."""
+        copy, scan, now_ms = self._copy, self._scans.get(member), self._around.now_ms
+        if scan is None or scan.id != fetch.scan:
+            if fetch.cursor and fetch.scan:
+                return None
+            keep_from = fetch.bound if fetch.which == Keys.CHANGED else UNLIMITED
+            scan = self._scans[member] = Scan(fetch.scan, now_ms, copy.log.last, keep_from)
+        scan.used_ms = now_ms
+        if fetch.which == Keys.CHANGED:
+            yield from copy.datastore.pause()
+            return self._changed(scan, fetch)
+        assert isinstance(fetch.cursor, int)
+        after, keys = yield from copy.datastore.scan(fetch.cursor, fetch.page_keys)
+        if fetch.which == Keys.EXPIRING:
+            keys = yield from copy.datastore.expiring(keys, fetch.bound)
+        return (after, keys) if after else (None, [*keys, *sorted(scan.reloaded.difference(keys))])
+
+    def _changed(self, scan: Scan, fetch: Fetch) -> tuple[Cursor | None, list[bytes]] | None:
+        entries, start = self._copy.log, fetch.cursor if isinstance(fetch.cursor, bytes) else b""
+        if not entries.index(scan.until):
+            return start, []
+        rows = entries.changes.page(start, fetch.page_keys)
+        flush = entries.changes.get([ALL_KEYS]).get(ALL_KEYS)
+        after, through = entries.changes.span
+        if after > fetch.bound or through < scan.until or (flush and flush.seq > fetch.bound):
+            return None
+        keys = [key for key, change in rows.items() if change.seq > fetch.bound]
+        if len(rows) < fetch.page_keys:
+            scan.keep_from = UNLIMITED
+            return None, keys
+        return max(rows) + b"\0", keys

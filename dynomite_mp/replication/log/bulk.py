@@ -1,0 +1,159 @@
+"""Sends large messages in parts, so that heartbeats, votes and acknowledgements never wait behind them.
+
+    sender     queue of one shard and channel --Part, Part, ..--> receiver, which joins them to the frame again
+               at most WINDOW parts are unconfirmed  <--Receipt--
+
+The messages of one shard and channel keep their order: while a queue exists, small messages join it too. After a lost
+connection, a queue continues behind its last confirmed part. A queue is dropped if the receiver has restarted or stays
+away, which the protocol tolerates like any lost message.
+
+Nodes of other datacenters have several connections instead, and nodes of release 0.3.0 get whole frames.
+"""
+
+import math
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final
+
+from dynomite_mp.protocol.log.messages import (
+    Append,
+    Held,
+    Inquiry,
+    Message,
+    Part,
+    Receipt,
+    Replies,
+    Requests,
+    Values,
+    frame_of,
+)
+from dynomite_mp.replication.log.ports import Limits
+
+ENTRIES, REQUESTS, REPLIES, VALUES = range(4)
+CHANNELS: Final = {
+    Append: ENTRIES, Requests: REQUESTS, Inquiry: REQUESTS, Replies: REPLIES, Held: REPLIES, Values: VALUES,
+}  # fmt: skip
+WINDOW: Final = 8
+KEPT_TIMEOUTS: Final = 4
+
+Channel = tuple[str, int]
+"""A shard, and one of the values of CHANNELS."""
+
+
+@dataclass(slots=True)
+class Queue:
+    id: int
+    moved_ms: float
+    resend_ms: float
+    patience_ms: float
+    parts: deque[tuple[bool, memoryview]] = field(default_factory=deque)
+    """The unconfirmed parts, each with whether it ends a frame."""
+    confirmed: int = 0
+    sent: int = 0
+
+
+@dataclass(slots=True)
+class Arrival:
+    id: int
+    moved_ms: float
+    received: int = 0
+    frame: bytearray = field(default_factory=bytearray)
+
+
+class Bulk:
+    def __init__(self, me: str, limits: Limits, nonce: Callable[[], int]) -> None:
+        self._me = me
+        self._limits = limits
+        self._nonce = nonce
+        self.queues: dict[str, dict[Channel, Queue]] = {}  # by receiver; none is empty
+        self._arrivals: dict[tuple[str, Channel], Arrival] = {}
+
+    def is_sending(self, member: str, channel: Channel) -> bool:
+        return channel in self.queues.get(member, ())
+
+    def sent_ms(self, member: str, channel: Channel) -> float:
+        """Return when the receiver last confirmed a part of a queue that still exists."""
+        queue = self.queues.get(member, {}).get(channel)
+        return queue.moved_ms if queue is not None else -math.inf
+
+    def received_ms(self, member: str, channel: Channel) -> float:
+        arrival = self._arrivals.get((member, channel))
+        return arrival.moved_ms if arrival is not None else -math.inf
+
+    # ---- the sender
+
+    def frames(self, member: str, messages: Sequence[tuple[str, Message]], now_ms: float) -> list[bytes]:
+        """Return the frames that carry the small messages of one turn, and the parts that the window allows."""
+        direct: list[tuple[str, Message]] = []
+        by_channel: dict[Channel, list[tuple[str, Message]]] = {}
+        for shard, message in messages:
+            kind = CHANNELS.get(type(message))
+            (direct if kind is None else by_channel.setdefault((shard, kind), [])).append((shard, message))
+        for channel, own in by_channel.items():
+            frame = frame_of(self._me, own)
+            if len(frame) > self._limits.part_bytes or self.is_sending(member, channel):
+                self.add(member, channel, frame, now_ms)
+            else:
+                direct += own
+        frames = [frame_of(self._me, direct)] if direct else []
+        for (shard, kind), queue in self.queues.get(member, {}).items():
+            for is_last, content in islice(queue.parts, queue.sent - queue.confirmed, WINDOW):
+                frames.append(frame_of(self._me, [(shard, Part(kind, queue.id, queue.sent, is_last, content))]))
+                queue.sent += 1
+        return frames
+
+    def add(self, member: str, channel: Channel, frame: bytes, now_ms: float) -> None:
+        queues, size, patience_ms = self.queues.setdefault(member, {}), self._limits.part_bytes, self._limits.silence_ms
+        if channel not in queues:
+            queues[channel] = Queue(self._nonce(), now_ms, now_ms + patience_ms, patience_ms)
+        view = memoryview(frame)
+        queues[channel].parts.extend((at + size >= len(view), view[at : at + size]) for at in range(0, len(view), size))
+
+    def cancel(self, member: str, channel: Channel) -> None:
+        queues = self.queues.get(member, {})
+        if queues.pop(channel, None) and not queues:
+            del self.queues[member]
+
+    def on_receipt(self, member: str, shard: str, receipt: Receipt, now_ms: float) -> None:
+        queue = self.queues.get(member, {}).get((shard, receipt.channel))
+        if queue is None or queue.id != receipt.queue or receipt.received == queue.confirmed:
+            return
+        for _ in range(receipt.received - queue.confirmed):
+            queue.parts.popleft()
+        if receipt.received == 0 or not queue.parts:  # with 0, the receiver has lost the parts that it had confirmed
+            self.cancel(member, (shard, receipt.channel))
+        elif receipt.received > queue.confirmed:
+            queue.confirmed, queue.sent = receipt.received, max(queue.sent, receipt.received)
+            queue.moved_ms, queue.patience_ms = now_ms, self._limits.silence_ms
+            queue.resend_ms = now_ms + queue.patience_ms
+
+    def tick(self, now_ms: float) -> None:
+        oldest_ms = now_ms - KEPT_TIMEOUTS * self._limits.timeout_ms
+        for member, queues in list(self.queues.items()):
+            for channel, queue in list(queues.items()):
+                if queue.moved_ms < oldest_ms:
+                    self.cancel(member, channel)
+                elif now_ms > queue.resend_ms:
+                    queue.patience_ms = min(2 * queue.patience_ms, self._limits.timeout_ms / 2)
+                    queue.sent, queue.resend_ms = queue.confirmed, now_ms + queue.patience_ms
+        if self._arrivals:
+            self._arrivals = {name: one for name, one in self._arrivals.items() if one.moved_ms >= oldest_ms}
+
+    # ---- the receiver
+
+    def on_part(self, member: str, shard: str, part: Part, now_ms: float) -> tuple[Receipt, bytearray | None]:
+        """Return the answer, and the frame if this part completes one."""
+        name, frame = (member, (shard, part.channel)), None
+        arrival = self._arrivals.get(name)
+        if arrival is None or arrival.id != part.queue:
+            if part.number:
+                return Receipt(part.channel, part.queue, 0), None
+            arrival = self._arrivals[name] = Arrival(part.queue, now_ms)
+        if part.number == arrival.received:
+            arrival.frame += part.content
+            arrival.received, arrival.moved_ms = arrival.received + 1, now_ms
+            if part.is_last:
+                frame, arrival.frame = arrival.frame, bytearray()
+        return Receipt(part.channel, part.queue, arrival.received), frame

@@ -1,0 +1,53 @@
+"""Why a shard has no working leader, and what an operator can do about it. `health` and `recover` show this."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from dynomite_mp.protocol.log.messages import Decision, Remains, Status
+from dynomite_mp.replication.log.election import awaited, best, is_new, newer
+from dynomite_mp.replication.log.shards import Shard
+
+
+class Choice(NamedTuple):
+    """An order that ends the wait. It declares replicas lost, or names the leader."""
+
+    gives_up: str
+    lost: Sequence[str] = ()
+    leader: str = ""
+
+
+class Diagnosis(NamedTuple):
+    reason: str
+    waits_for: Sequence[str]
+    choices: Sequence[Choice]
+
+
+def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -> Diagnosis | None:
+    """Return None if the shard has a leader with a majority, or gets there without help."""
+    leader = next((status for status in statuses.values() if status.term > 0), None)
+    if absent := awaited(shard, statuses, decision):
+        if leader is not None and (leader.has_quorum or all(one.epoch == leader.epoch for one in statuses.values())):
+            return None
+        if all(map(is_new, statuses.values())):
+            reason = "no reachable replica has a log, and only all replicas together may start one"
+            return Diagnosis(reason, absent, [Choice("any keys that those nodes have", absent)])
+        reason = "no reachable replica is known to have every committed write"
+        if len(statuses) < shard.majority:
+            reason = "most replicas are unreachable"
+        return Diagnosis(reason, absent, [Choice("the writes that only those nodes have", absent)])
+    if leader is not None or decision.leader in statuses:
+        return None
+    whole = best(statuses)[:1]
+    rivals = newer(statuses[whole[0]], statuses) if whole else [one for one in statuses if statuses[one].is_open]
+    if not rivals:
+        return None
+    choices = [Choice(_given_up(statuses[one]), leader=one) for one in (*whole, *rivals)]
+    return Diagnosis("no replica has a whole copy that is at least as new as the others' keys", (), choices)
+
+
+def _given_up(status: Status) -> str:
+    if status.remains == Remains.PART:
+        return "the keys that its unfinished sync has not copied; they stay missing or stale"
+    if status.remains:
+        return "the writes that its keys, which are of unknown age, do not have"
+    return f"the writes behind its entry {status.position[1]}" if status.position[1] else "all keys; it is empty"

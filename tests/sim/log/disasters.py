@@ -1,0 +1,374 @@
+"""Runs in which any number of replicas lose disks, datastores, power and the time, without waiting for a recovery.
+
+Each seed draws a layout, limits, a link speed and a subset of the faults. When the faults end, an operator does what
+`recover` offers. The run then asserts:
+
+    survival   every acknowledged write is there, unless a fault left no whole replica with it (ledger.py), and no
+               replica deletes a key that the cluster still has
+    progress   all replicas are equal and in sync within a bound
+    honesty    no write is lost without an unclean election, and no value is wrong
+    bounds     the logs, the tables of changed keys and the queues are within their limits; a large value is sent once
+               and causes no election; a request hangs at most one datastore
+"""
+
+import copy
+import traceback
+from collections import Counter
+from random import Random
+
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.replication.log.ports import Limits
+
+from . import runs
+from .disk import flipped
+from .ledger import Ledger
+from .store_commands import Keys
+from .world import World
+
+KEPT = frozenset(b"kept%d" % number for number in range(24))
+SETTLE_S = 40
+THINK_MS, BURST = 180, 12
+LARGE_BYTES, SLOW_BYTES_PER_S = 150_000, 200_000
+LINKS = ("kill", "term", "pause", "store_pause", "store_hangup", "disk_full", "partition", "one_way", "partial")
+
+
+# ---- faults that destroy something: each gets a machine that is switched off
+
+
+def _replica_disks(machine):
+    return {name: disk for name, disk in machine.disks.items() if "entries" in disk.logs}
+
+
+def _new_disk(run, machine):
+    machine.disks, machine.store.keys = {}, Keys()
+
+
+def _new_data_dir(run, machine):
+    """Keys without a position would be foreign then."""
+    if all(RESERVED + name.encode() in machine.store.keys.values for name in _replica_disks(machine)):
+        machine.disks = {}
+
+
+def _empty_datastore(run, machine):
+    machine.store.keys = Keys()
+
+
+def _older_datastore(run, machine):
+    keys = copy.deepcopy(run.rng.choice(run.copies[machine])[0])
+    if any(one.logs["entries"].last for one in _replica_disks(machine).values()):
+        machine.store.keys = keys
+
+
+def _older_machine(run, machine):
+    machine.store.keys, disks = copy.deepcopy(run.rng.choice(run.copies[machine]))
+    machine.restore(disks)
+
+
+def _lost_position(run, machine):
+    for name, disk in _replica_disks(machine).items():
+        if disk.logs["entries"].last:
+            machine.store.keys.delete(RESERVED + name.encode())
+
+
+def _power_failure(run, machine):
+    """The datastore and each file lose what they wrote since the last copy, or not. A file may be zeroed."""
+    rng, (keys, disks) = run.rng, copy.deepcopy(run.copies[machine][-1])
+    machine.has_crashed = True
+    if rng.random() < 0.6:
+        machine.store.keys = keys
+    for name, disk in _replica_disks(machine).items():
+        disk.table.reset(0)
+        if rng.random() < 0.6 and name in disks:
+            disk.logs["entries"] = disks[name].logs["entries"]
+        if rng.random() < 0.3 and "terms" in disk.files:
+            disk.files["terms"] = rng.choice((bytes(9), disks[name].files.get("terms") if name in disks else None))
+
+
+def _flipped_entry(run, machine):
+    for disk in _replica_disks(machine).values():
+        if items := disk.logs["entries"].items:
+            at = max(len(items) - 1 - int(run.rng.expovariate(0.2)), 0)
+            items[at] = flipped(items[at][0], run.rng), items[at][1]
+
+
+def _damaged_file(run, machine):
+    for disk in _replica_disks(machine).values():
+        name = run.rng.choice(("ballot", "terms", "entries"))
+        if name == "entries":
+            disk.logs[name].reset(0)
+        elif disk.files.get(name):
+            disk.files[name] = flipped(disk.files[name], run.rng) if run.rng.random() < 0.7 else None
+
+
+DAMAGES = {
+    "new_disk": _new_disk,
+    "new_data_dir": _new_data_dir,
+    "empty_datastore": _empty_datastore,
+    "older_datastore": _older_datastore,
+    "older_machine": _older_machine,
+    "lost_position": _lost_position,
+    "power": _power_failure,
+    "flipped_entry": _flipped_entry,
+    "damaged_file": _damaged_file,
+}
+
+
+# ---- other faults: each begins, and returns what ends it
+
+
+def _clock_ahead(run, machines):
+    for machine in machines:
+        machine.clock_offset_us = 120_000_000
+        machine.store.execute([b"SCAN", b"0"], machine.wall_us() // 1000)  # Redis expires keys in the background
+    run.ledger.excuse(lambda fact: fact.can_expire)
+    run.has_wrong_clocks = True
+
+    def end():
+        for machine in machines:
+            machine.clock_offset_us = 0
+
+    return end
+
+
+def _rotten_entry(run, machines):
+    """While the node runs, and another one is away."""
+    end = runs.FAULTS["kill"](run.world, machines[0])
+    run.world.run(0.5)
+    _flipped_entry(run, run.world.leader_of(run.world.shards[0]) or machines[0])
+    return end
+
+
+def _kill_after_entry(run, machines):
+    """As a leader, it dies when its followers have an entry and have not acknowledged it."""
+    world, machine = run.world, machines[0]
+    logs = [replica.copy.log for replica in machine.node.replicas.values()]
+    before = [log.last for log in logs]
+    world.run(0.5, lambda: [log.last for log in logs] != before, every_us=0)
+    return runs.FAULTS["kill"](world, machine)
+
+
+def _poison(run, machines):
+    tag = b"{poison%d}" % len(run.events)
+    runs.send(machines[0], (b"SUNIONSTORE", tag, tag + b"x"), run.level, lambda *_: None)
+    return lambda: None
+
+
+def _lost_for_good(run, machines):
+    """The operator declares them lost. They return as new machines, or against the rules with their old disks."""
+    for machine in machines:
+        run.switch_off(machine)
+    run.world.run(1)
+    if others := [one for one in run.world.machines.values() if one.node is not None]:
+        run.ledger.excuse_unheld(without=machines)
+        run.declared += machines
+        for machine in others:
+            run.order(machine, lambda replica: replica.decide([one.member for one in machines]))
+
+    def end():
+        for machine in machines:
+            if run.rng.random() < 0.7:
+                run.damage(machine, _new_disk)
+            run.switch_on(machine)
+            run.world.run(1)  # until it has met the others, it may take writes that the operator has given up
+
+    return end
+
+
+OTHERS = {
+    "clock": _clock_ahead,
+    "rotten_entry": _rotten_entry,
+    "kill_after_entry": _kill_after_entry,
+    "poison": _poison,
+    "lost_for_good": _lost_for_good,
+}
+FAULTS = (*LINKS, *DAMAGES, *OTHERS)
+
+
+class Disaster:
+    """`faults`: draw only among these."""
+
+    def __init__(self, seed, faults=FAULTS):
+        rng = Random(f"disaster {seed}")
+        racks, nodes_per_rack = rng.choice([(3, 1)] * 12 + [(2, 1), (2, 1), (5, 1), (3, 2)])
+        log_bytes = rng.choice((1500, 6000, 1 << 30))
+        limits = Limits(log_bytes=log_bytes, recent_bytes=rng.choice((500, 1200)), part_bytes=1024)
+        self.world = World(seed, racks, nodes_per_rack, limits)
+        self.rng, self.ledger = self.world.rng, Ledger(self.world)
+        self.level = rng.choice(("DC_QUORUM", "DC_QUORUM", "DC_QUORUM", "DC_ONE"))
+        self.faults = rng.sample(faults, rng.randint(min(2, len(faults)), min(6, len(faults))))
+        self.is_slow = rng.random() < 0.15
+        self.events, self.problems = [f"{racks}x{nodes_per_rack} {self.level} {log_bytes=} {self.is_slow=}"], []
+        self.copies = {machine: [] for machine in self.world.machines.values()}
+        self.declared = []
+        self.has_wrong_clocks = self._is_over = self._has_chosen_leader = False
+        self._kept_counts = Counter()
+
+    def note(self, *words):
+        self.events.append(" ".join(map(str, (f"{self.world.now_us / 1e6:.3f}", *words))))
+
+    def switch_off(self, machine):
+        if machine.node is not None:
+            machine.kill()
+        machine.stop_store()
+
+    def switch_on(self, machine):
+        machine.is_store_up = True
+        machine.start()
+
+    def damage(self, machine, change):
+        change(self, machine)
+        self._kept_counts[machine] = 0
+        self.ledger.excuse_unheld(without=self.declared)
+        self.copies[machine].append((machine.store.snapshot(), machine.files()))
+
+    def order(self, machine, call):
+        machine.happen(machine._life, lambda: [call(replica) for replica in machine.node.replicas.values()])
+
+    def _client(self, machine):
+        def done(outcome, reply):
+            take(outcome, reply)
+            self.world.at(self.rng.expovariate(1 / THINK_MS) * 1000, self._client, machine)
+
+        if not self._is_over:
+            request, take = self.ledger.next_write()
+            runs.send(machine, request, self.level, done)
+
+    def _count(self, name, amount=1):
+        """A sync takes only milliseconds here, so it gets a burst of writes to race with."""
+        self.world.counts[name] += amount
+        for number in range(BURST) if name == "log_full_syncs" and not self._is_over else ():
+            self.world.at(number * 700, self._write_once)
+
+    def _write_once(self):
+        if leader := self.world.leader_of(self.world.shards[0]):
+            request, take = self.ledger.next_write()
+            runs.send(leader, request, self.level, take)
+
+    def _watch(self):
+        """No client writes the kept keys. So while the cluster must have them, no replica may delete one."""
+        if KEPT.isdisjoint(fact.key for fact in self.ledger.excused):
+            for machine in self.world.machines.values():
+                count = len(KEPT.intersection(machine.store.keys.values))
+                if count < self._kept_counts[machine]:
+                    self.problems.append(f"{machine.member} has deleted keys that the cluster has")
+                self._kept_counts[machine] = count
+            self.world.at(30_000, self._watch)
+
+    def _begin(self, name, machines):
+        return OTHERS[name](self, machines) if name in OTHERS else runs.FAULTS[name](self.world, *machines)
+
+    def _round(self):
+        world, rng, free, ends = self.world, self.rng, list(self.world.machines.values()), []
+        for machine in free:
+            self.copies[machine].append((machine.store.snapshot(), machine.files()))
+        world.run(rng.choice((0.1, 0.4)))
+        while free and (not ends or rng.random() < 0.5):
+            name = rng.choice(self.faults)
+            count = 1 if name in LINKS else rng.choice((1, 1, 2, 2, len(free)))
+            machines = [free.pop(rng.randrange(len(free))) for _ in range(min(count, len(free)))]
+            self.note(name, *(one.member for one in machines))
+            if name in DAMAGES:
+                for machine in machines:
+                    self.switch_off(machine)
+                world.run(0.01)  # replies that were on their way arrive
+                for machine in machines:
+                    self.damage(machine, DAMAGES[name])
+                    ends.append((machine.member, lambda machine=machine: self.switch_on(machine)))
+            else:
+                ends.append((name, self._begin(name, machines)))
+            world.run(rng.choice((0.0, 0.05, 0.8)))
+        rng.shuffle(ends)
+        for name, end in ends:
+            world.run(rng.choice((0.0, 0.05, 0.7, 2.5)))
+            self.note("end of", name)
+            end()
+        world.run(rng.choice((0.07, 0.1, 0.13, 0.3, 1.0)))
+
+    def _operate(self):
+        """Take the first choice that `recover` offers. All machines are running, so it names a leader."""
+        for machine in self.world.machines.values():
+            for replica in machine.node.replicas.values():
+                if (stuck := replica.diagnosis()) and stuck.choices[0].leader and replica.trouble:
+                    self.note("the operator chooses", stuck.choices[0])
+                    self._has_chosen_leader = True
+                    machine.happen(machine._life, replica.decide, (), stuck.choices[0].leader)
+                    return
+
+    def _send_large_value(self):
+        world, machine = self.world, self.rng.choice(list(self.world.machines.values()))
+        elections, sent_bytes, value = world.counts["log_elections"], world.local_bytes, b"x" * LARGE_BYTES
+        reply = runs.ask(machine, "SET", "large", value.decode(), level="DC_QUORUM")
+        world.run(SETTLE_S, world.is_settled)
+        copies = (world.local_bytes - sent_bytes) / LARGE_BYTES
+        if reply != b"OK" or world.counts["log_elections"] > elections or copies > 1.3 * len(world.machines):
+            self.problems.append(f"a large value got {reply} after it was sent {copies:.1f} times: {world.counts}")
+        runs.ask(machine, "DEL", "large", level="DC_QUORUM")
+
+    def _check_bounds(self):
+        world = self.world
+        for machine in world.machines.values():
+            for disk in _replica_disks(machine).values():
+                if sum(len(record) for record, _ in disk.logs["entries"].items[:-1]) > world.limits.log_bytes:
+                    self.problems.append(f"the log of {machine.member} exceeds its limit")
+                if disk.table.size_bytes > 2 * world.limits.log_bytes:  # it starts anew before the next entries
+                    self.problems.append(f"the table of changed keys of {machine.member} exceeds its limit")
+            if machine.node._around.bulk.queues:
+                self.problems.append(f"{machine.member} still queues large messages")
+        hung = Counter(poison for machine in world.machines.values() for poison in machine.poisons)
+        if self.faults == ["poison"] and hung and max(hung.values()) > 1:
+            self.problems.append(f"one request has hung several datastores: {hung}")
+
+    def _judge(self):
+        world, ledger, is_quorum = self.world, self.ledger, self.level == "DC_QUORUM"
+        self.problems += runs.differences(world)
+        self.problems += ledger.wrong_values(is_exact=is_quorum and not self._has_chosen_leader)
+        ledger.excuse(lambda fact: fact.can_expire and self.has_wrong_clocks)
+        owed = [fact for fact in ledger.facts if is_quorum or fact.key in KEPT]
+        self.problems += [f"a write is lost: {fact!r:.100}" for fact in ledger.lost(owed)[:3]]
+        gone = [fact for fact in ledger.lost(ledger.excused) if fact.key in KEPT]
+        is_known = not {"new_disk", "new_data_dir", "lost_for_good", "damaged_file"} & set(self.faults)
+        if gone and is_known and not world.counts["log_unclean_elections"]:
+            self.problems.append(f"{len(gone)} keys are lost without an unclean election")
+
+    def go(self):
+        world = self.world
+        world.local_bytes_per_s = SLOW_BYTES_PER_S * self.is_slow
+        world.start()
+        runs.settle(world)
+        machines = list(world.machines.values())
+        if self.is_slow and len(machines) <= 3:
+            self._send_large_value()
+        for key in sorted(KEPT):
+            runs.send(machines[0], (b"SET", key, key), "DC_QUORUM", self.ledger.keep(key, key))
+        assert world.run(SETTLE_S, lambda: len(self.ledger.facts) == len(KEPT))
+        for machine in machines:
+            machine.count = self._count
+        for machine in machines[:3]:
+            self._client(machine)
+        self._watch()
+        for _ in range(3):
+            self._round()
+        self._is_over = True
+        for _ in range(SETTLE_S):
+            world.run(0.3)
+            if world.run(0.7, world.is_settled):
+                break
+            self._operate()
+        else:
+            self.problems.append(f"the replicas do not recover:\n{runs.described(world)}")
+            return self
+        world.run(2.3)
+        runs.settle(world)
+        self._judge()
+        self._check_bounds()
+        return self
+
+
+def problems_of(seed, faults=FAULTS):
+    """Return what is wrong with one run, followed by its events; nothing if it is clean."""
+    run = Disaster(seed, faults)
+    try:
+        run.go()
+    except Exception:  # an invariant of the product
+        run.problems.append(traceback.format_exc(-3))
+    return [*run.problems[:3], *run.events] if run.problems else []

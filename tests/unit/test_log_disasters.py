@@ -1,0 +1,37 @@
+"""The wider simulator of recovery. `make accept TOPIC=log_seeds ARGS="--only disasters"` runs 5,000 seeds."""
+
+import logging
+
+import pytest
+
+from tests.sim.log.disasters import problems_of
+from tests.sim.log.mutants import RECOVERY_MUTANTS
+
+SEEDS_AT_ONCE = 10
+MUTANT_SEEDS = 300
+
+
+@pytest.fixture(autouse=True)
+def quiet():
+    logging.disable(logging.CRITICAL)
+    yield
+    logging.disable(logging.NOTSET)
+
+
+@pytest.mark.parametrize(
+    "first", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in range(SEEDS_AT_ONCE, 200, SEEDS_AT_ONCE))]
+)
+def test_no_disaster_destroys_what_a_replica_still_had(first):
+    for seed in range(first, first + SEEDS_AT_ONCE):
+        assert not (problems := problems_of(seed)), "\n".join([f"seed {seed}", *problems])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", RECOVERY_MUTANTS)
+def test_a_mutant_without_one_rule_of_recovery_is_caught(name):
+    """A mutant that merely crashes proves nothing about the checks, and neither does a seed that fails without it."""
+    mutant, faults = RECOVERY_MUTANTS[name]
+    with mutant():
+        runs = ((seed, problems_of(seed, faults)) for seed in range(MUTANT_SEEDS))
+        caught = next((seed for seed, problems in runs if problems and not problems[0].startswith("Traceback")), None)
+    assert caught is not None and not problems_of(caught, faults)
