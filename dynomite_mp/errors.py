@@ -345,6 +345,12 @@ _LATER: tuple[Row, ...] = (
     ),
     ("not_at_sentinel", "-ERR unknown command {name}: this is the Sentinel port; connect to the master that it names"),
     ("sentinel_subscriptions", "-ERR dynomite-mp: the Sentinel port takes 256 subscriptions of 256 bytes; use fewer"),
+    (
+        "other_placement",
+        "-ERR dynomite-mp: this node has another hash, hash_tag or data_store than the cluster, and nothing was "
+        "executed; see dynomite-mp status",
+        NOT_YET | Fate.AWAY,
+    ),
 )
 
 

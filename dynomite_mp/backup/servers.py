@@ -189,7 +189,8 @@ class Memcached:
                 yield key
             line = self.connection.line()
         if line != b"END":
-            raise BackupError(f"{self.connection.name} does not list its keys: {line[:200]!r}", "start it without -X")
+            hint = "start it without -X and -o no_lru_crawler"
+            raise BackupError(f"{self.connection.name} does not list its keys: {line[:200]!r}", hint)
 
     def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
         lines = [item_line(b"mg", key, b"v f t u") for key in keys]

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 STOP_EXTRA_S = 70.0  # beyond drain_timeout_ms: the other workers, then the datastore
 UNKNOWN_DRAIN_S = 60.0
 POLL_S = 0.05
+RELOAD_NS = 30_000_000_000
 
 
 class Commands(click.Group):
@@ -344,11 +345,28 @@ def stop(conf: str | None, pid_file: str | None, force: bool, timeout: float | N
 def reload_command(conf: str | None, pid_file: str | None) -> None:
     """Let a node read its configuration and reopen its log.
 
-    Its log says what has changed.
-    A file with an error is refused here, before the node sees it. A process that was given up is tried again.
+    Prints each changed setting, and whether it needs a restart. A process that was given up is tried again.
+
+    Exit code: 3 if the file or a certificate has an error. The node then goes on as it was.
     """
-    lock, _ = lock_of(conf, pid_file)
-    send(running_pid(lock), signal.SIGHUP)
+    from dynomite_mp.node import reload_result
+
+    pid = running_pid(lock_of(conf, pid_file)[0])
+    told = next((node.identity for node in look(conf, 0.0) if node.supervisor_pid == pid), {})
+    sent_ns = time.monotonic_ns()
+    send(pid, signal.SIGHUP)
+    if not told.get("reports_reloads"):  # an earlier release
+        click.echo("the node's log says what has changed")
+        return
+    while not (result := reload_result.read(Path(str(told["runtime_dir"])))) or not (
+        sent_ns <= result.begun_ns <= time.monotonic_ns()  # a file from before a reboot may have any time
+    ):
+        if time.monotonic_ns() > sent_ns + RELOAD_NS:
+            fail(f"the node with pid {pid} has not reported the reload; see its log", ExitCode.FAILURE)
+        time.sleep(POLL_S)
+    if result.failed:
+        fail("\n".join(result.lines), ExitCode.CONFIG_INVALID)
+    click.echo("\n".join(result.lines))
 
 
 def lock_of(conf: str | None, pid_file: str | None) -> tuple[Path, float]:

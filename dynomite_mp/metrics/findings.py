@@ -17,6 +17,7 @@ from dynomite_mp.metrics.coverage import SERVING
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
 from dynomite_mp.metrics.survey import Survey
+from dynomite_mp.replication.log.shards import has_replicas
 
 CRITICAL, WARNING, NOTE = SEVERITIES = ("critical", "warning", "note")
 RECENT_CRASH_S: Final = 30
@@ -27,6 +28,7 @@ MACHINE_SHARE: Final = 0.8
 DISK_SHARE, DISK_ENOUGH_BYTES = 0.05, 1 << 30
 REMOTE_LAG_MS: Final = 30_000
 CERTIFICATE_S: Final = 14 * 86_400
+BY_DATACENTER: Final = ("read_consistency", "write_consistency")  # datacenters may choose these differently
 MIB: Final = 1 << 20
 NOT_LISTENING: Final = os.strerror(errno.ECONNREFUSED)
 SEE_LOG: Final = "Read the node's log for the cause."
@@ -69,7 +71,8 @@ def findings_of(survey: Survey) -> list[Finding]:
                 for one in check(survey, name, report)
             ]
     explained = {name for one in causes if one.severity != NOTE for name in one.nodes}
-    found = [*causes, *_replicas(survey, explained), *_ranges(survey), *_versions(survey), *_notices(survey)]
+    found = [*causes, *_replicas(survey, explained), *_ranges(survey), *_settings(survey)]
+    found += [*_versions(survey), *_notices(survey)]
     return sorted(dict.fromkeys(found), key=lambda one: SEVERITIES.index(one.severity))
 
 
@@ -213,6 +216,13 @@ def _datastore(survey: Survey, name: str, report: NodeReport) -> Iterator[Findin
         yield Finding(WARNING, "memory", f"the datastore is nearly full: {amounts}", advice)
 
 
+def _shortcoming(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
+    if report.shortcoming:
+        severity = WARNING if has_replicas(survey.topology) else NOTE
+        advice = "Correct that before this node's keys are replicated, moved or backed up."
+        yield Finding(severity, "datastore", f"the datastore is unsuitable: {report.shortcoming}", advice)
+
+
 def _disk(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
     if report.disk_free_bytes < min(DISK_SHARE * report.disk_bytes, DISK_ENOUGH_BYTES):
         text = f"the disk of data_dir is full or nearly full: {report.disk_free_bytes / MIB:.0f} MiB free"
@@ -235,14 +245,14 @@ def _security(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding
         elif row.expires_at_s < survey.now_s + CERTIFICATE_S:
             yield Finding(WARNING, "certificate", f"the certificate in {row.setting} expires on {day}", advice)
     for text in report.mismatches:
-        advice = "Compare dyn_seeds, cluster_name, cluster_key and the TLS settings of the two nodes."
+        advice = "Compare dyn_seeds, hash, hash_tag, cluster_name, cluster_key and the TLS settings of the two nodes."
         yield Finding(WARNING, "configuration", text, advice)
 
 
 def _membership(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
     """A node that is not a member sees only itself. A member that is being removed still serves its keys."""
     if report.is_outside and (len(survey.nodes) == 1 or not report.is_changing):
-        advice = "Run `dynomite-mp topology status` at that node for the reason. Ask a member about the cluster."
+        advice = "Run `dynomite-mp status` at that node for the reason. Ask a member about the cluster."
         yield Finding(CRITICAL, "membership", "is not a working member of the cluster, and serves no keys", advice)
 
 
@@ -270,7 +280,7 @@ def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
 
 
 NODE_CHECKS: Final[tuple[Callable[[Survey, str, NodeReport], Iterator[Finding]], ...]] = (
-    _processes, _datastore, _disk, _remote_lag, _security, _membership, _service, _history,
+    _processes, _datastore, _shortcoming, _disk, _remote_lag, _security, _membership, _service, _history,
 )  # fmt: skip
 
 
@@ -304,6 +314,21 @@ def _ranges(survey: Survey) -> Iterator[Finding]:
                 if level == "majority":
                     counts += f"; {min(shard.current for shard in own)} of {len(own[0].replicas)} replicas are current"
                 yield Finding(severity, check, f"{dc}: {share * 100:.3g} % of the token ring {what} ({counts})", advice)
+
+
+def _settings(survey: Survey) -> Iterator[Finding]:
+    """Name each setting that differs, and blame the nodes that are outside its largest group."""
+    groups: dict[tuple[str, str], dict[str, list[str]]] = {}
+    for name, report in survey.reports.items():
+        for setting, value, *_ in report.settings:
+            scope = survey.nodes[name].dc if setting in BY_DATACENTER else ""
+            groups.setdefault((setting, scope), {}).setdefault(value, []).append(name)
+    for (setting, _), by_value in groups.items():
+        if len(by_value) > 1:
+            rows = sorted(by_value.items(), key=lambda row: -len(row[1]))
+            text = f"{setting} differs: " + "; ".join(f"{value!r} at {_named(survey, own)}" for value, own in rows)
+            blamed = tuple(name for _, own in rows[1:] for name in own)
+            yield Finding(WARNING, "configuration", text, "Give these nodes the same setting.", blamed)
 
 
 def _versions(survey: Survey) -> Iterator[Finding]:

@@ -112,6 +112,10 @@ class NodeReport:
     recoveries: tuple[RecoveryRow, ...] = ()
     executed: int = 0
     """The requests of any node's clients that this node has executed, as a leader or at its datastore directly."""
+    settings: tuple[tuple[str, ...], ...] = ()
+    """The name and the value of each setting that nodes should share."""
+    shortcoming: str = ""
+    """What the datastore does not allow, although replication needs it."""
 
 
 def node_id(node: Node) -> str:

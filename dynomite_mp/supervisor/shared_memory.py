@@ -42,6 +42,7 @@ def _make_fabric(parts: Boot) -> Fabric:
         "stats_tls": config.stats_tls,
         "data_dir": str(parts.paths.data_dir),
         "runtime_dir": str(parts.paths.runtime_dir),
+        "reports_reloads": True,
         "conf": str(Path(parts.options.conf).absolute()) if parts.options.conf else "",
         "datastore": parts.store.binary.label if parts.store else str(config.datastore and config.datastore.address),
     }

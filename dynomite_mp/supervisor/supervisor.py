@@ -35,6 +35,8 @@ from dynomite_mp.enums import ExitCode, ProcessState, Role
 from dynomite_mp.ipc.proxies import Proxies, receivers
 from dynomite_mp.ipc.segment import SegmentError
 from dynomite_mp.ipc.wiring import Endpoint
+from dynomite_mp.node import reload_result
+from dynomite_mp.node.reload_result import ReloadResult
 from dynomite_mp.supervisor import boot, datastore_files, process, reload
 from dynomite_mp.supervisor import restart_policy as policy
 from dynomite_mp.supervisor.boot import Boot, BootError, StartOptions
@@ -346,7 +348,8 @@ class Supervisor:
         """Read the configuration again, apply what can change while running, say what cannot, retry what had failed."""
         if self.shutdown is not None:
             return False, "the node is stopping"
-        self.parts.notifier.reloading(time.monotonic_ns() // 1000)
+        begun_ns = time.monotonic_ns()
+        self.parts.notifier.reloading(begun_ns // 1000)
         self.reopen_logs()
         verdict = reload.read_again(self.parts.options, self.config)
         if not verdict.failed and (problem := self._credentials.read(verdict.config or self.config)):
@@ -361,6 +364,10 @@ class Supervisor:
             self._tell(child, "reload", None)
         if self._has_served:
             self.parts.notifier.ready(f"serving clients on {self.config.listen}")
+        try:
+            reload_result.write(self.parts.paths.runtime_dir, ReloadResult(begun_ns, verdict.failed, verdict.lines))
+        except OSError as error:
+            logger.warning("reload: the result cannot be written to runtime_dir: %s", error.strerror)
         return not verdict.failed, "; ".join(verdict.lines)
 
     def _announce_credentials(self) -> None:

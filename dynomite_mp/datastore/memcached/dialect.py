@@ -25,6 +25,12 @@ from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import Error, encode_reply
 from dynomite_mp.protocol.redis.requests import request
 
+NEEDED_SETTINGS: Final = {
+    b"lru_crawler": "it lists no keys for a full sync, a repair or a backup; start it without -o no_lru_crawler",
+    b"dump_enabled": "it lists no keys for a full sync, a repair or a backup; start it without -X",
+    b"flush_enabled": "it refuses flush_all; start it without -F",
+    b"cas_enabled": "it has no cas ids; start it without -C",
+}
 OLDEST: Final = (1, 6, 10)
 """The first version whose meta commands have their final form."""
 SOME_TIME_MS: Final = 1 << 52  # stands for any expiry: datastores report it in seconds, each by its own clock
@@ -112,9 +118,10 @@ class Memcache:
 
     def shortcoming(self) -> Question[str]:
         version = (yield from statistics())[b"version"].decode(errors="replace")
-        if tuple(map(int, re.findall(r"\d+", version)[:3])) >= OLDEST:
-            return ""
-        return f"it is memcached {version}; several racks need {'.'.join(map(str, OLDEST))}"
+        if tuple(map(int, re.findall(r"\d+", version)[:3])) < OLDEST:
+            return f"it is memcached {version}; several racks need {'.'.join(map(str, OLDEST))}"
+        told = yield from statistics(b" settings")
+        return "; ".join(why for name, why in NEEDED_SETTINGS.items() if told.get(name) == b"no")
 
     def count(self) -> Question[int]:
         return int((yield from statistics())[b"curr_items"])
@@ -150,7 +157,8 @@ class Memcache:
                 return reply if isinstance(reply, Listing) else Listing()
             if not reply.startswith((b"BUSY", b"ERROR locked")):
                 break
-        raise DatastoreUnreachable(f"it does not list its keys: {self.refusal(reply)}", "start it without -X")
+        hint = "start it without -X and -o no_lru_crawler"
+        raise DatastoreUnreachable(f"it does not list its keys: {self.refusal(reply)}", hint)
 
     def told(self, answer: Any, protocol: int) -> bytes:
         return encode_reply(answer, protocol)  # for the node itself
@@ -195,8 +203,8 @@ class Memcache:
         return [items.put(key, items.Item(value.content, int(value.kind), max(value.expires_ms, 0) // 1000))]
 
 
-def statistics() -> Question[dict[bytes, bytes]]:
-    (reply,) = yield Requests((request(b"mc:local", b"stats\r\n"),), 1)
+def statistics(group: bytes = b"") -> Question[dict[bytes, bytes]]:
+    (reply,) = yield Requests((request(b"mc:local", b"stats%b\r\n" % group),), 1)
     if not reply.startswith(b"STAT "):
         raise DatastoreUnreachable(f"'stats': {reply[:200].decode(errors='replace').strip()}")
     return dict(re.findall(rb"STAT (\S+) (\S+)", reply))

@@ -54,6 +54,13 @@ CURSOR_BITS: Final = 64  # bits of the datastore's own cursor; the database numb
 CHUNK: Final = 5000
 GONE_MS: Final = -2
 ASSENTS: Final = (b"+", b"*", b"%")  # first bytes of OK, PONG, and the reply to HELLO in RESP2 and RESP3
+UNUSED_KEY: Final = b"\xffdyno:log:unused"
+NEEDED_COMMANDS: Final = (
+    ("INFO", "server"), ("SELECT", 0), ("SCAN", 0, "COUNT", 1), ("GET", UNUSED_KEY), ("SET", UNUSED_KEY, "", "XX"),
+    ("DEL", UNUSED_KEY), ("DUMP", UNUSED_KEY), ("RESTORE", UNUSED_KEY, 0, ""), ("PTTL", UNUSED_KEY),
+    ("PEXPIREAT", UNUSED_KEY, 1), ("TYPE", UNUSED_KEY), ("EVAL", "return 1", 0), ("MULTI",), ("EXEC",),
+)  # fmt: skip
+"""What replication sends besides the commands of clients, in forms that change nothing."""
 LACKS_COMMAND: Final = ("ERR unknown command", "NOPERM")
 """The errors of a datastore that is too old for a command, or whose user may not run it."""
 NO_SUCH_DATABASE: Final = 2**31 - 1
@@ -112,6 +119,15 @@ class Redis:
         return info.get(b"run_id") or info.get(b"process_id", b"")  # Kvrocks has no run_id
 
     def shortcoming(self) -> Question[str]:
+        replies = yield from ask_all(NEEDED_COMMANDS)
+        errors = {str(words[0]): str(one) for words, one in zip(NEEDED_COMMANDS, replies, strict=True)}
+        if waiting := next((text for text in errors.values() if text.startswith(("LOADING", "BUSY", "NOAUTH"))), ""):
+            raise DatastoreUnreachable(waiting)
+        if refused := [name for name, text in errors.items() if text.startswith(LACKS_COMMAND) or "NOPERM" in text]:
+            return f"it refuses {', '.join(refused)}; allow that for datastore_user, and rename no such command"
+        return (yield from self._unsuitable_version())
+
+    def _unsuitable_version(self) -> Question[str]:
         version = (yield from ask_info("server")).get(b"redis_version", b"").decode(errors="replace")
         number = tuple(int(part) for part in version.split(".")[:2] if part.isdigit())
         if not number or number >= OLDEST:

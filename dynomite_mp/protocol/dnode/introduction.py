@@ -4,17 +4,18 @@
     PING                                   -------->
                                            <--------    +PONG dynomite-mp <challenge> [tls]
     DYNO HELLO <names, proofs, nonce, place> ------>
-                                           <--------    <name, proof>   or   -REFUSED <reason>
+                                           <--------    <name, proof, profile>   or   -REFUSED <reason>
 
 A proof is an HMAC of the challenge and the nonce under a cluster key, so no key crosses the network. A node presents
 the first of its names and keys, and accepts all of them. The accepting node checks both directions, so that both nodes
 know of a refusal.
 
-A node without a name, a key or encryption answers a bare +PONG, like Netflix Dynomite and earlier releases. Two such
-nodes skip DYNO HELLO. Earlier releases answer it with an error.
+Netflix Dynomite and the releases before 0.3.0 answer a bare +PONG, and so does 0.3.0 without a name, a key or
+encryption. A node without those skips DYNO HELLO then. The releases before 0.3.0 answer it with an error.
 """
 
 import hmac
+import itertools
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -64,6 +65,8 @@ class Claim:
     key: str | None = field(default=None, repr=False)
     place: tuple[str, str] | None = None
     """Its datacenter and rack."""
+    profile: bytes = b""
+    """Of an accepting node; see membership.profiles."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +92,7 @@ class ClusterIdentity:
         proofs = [_proof(key, b"connect", challenge, nonce) for key in self.keys]
         return request(b"DYNO", b"HELLO", msgpack.packb([self.names, proofs, nonce, *self.place]))
 
-    def welcome(self, hello: bytes, challenge: bytes) -> tuple[Claim, bytes]:
+    def welcome(self, hello: bytes, challenge: bytes, profile: bytes = b"") -> tuple[Claim, bytes]:
         """Judge a DYNO HELLO. Return what the other node has proved, and the reply. Raise Refusal."""
         names, proofs, nonce, place = _read_hello(hello)
         if names[0] not in self.names or self.names[0] not in names:
@@ -98,15 +101,15 @@ class ClusterIdentity:
         own = _proof(self.keys[0], b"connect", challenge, nonce)
         if not any(hmac.compare_digest(own, proof) for proof in proofs):
             raise Refusal(OTHER_KEY)
-        answer = msgpack.packb([self.names[0], _proof(self.keys[0], b"accept", challenge, nonce)])
+        answer = msgpack.packb([self.names[0], _proof(self.keys[0], b"accept", challenge, nonce), profile])
         return Claim(names[0], key, place), answer_of(answer)
 
     def welcomed(self, reply: bytes, challenge: bytes, nonce: bytes) -> Claim:
         """Judge the reply to DYNO HELLO. Raise Refusal."""
         raise_refusal(reply)
         try:
-            name, proof, *_ = msgpack.unpackb(call_answered(reply))
-            claim = Claim(str(name), self._key_of(proof, b"accept", challenge, nonce))
+            name, proof, profile, *_ = itertools.chain(msgpack.unpackb(call_answered(reply)), [b""])
+            claim = Claim(str(name), self._key_of(proof, b"accept", challenge, nonce), profile=profile)
         except ProtocolError:  # an earlier release
             claim = Claim()
         except (ValueError, TypeError):

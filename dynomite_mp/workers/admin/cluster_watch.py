@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgpack  # type: ignore[import-untyped]
 
+from dynomite_mp.datastore.inspection import Usage
 from dynomite_mp.ipc.proxies import WorkerProxy
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.metrics.documents import restored
@@ -23,6 +24,7 @@ from dynomite_mp.metrics.survey import Response, Survey
 from dynomite_mp.node import last_backup
 from dynomite_mp.workers.admin.backup_service import BackupService
 from dynomite_mp.workers.admin.datastore_watch import LISTED, DatastoreWatch, Shared
+from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource
 from dynomite_mp.workers.admin.recorder import Recorder
 from dynomite_mp.workers.base import WorkerContext
@@ -38,6 +40,7 @@ class ClusterWatch:
         context: WorkerContext,
         source: SlabSource,
         backups: BackupService,
+        settings: LiveSettings,
         replication: WorkerProxy,
         has_log: Callable[[Topology], bool],
     ) -> None:
@@ -45,6 +48,7 @@ class ClusterWatch:
         self._context = context
         self._source = source
         self._backups = backups
+        self._settings = settings
         self.datastore = DatastoreWatch(context)
         self.channel = ReportChannel(replication, self._give, "the asked node's replication process does not answer")
         self.recorder = Recorder(context.data_dir, source, backups, time.time())
@@ -75,7 +79,22 @@ class ClusterWatch:
             backup_progress=self._backups.progress(),
             last_backup_s=last_backup.read(data_dir),
             keys=keys,
+            settings=tuple(self._shared_settings(usage).items()),
+            shortcoming=self.datastore.shortcoming,
         )
+
+    def _shared_settings(self, usage: Usage | None) -> dict[str, str]:
+        config = self._context.config
+        return {
+            "databases": str(config.databases),
+            "hash": config.hash,
+            "hash_tag": config.hash_tag.decode("latin-1"),
+            "replicate_empty_tags": str(config.replicate_empty_tags).lower(),
+            "homes": ", ".join(sorted(f"{home.datacenter} {home.rule}" for home in config.homes)),
+            "read_consistency": self._settings.read_consistency.name,
+            "write_consistency": self._settings.write_consistency.name,
+            **({"eviction": "on" if usage.evicts else "off"} if usage else {}),
+        }
 
     async def _key_lists(self, *, has_datastore: bool) -> KeyLists:
         slow = await self.datastore.slow_commands() if has_datastore else ((), "a datastore does not answer")

@@ -1,15 +1,18 @@
 """Asks the local datastore for its usage, its slow commands and its biggest keys, on behalf of monitoring.
 
-Nothing is asked unless someone is watching. Finding the big keys needs a scan of all keys. That scan advances only
-while requests for them keep coming, and it rests between pages so that it takes a small share of the datastore's time.
+A datastore under `servers` is checked at the start, and then once a minute, for what replication needs. Nothing else is
+asked unless someone is watching. Finding the big keys needs a scan of all keys. That scan advances only while requests
+for them keep coming, and it rests between pages so that it takes a small share of the datastore's time.
 """
 
 import asyncio
 import contextlib
 import heapq
+import logging
 import time
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final, Generic, TypeVar
 
 from dynomite_mp.datastore import inspection
@@ -22,6 +25,8 @@ from dynomite_mp.node.memory_limit import memory_limit_bytes
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.links.store_stream import replies_to
 
+log = logging.getLogger(__name__)
+
 ANSWER_S: Final = 1.0
 LISTED: Final = 15
 BIG_BYTES: Final = 4096
@@ -29,6 +34,7 @@ PAGE_KEYS: Final = 200
 SCAN_SHARE: Final = 0.05  # of the time
 WANTED_S: Final = 30.0  # the scan pauses this long after the last request
 RESCAN_S: Final = 60.0
+RECHECK_S: Final = 60.0
 RETRY_S: Final = 5.0
 
 T = TypeVar("T")
@@ -55,12 +61,31 @@ class DatastoreWatch:
         self._largest: list[KeySize] = []  # of the last complete scan, or of the first one so far
         self._scan_note = "the first scan is still running"
         self._scan: asyncio.Task[None] | None = None
+        self._checks: asyncio.Task[None] | None = None
+        self.shortcoming = ""
         self._wanted_s = 0.0
         self._is_wanted = asyncio.Event()
 
+    def start(self) -> None:
+        if self._context.config.datastore is not None:
+            self._checks = asyncio.get_running_loop().create_task(self._keep_checking())
+
     def close(self) -> None:
-        if self._scan is not None:
-            self._scan.cancel()
+        for task in filter(None, (self._scan, self._checks)):
+            task.cancel()
+
+    async def _keep_checking(self) -> None:
+        while True:
+            try:
+                found = await self._ask(self._context.dialect.shortcoming(), yields_errors=True)
+            except DatastoreUnreachable as failure:  # `health` reports that
+                log.debug("the datastore cannot be checked yet: %s", failure.detail)
+                await asyncio.sleep(ANSWER_S)
+                continue
+            if found and found != self.shortcoming:
+                log.warning("datastore at %s: %s", self._context.config.servers[0].address, found)
+            self.shortcoming = found
+            await asyncio.sleep(RETRY_S if found else RECHECK_S)
 
     async def _usage(self) -> tuple[Usage | None, str]:
         """Return the usage, or else the error."""
@@ -121,22 +146,23 @@ class DatastoreWatch:
         by_key = {(one.database, one.key): one for one in (*largest, *found)}  # a scan may repeat keys
         return after, heapq.nlargest(LISTED, by_key.values())
 
-    async def _ask(self, question: Question[T]) -> T:
-        dialect = self._context.dialect
+    async def _ask(self, question: Question[T], *, yields_errors: bool = False) -> T:
+        dialect, exchange = self._context.dialect, partial(self._exchange, yields_errors=yields_errors)
         try:
             async with asyncio.timeout(ANSWER_S):
-                return await answer(question, lambda asked: answer(dialect.directly(asked), self._exchange))
+                return await answer(question, lambda asked: answer(dialect.directly(asked), exchange))
         except TimeoutError:
             raise DatastoreUnreachable(f"no reply within {ANSWER_S:.0f} s") from None
         except OSError as failure:
             raise DatastoreUnreachable(failure.strerror or str(failure)) from None
 
-    async def _exchange(self, asked: Requests) -> list[Any]:
+    async def _exchange(self, asked: Requests, *, yields_errors: bool) -> list[Any]:
         address = self._context.datastore
         if address is None:
             raise DatastoreUnreachable("no datastore is known")
         replies: list[Any] = []
-        async with contextlib.aclosing(replies_to(b"".join(asked.payloads), address, self._context.dialect)) as stream:
+        stream = replies_to(b"".join(asked.payloads), address, self._context.dialect, yields_errors=yields_errors)
+        async with contextlib.aclosing(stream):
             while len(replies) < asked.replies:
                 replies += await anext(stream)
         return replies

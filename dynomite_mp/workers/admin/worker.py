@@ -126,9 +126,10 @@ class AdminWorker(Worker):
         self._pulse = DatastorePulse(self.context, self._source, restart)
         backups = BackupService(self.context)
         self._watch = ClusterWatch(
-            self.context, self._source, backups, self.proxies.replication,
+            self.context, self._source, backups, self.settings, self.proxies.replication,
             has_log=lambda topology: has_replicas(topology) and not stored_phase.read(self.context.data_dir).fans_out,
         )  # fmt: skip
+        self._watch.datastore.start()
         service = RestService(self._source, self.settings, self.link, backups, self._watch)
         service.ask_topology = self._topology.ask
         self._http = HttpServer(

@@ -113,6 +113,8 @@ class PeerCalls:
         self._local = topology.local
         self._nodes = {node.address: node for node in topology.nodes()}
         self._places = Places(self._nodes.values())
+        for (address, _), link in self._links.items():
+            link.node = self._nodes.get(address, link.node)
         for address, kind in list(self._links):
             if address not in self._nodes:
                 self._links.pop((address, kind)).close()

@@ -92,7 +92,8 @@ class PeerGate:
         try:
             SECURITY.check_transport(self._certificate)
             if introduction.is_hello(payload):
-                claim, reply = SECURITY.identity.welcome(payload, self._challenge or self._no_challenge())
+                profile = SECURITY.profile() if SECURITY.profile else b""
+                claim, reply = SECURITY.identity.welcome(payload, self._challenge or self._no_challenge(), profile)
             SECURITY.identity.check(claim)
             if not is_encrypted and self._certificate is None and self._needs_cipher(claim, is_same_dc):
                 raise Refusal(NEEDS_CIPHER, "plain_text")
@@ -102,7 +103,7 @@ class PeerGate:
         return claim, reply
 
     def _greet(self) -> bytes | None:
-        if SECURITY.is_blank and self._option is SecureServerOption.NONE:
+        if SECURITY.is_blank and SECURITY.profile is None and self._option is SecureServerOption.NONE:
             self._challenge = b""
             return None
         self._challenge = os.urandom(introduction.NONCE_BYTES)

@@ -4,7 +4,8 @@
 
 A reply with version 2 or later comes from a dynomite-mp node. Any other comes from a Netflix Dynomite node.
 
-Before a link is up, the nodes check each other's cluster identity (protocol/dnode/introduction.py). With
+Before a link is up, the nodes check each other's cluster identity (protocol/dnode/introduction.py). The link also
+checks that it has reached the wanted member, and that the two agree on where keys are (membership/profiles.py). With
 `peer_tls: prefer` the link first asks in plain text whether the other node takes TLS, and then connects again. A failed
 TLS handshake never falls back to plain text.
 
@@ -30,6 +31,7 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.ipc.bulletin import REFUSED, LagRow, PeerRow, shortened
 from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.membership.places import contradiction
+from dynomite_mp.membership.profiles import Profile, difference, is_name, other_member, profile_in
 from dynomite_mp.membership.topology import Node
 from dynomite_mp.protocol.dnode.header import (
     DNODE_VERSION_BATCHES,
@@ -99,6 +101,9 @@ class PeerLink:
         self.knows_places = False  # membership.places
         self.is_older = False  # at the last connection, the node supported neither transactions nor databases
         self.contradiction = ""
+        self.is_for_member = True  # not for a node that waits to be added; a plan compares its settings
+        self.profile: Profile | None = None  # the last one that the wanted member has told
+        self.on_profile: Callable[[], None] = lambda: None
         self.times_up = 0
         self.last_error = ""
         self.lost_by_error = False
@@ -183,7 +188,8 @@ class PeerLink:
 
     def hurry(self) -> None:
         """Reconnect now if the link is down or stuck. The node was just heard from, so earlier packets were lost."""
-        patience_s = HANDSHAKE_S if self._is_answered and not SECURITY.is_blank else ANSWER_S  # more round trips
+        has_more_round_trips = self._hello is not None or not SECURITY.is_blank
+        patience_s = HANDSHAKE_S if self._is_answered and has_more_round_trips else ANSWER_S
         is_there = self.is_up or self._loop.time() < self._asked_s + patience_s
         if self.conn is None or not is_there or dialling.is_stuck(self.conn.fd):
             self.reset()
@@ -253,11 +259,23 @@ class PeerLink:
                 self._claim = self._identity.welcomed(reply, *self._hello)
             elif not self._hear_greeting(conn, reply):
                 return
+            self._check_profile(profile_in(self._claim.profile))
         except Refusal as refusal:
             self._refusal = refusal
             conn.close()
             return
         self._go_up(conn)
+
+    def _check_profile(self, profile: Profile | None) -> None:
+        """Raise Refusal. The next attempt resolves the node's name again."""
+        if not self.is_for_member:
+            return
+        if profile is not None and (why := other_member(self.node, profile)):
+            raise Refusal(why)
+        self.profile = profile
+        self.on_profile()
+        if profile is not None and (why := difference(SECURITY.placement, profile)):
+            raise Refusal(why)
 
     def _hear_greeting(self, conn: PeerOutConn, reply: bytes) -> bool:
         """Act on the reply to the first PING. Return whether the link is ready. Raise Refusal."""
@@ -291,7 +309,7 @@ class PeerLink:
         how = ("dynomite-mp" if self.is_ours else "C") + (", TLS" if conn.tls else "")
         (log.debug if self.is_quiet else log.info)("peer %s is connected (%s)", self.node.address, how)
         conn.go_up()
-        if self.knows_places and not self.is_for_primary:
+        if self.knows_places and self.is_for_member and not self.is_for_primary:
             self.ask(about_place(), self._hear_place)
         self.keep_second(self._has_second)
         self._on_change(self)
@@ -314,6 +332,9 @@ class PeerLink:
             log.error(
                 "peer %s %s: keys go astray; correct dyn_seeds, or its file", self.node.address, self.contradiction
             )
+        if self.contradiction and self.profile is None and is_name(self.node.host) and self.conn is not None:
+            self._backoff_ms = BACKOFF_MAX_MS  # an earlier release does not say its address, so the name may be stale
+            self._loop.call_soon(self.conn.close)
 
     @property
     def conns(self) -> list[PeerOutConn]:
@@ -452,7 +473,7 @@ class Renewal(PeerLink):
             link._path, link._loop, link.node, link.index, place=-1, same_dc=link.same_dc, bind_host=link._bind_host,
             key=link._key, on_change=lambda _link: None,
         )  # fmt: skip
-        self._link = link
+        self._link, self.is_for_member = link, link.is_for_member
 
     def _go_up(self, conn: PeerOutConn) -> None:
         self._link._on_renewed(self, conn)

@@ -30,7 +30,9 @@ async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[async
     return reader, writer
 
 
-async def replies_to(asked: bytes, store: DatastoreAddress, dialect: Dialect) -> AsyncGenerator[list[Any], None]:
+async def replies_to(
+    asked: bytes, store: DatastoreAddress, dialect: Dialect, *, yields_errors: bool = False
+) -> AsyncGenerator[list[Any], None]:
     """Send `asked` on a new connection, and yield the replies as they arrive. It always ends with an exception."""
     reader, writer = await open_store(store, dialect)
     try:
@@ -40,7 +42,7 @@ async def replies_to(asked: bytes, store: DatastoreAddress, dialect: Dialect) ->
             parser.feed(data)
             found = []
             while (said := parser.gets()) is not False:
-                if isinstance(said, Exception):
+                if isinstance(said, Exception) and not yields_errors:
                     raise DatastoreUnreachable(str(said))
                 found.append(said)
             yield found

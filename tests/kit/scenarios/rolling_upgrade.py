@@ -62,6 +62,11 @@ class Ledger:
         for client in self._running:
             client.result()
 
+    def resumed(self) -> "Ledger":
+        """Let the clients go on in another `with` block."""
+        self._stop.clear()
+        return self
+
     def wait_for_more(self, rounds: int) -> None:
         wanted = len(self.appended) + rounds
         wait_for(lambda: len(self.appended) >= wanted, 60, f"{rounds} more rounds of requests")

@@ -59,6 +59,7 @@ ONE_NODE = {
     "full follower": ({"datastore": Usage(100, 100)}, "degraded", "memory"),
     "nearly full": ({"datastore": Usage(91, 100)}, "degraded", "memory"),
     "limit above the container's": ({"datastore": Usage(85, 200, 100, evicts=True)}, "degraded", "memory"),
+    "unsuitable": ({"shortcoming": "it refuses DUMP"}, "degraded", "datastore"),
     "no limit": ({"datastore": Usage(85, 0, 100)}, "degraded", "memory"),
     "full disk": ({"disk_free_bytes": 1, "disk_bytes": 100}, "degraded", "disk"),
     "standby": ({"state": "STANDBY"}, "degraded", "state"),

@@ -16,7 +16,6 @@ from dynomite_mp.membership.topology import Node
 from dynomite_mp.protocol.dnode.questions import move_request
 from dynomite_mp.workers.io.log.remote_mesh import NO_PLACE
 from dynomite_mp.workers.io.path.request_path import RequestPath
-from dynomite_mp.workers.io.peers.mesh import StrangerLink
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_link import PeerLink
 
@@ -58,10 +57,11 @@ class MoveLinks:
 
     def _open(self, address: str) -> Extra:
         where = read_listen(address)
-        link = StrangerLink(
+        link = PeerLink(
             self._path, self._loop, Node("", "", where.host, where.port, ()), 0, place=NO_PLACE, same_dc=False,
             bind_host=self._config.dyn_listen.host, key=self._key, on_change=lambda _link: self._flush(address),
         )  # fmt: skip
+        link.is_for_member = False
         link.start()
         self._extras[address] = Extra(link)
         return self._extras[address]

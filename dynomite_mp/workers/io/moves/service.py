@@ -69,6 +69,7 @@ class MoveService:
         self._gate = OPEN
         self._next_peers: list[MapNode] = []
         self.sync_ms = 0 if context.config.datastore_persistence is DatastorePersistence.NONE else SYNC_MS
+        self._refusal = NO_MEMBER
         self.refuses = False
         """Something outside the Mover forbids this node to serve keys."""
         self.links = MoveLinks(path, context.config, mesh.key)
@@ -85,8 +86,8 @@ class MoveService:
         self._set_gate()
         self.wake()
 
-    def set_refusal(self, refuses: bool) -> None:
-        self.refuses = refuses
+    def set_refusal(self, refuses: bool, code: int = NO_MEMBER) -> None:
+        self.refuses, self._refusal = refuses, code
         self._set_gate()
 
     def on_link(self, link: PeerLink) -> None:
@@ -136,7 +137,7 @@ class MoveService:
     def _set_gate(self) -> None:
         gate = OPEN
         if self.refuses or not self.mover.is_member:
-            gate = NO_MEMBER
+            gate = self._refusal
         elif self._held_s is not None:
             gate = HELD if self._loop.time() < self._held_s + self._context.config.timeout / 1000 else UNDECIDED
         if gate != self._gate:

@@ -6,17 +6,20 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
+from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import SeedProvider
+from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.replication.moves.pinning import would_hide_keys
 from dynomite_mp.replication.moves.status import alerts_of
 from dynomite_mp.workers.base import WorkerContext
-from dynomite_mp.workers.cluster_view import ClusterViews
+from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.orders import Orders
 from dynomite_mp.workers.io.moves.service import NO_MEMBER, OPEN, MoveService
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.mesh import PeerMesh
+from dynomite_mp.workers.io.peers.placement import PlacementWatch
 from dynomite_mp.workers.links.peer_link import PeerLink
 
 log = logging.getLogger("dynomite_mp.io")
@@ -31,11 +34,16 @@ HAS_OTHERS_KEYS: Final = (
 )
 OTHER_HASHING: Final = "its keys were stored with `%s`, so this node serves no keys; restore these settings"
 WITHOUT_LOG: Final = "keys move only with the replication log, and this node uses fan-out; `status` says why"
+MISPLACES: Final = WIRE_ERRORS["other_placement"].code
 WRITES: Final = "client_write_requests"
 CONFIRMED_S, ALONE_S = 3.0, 60.0  # for so long its nodes must not have changed before it pins them
 OTHERS_SHARE: Final = 0.1  # fewer may be left by scripts that write keys which they do not name
 
 Follow = Callable[[], None]
+
+
+def hashing_of(config: Config) -> str:
+    return f"hash: {config.hash}, hash_tag: {(config.hash_tag or b'').decode('latin-1')!r}"
 
 
 class WorkerMoves:
@@ -58,19 +66,35 @@ class WorkerMoves:
         self._obstacle = obstacle
         self._path = path
         self._views = views
+        self._context = context
+        self._placement = PlacementWatch(self._has_keys, self._follow_placement)
         self._keeper: MapKeeper | None = None
         if context.index == 0 and obstacle is not None:
             self._keeper = MapKeeper(context, path, mesh, views, logs, follow, obstacle)
 
     @property
     def serves_keys(self) -> bool:
-        return self._views.is_member and not (self._keeper is not None and self._keeper.service.refuses)
+        refuses = self._keeper.service.refuses if self._keeper is not None else self._placement.objection
+        return self._views.is_member and not refuses
 
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
+        links = list(links)
         if self._keeper is not None:
             self._keeper.swap(topology, links)
+        self._placement.swap(topology, links, is_member=self._views.is_member)
+        self._follow_placement()
+
+    def _has_keys(self) -> bool:
+        stored = self._keeper.service.mover.store.stored if self._keeper else read_stored(self._context.data_dir)
+        return stored.hashing == hashing_of(self._context.config)
+
+    def _follow_placement(self) -> None:
+        is_outvoted = bool(self._placement.objection)
+        if self._keeper is not None:
+            self._keeper.set_outvoted(is_outvoted)
         else:
-            self._path.answers.set_gate(OPEN if self._views.is_member else NO_MEMBER)
+            self._path.answers.set_gate(MISPLACES if is_outvoted else OPEN if self._views.is_member else NO_MEMBER)
+            self._context.port.slab.set_gauge("outside_cluster", is_outvoted)
 
     def on_link(self, link: PeerLink) -> None:
         if self._keeper is not None:
@@ -89,7 +113,8 @@ class WorkerMoves:
 
     def tick(self) -> tuple[str, ...]:
         """To be called once a second. Returns the alerts for `status`."""
-        return self._keeper.tick() if self._keeper is not None else ()
+        alerts = self._keeper.tick() if self._keeper is not None else ()
+        return (*alerts, self._placement.objection) if self._placement.objection else alerts
 
     def close(self) -> None:
         if self._keeper is not None:
@@ -109,12 +134,12 @@ class MapKeeper:
     ) -> None:
         self._context = context
         self._told: Callable[[], Topology] = lambda: logs.known(views.told.topology)
-        self._hashing = f"hash: {context.config.hash}, hash_tag: {(context.config.hash_tag or b'').decode('latin-1')!r}"
+        self._hashing = hashing_of(context.config)
         self.service = MoveService(context, path, mesh, views.view.topology, lambda: logs.node, follow)
         self.orders = Orders(context, path, self.service, obstacle)
         self._mover = self.service.mover
         self._alerts: tuple[str, ...] = ()
-        self._is_inspecting = self._has_others_keys = False
+        self._is_inspecting = self._has_others_keys = self._is_outvoted = False
         self._changed_s = time.monotonic()
         self._writes = 0  # the count of write requests when the node was last found empty
         # Only a node that starts for the first time can have been put in front of a filled datastore.
@@ -160,9 +185,14 @@ class MapKeeper:
     def _has_other_hashing(self) -> bool:
         return self._mover.store.stored.hashing not in ("", self._hashing) and self._is_sharded
 
+    def set_outvoted(self, is_outvoted: bool) -> None:
+        self._is_outvoted = is_outvoted
+        self._set_refusal()
+
     def _set_refusal(self) -> None:
         mover, slab = self._mover, self._context.port.slab
-        self.service.set_refusal(self._has_others_keys or self._has_other_hashing)
+        refuses = self._has_others_keys or self._has_other_hashing or self._is_outvoted
+        self.service.set_refusal(refuses, MISPLACES if self._is_outvoted else NO_MEMBER)
         is_leaving = bool(mover.map.target) and all(node.id != mover.id for node in mover.map.target)
         slab.set_gauge("cluster_map_version", mover.map.version)
         slab.set_gauge("topology_changing", mover.steps.is_active)

@@ -22,13 +22,6 @@ from dynomite_mp.workers.links.peer_link import PeerLink, PeerOrders
 SETTLE_POLL_S = 0.010
 
 
-class StrangerLink(PeerLink):
-    """A link to a node that is not in the topology when the link is made."""
-
-    def _hear_place(self, reply: bytes) -> None:
-        """Its node has no place in the topology."""
-
-
 class PeerMesh:
     """All links of one io worker."""
 
@@ -76,9 +69,9 @@ class PeerMesh:
                 if link is None and (link := self._standby.pop(identity, None)):
                     adopted.append(link)
                 elif link is None:
-                    link = self._new_link(PeerLink, topology.local, node, index, place)
+                    link = self._new_link(topology.local, node, index, place)
                     fresh.append(link)
-                link.node = node
+                link.node, link.is_for_member = node, True
                 link.move(place)
                 kept[identity] = link
         gone = list(self._links.values())
@@ -109,7 +102,7 @@ class PeerMesh:
                 if identity in before:
                     self._standby[identity] = before.pop(identity)
                 elif identity not in self._links:
-                    self._standby[identity] = self._new_link(StrangerLink, self.topology.local, node, index, NO_PLACE)
+                    self._standby[identity] = self._new_link(self.topology.local, node, index, NO_PLACE)
                     self._standby[identity].start()
         for link in before.values():
             link.close()
@@ -118,8 +111,8 @@ class PeerMesh:
         """Return the address of a future peer whose standby link is down, or an empty string."""
         return next((link.node.address for link in self._standby.values() if not link.is_up), "")
 
-    def _new_link(self, kind: type[PeerLink], local: Node, node: Node, index: int, place: int) -> PeerLink:
-        link = kind(
+    def _new_link(self, local: Node, node: Node, index: int, place: int) -> PeerLink:
+        link = PeerLink(
             self._path,
             self._loop,
             node,
@@ -131,6 +124,7 @@ class PeerMesh:
             on_change=lambda one: self._on_change(one) if one.place != NO_PLACE else None,
         )
         link.on_ended = lambda one: self.on_ended(one) if one.place != NO_PLACE else None
+        link.is_for_member = place != NO_PLACE
         link.keep_second(self._has_primary_links and place != NO_PLACE)
         return link
 

@@ -1,0 +1,83 @@
+"""What a node tells another one when they meet, and what the connecting node concludes from it.
+
+The profile comes with the reply to DYNO HELLO, so it is judged before the link carries a request. Netflix Dynomite and
+the releases before 0.4.0 send none.
+"""
+
+from collections import Counter
+from collections.abc import Collection
+from ipaddress import ip_address
+from typing import Final, NamedTuple
+
+import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.membership.gossip.record import is_wildcard
+from dynomite_mp.membership.places import contradiction
+from dynomite_mp.membership.topology import Node
+
+PLACEMENT: Final = ("data_store", "hash", "hash_tag")
+"""The settings that decide where a key is. All but the first matter only if some rack has several nodes."""
+
+Placement = tuple[str, ...]
+
+
+class Profile(NamedTuple):
+    address: str
+    place: str
+    """Empty for a node that is not a member."""
+    placement: Placement
+    is_sharded: bool
+    has_keys: bool
+    """The node has stored keys by this placement."""
+
+    def packed(self) -> bytes:
+        return bytes(msgpack.packb(self))
+
+
+def profile_in(packed: bytes) -> Profile | None:
+    """A later release may add fields."""
+    try:
+        address, place, placement, is_sharded, has_keys, *_ = msgpack.unpackb(packed)
+        own = tuple(map(str, placement))[: len(PLACEMENT)]
+    except (ValueError, TypeError):
+        return None
+    found = Profile(str(address), str(place), own, bool(is_sharded), bool(has_keys))
+    return found if len(own) == len(PLACEMENT) else None
+
+
+def is_name(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
+def other_member(wanted: Node, found: Profile) -> str:
+    """Return why the node that has answered is another member than the wanted one, or "".
+
+    A node at the right address with other tokens is the right one: its tokens are changing, or a file is wrong.
+    """
+    has_no_address = is_wildcard(found.address.rpartition(":")[0].strip("[]"))
+    if not found.place or found.address == wanted.address or (has_no_address and not is_name(wanted.host)):
+        return ""
+    why = contradiction(wanted, found.place)
+    return why and f"another node answers at this address: it {why}"
+
+
+def difference(own: Placement, other: Profile) -> str:
+    """Return the setting by which two nodes would look for a key in different places, or ""."""
+    rows = list(zip(PLACEMENT, own, other.placement, strict=True))[: len(PLACEMENT) if other.is_sharded else 1]
+    return next((f"{name} is {theirs!r} there, and {ours!r} here" for name, ours, theirs in rows if ours != theirs), "")
+
+
+def outvoted_by(own: Placement, has_keys: bool, peers: Collection[Profile]) -> Profile | None:
+    """Return a peer whose placement prevails over this node's, or ties with it.
+
+    The placement by which keys are stored prevails, so that new nodes cannot stop a working cluster. Otherwise the one
+    of more nodes does.
+    """
+    groups = [(one.placement if difference(own, one) else own, one.has_keys) for one in peers] + [(own, has_keys)]
+    sizes, with_keys = Counter(group for group, _ in groups), {group for group, has in groups if has}
+    ranks = {group: (group in with_keys, size) for group, size in sizes.items()}
+    return next((one for one in peers if difference(own, one) and ranks[one.placement] >= ranks[own]), None)

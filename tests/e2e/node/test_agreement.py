@@ -1,0 +1,120 @@
+"""Nodes compare what they must agree on, and check what their datastore must allow."""
+
+import json
+import shutil
+import subprocess
+
+import pytest
+
+from tests.kit import rdb_values as kit
+from tests.kit.admin_port import document, get
+from tests.kit.cluster import is_in_sync
+from tests.kit.nodes import PEER_PORT, STORE_PORT, wait_for
+
+LEVELS = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
+WITH_OWN_DNS = """
+import json, runpy, socket, uvloop
+async def resolve(loop, host, port, **options):
+    return socket.getaddrinfo(json.load(open({path!r})).get(host, host), port, **options)
+uvloop.Loop.getaddrinfo = resolve
+runpy.run_module("dynomite_mp", run_name="__main__")
+"""
+
+
+def start(made):
+    for node in made:
+        node.start(wait=False)
+    for node in made:
+        node.wait_ready(60)
+
+
+def wait_for_finding(node, text):
+    def found():
+        return [one for one in document(node, "/health/cluster")["findings"] if text in one["text"]]
+
+    return wait_for(found, 30, f"{text!r} in the health of {node}", poll_s=0.3)[0]
+
+
+def test_a_node_without_the_hash_tag_serves_no_keys_and_says_why(nodes):
+    *right, wrong = made = nodes.cluster({"dc1": {"r1": 2, "r2": 1, "r3": 1}}, hash_tag='"{}"', **LEVELS)
+    del wrong.conf["hash_tag"]
+    start(made)
+    wrong.logged("hash_tag is '{}' there, and '' here", 30)
+    keys = [f"{{user{n}}}:name" for n in range(20)]
+    assert all("another hash, hash_tag or data_store" in str(wrong.call("SET", key, 1)) for key in keys)
+    assert get(wrong, "/health/ready")[0] == 503
+    wait_for_finding(wrong, "this node serves no keys, because it would put them elsewhere")
+    assert wait_for_finding(right[0], "hash_tag is '' there, and '{}' here")["severity"] == "warning"
+    for key in keys:
+        wait_for(lambda key=key: right[0].call("SET", key, 2) == b"OK", 30, "a write")
+    wrong.conf["hash_tag"] = '"{}"'
+    wrong.restart()
+    wait_for(lambda: wrong.call("MGET", *keys) == [b"2"] * len(keys), 30, "the keys at the corrected node")
+
+
+def test_health_names_the_settings_that_differ(nodes):
+    first, _, odd = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, **LEVELS)
+    odd.conf |= {
+        "databases": 4, "write_consistency": "DC_ONE", "homes": ["dc1 database 1"], "hash_tag": '"{}"',
+        "datastore_maxmemory_bytes": 1 << 30, "datastore_eviction_policy": "allkeys-lru",
+    }  # fmt: skip
+    start(made)
+    for setting in ("databases", "write_consistency", "homes", "hash_tag", "eviction"):
+        finding = wait_for_finding(first, f"{setting} differs")
+        assert (finding["severity"], finding["nodes"]) == ("warning", [odd.conf["dyn_listen"]])
+    wait_for(lambda: odd.call("SET", "key", 1) == b"OK", 30, "a write, since every node has every key")
+
+
+def test_a_link_to_the_wrong_member_is_closed_and_the_name_is_resolved_again(nodes, tmp_path):
+    first, second, third = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, **LEVELS)
+    names, dns = [f"r{n}.example" for n in (1, 2, 3)], tmp_path / "dns.json"
+
+    def publish(*owners):
+        dns.with_suffix(".new").write_text(
+            json.dumps({name: one.host for name, one in zip(names, owners, strict=True)})
+        )
+        dns.with_suffix(".new").replace(dns)
+
+    for node, name in zip(made, names, strict=True):
+        node.program = ("-c", WITH_OWN_DNS.format(path=str(dns)))
+        node.conf |= {"advertise": name, "dyn_seeds": [f"{one}:{PEER_PORT}:{one[:2]}:dc1:0" for one in names]}
+    publish(first, third, second)
+    start(made)
+    first.logged("another node answers at this address: it is at dc1/r3/0, not at dc1/r2/0", 30)
+    second.logged("another node answers at this address: it is at dc1/r2/0, not at dc1/r3/0", 30)
+    publish(first, second, third)
+    wait_for(lambda: all(map(is_in_sync, made)), 60, "all replicas to be in sync")
+    for number, node in enumerate(made, 1):
+        wait_for(lambda node=node, number=number: node.call("SET", "key", number) == b"OK", 30, "a write")
+        assert first.call("GET", "key") == b"%d" % number
+
+
+@pytest.mark.parametrize("option", ["-o no_lru_crawler", "-X"])
+def test_an_option_of_memcached_that_prevents_a_full_sync_is_named(nodes, option):
+    if not shutil.which("memcached"):
+        pytest.skip("memcached is not installed")
+    node = nodes.make(data_store="memcache")
+    node.conf["servers"] = [f"{node.host}:{STORE_PORT}:1"]
+    words = ["memcached", "-l", node.host, "-p", str(STORE_PORT), "-u", "nobody", *option.split()]
+    with subprocess.Popen(words) as store:
+        try:
+            node.start().logged(f"start it without {option}", 30)
+            wait_for_finding(node, f"start it without {option}")
+        finally:
+            store.kill()
+
+
+def test_commands_that_a_redis_forbids_are_named(nodes):
+    with kit.server(None, "--rename-command", "DUMP", "") as store, kit.connect(store) as link:
+        link.call("ACL", "SETUSER", "default", "-restore")
+        node = nodes.start(servers=[f"{store.host}:{store.port}:1"])
+        node.logged("it refuses DUMP, RESTORE;", 30)
+        assert link.call("DBSIZE") == 0
+
+
+def test_reload_says_which_settings_need_a_restart(node):
+    node.conf |= {"databases": 4, "timeout": 4321}
+    result = node.command("reload", "--conf", str(node.write_conf()), timeout_s=60)
+    assert result.returncode == 0, result.stderr
+    assert "databases: 16 -> 4, takes effect at the next start" in result.stdout
+    assert "-> 4321, in force now" in result.stdout
