@@ -63,7 +63,7 @@ def first_catch(name: str) -> str:
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
     parser.add_argument("--only", choices=PARTS, nargs="+", default=PARTS)
-    parser.add_argument("--seeds", type=int, help="of each plan; default: 5,000 disasters, 1,000 at DC_QUORUM, else 100")
+    parser.add_argument("--seeds", type=int, help="per plan; default: 5,000 disasters, 1,000 at DC_QUORUM, else 100")
     parser.add_argument("--short", action="store_const", dest="seeds", const=10)
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--jobs", type=int, default=2)
