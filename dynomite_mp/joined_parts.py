@@ -4,8 +4,8 @@ setup.py makes that module, `_joined`. A part is known by its stub, which is ins
 lookups to the joined module, so a test that replaces a name must replace it there.
 """
 
+import sys
 from collections.abc import Sequence
-from functools import partial
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
@@ -32,5 +32,7 @@ class JoinedParts:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        joined = import_module(f"{module.__package__}.{JOINED}")
-        vars(module)["__getattr__"] = partial(getattr, joined)
+        """Forward lookups first, because the joined module may import Python code that imports this part."""
+        joined = f"{module.__package__}.{JOINED}"
+        vars(module)["__getattr__"] = lambda name: getattr(sys.modules[joined], name)
+        import_module(joined)

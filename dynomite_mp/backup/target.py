@@ -263,7 +263,8 @@ class RedisTarget(Target):
             return _Write(
                 entry, form, [request_of((b"RESTORE", key, entry.expires_ms, payload, b"REPLACE", b"ABSTTL"))]
             )
-        commands = values.as_commands(key, dump, min(values.PART_BYTES, self._largest))
+        part_bytes = min(values.PART_BYTES, self._largest)
+        commands = values.as_commands(key, dump, part_bytes, has_counters=self._server.has_exact_expiry)
         if commands is None:
             raise _Unwritable(f"the datastore does not accept values of RDB type {dump[0]} (an array or a module's)")
         if any(isinstance(word, bytes) and len(word) > self._largest for words in commands for word in words):

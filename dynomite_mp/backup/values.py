@@ -250,7 +250,7 @@ def _canonical(dump: bytes, now_ms: int) -> tuple[str, Any]:
         return kind, sorted(row for row in content if not 0 < row[2] <= now_ms)
     if kind == "stream":  # delivery times and counts differ between replicas, and are left out
         groups = {g.name: (g.last_id, {name: ids for name, _, ids in g.consumers if ids}) for g in content.groups}
-        return kind, (list(content.entries()), content.last_id, groups)
+        return kind, (list(content.entries()), content.last_id, groups, content.counters[4:] or [content.length])
     return kind, sorted(content) if kind in ("set", "zset") else content
 
 
@@ -295,13 +295,15 @@ def _stream_body(stream: Stream) -> bytes:
     return b"".join(parts)
 
 
-def as_commands(key: bytes, dump: bytes, part_bytes: int = PART_BYTES) -> list[Words] | None:
+def as_commands(
+    key: bytes, dump: bytes, part_bytes: int = PART_BYTES, *, has_counters: bool = True
+) -> list[Words] | None:
     """Return ordinary commands that build the value under a key that does not exist. None: the value is opaque."""
     kind, content = decoded(dump)
     if kind == "opaque":
         return None
     if kind == "stream":
-        return list(_stream_commands(key, content))
+        return list(_stream_commands(key, content, has_counters and bool(content.counters)))
     if kind == "string":
         return [(b"APPEND", key, content[at : at + part_bytes]) for at in range(0, len(content) or 1, part_bytes)]
     if kind == "zset":
@@ -325,7 +327,7 @@ def _parts(rows: Iterable[tuple[bytes, ...]]) -> Iterator[list[bytes]]:
         yield part
 
 
-def _stream_commands(key: bytes, stream: Stream) -> Iterator[Words]:
+def _stream_commands(key: bytes, stream: Stream, has_counters: bool) -> Iterator[Words]:
     """XCLAIM cannot create a pending entry whose message was deleted, so those are left out."""
     if not stream.length:  # only XGROUP CREATE makes a stream without an entry
         yield b"XGROUP", b"CREATE", key, RELEASED, b"0", b"MKSTREAM"
@@ -333,8 +335,13 @@ def _stream_commands(key: bytes, stream: Stream) -> Iterator[Words]:
     for entry_id, fields in stream.entries():
         yield b"XADD", key, b"%d-%d" % entry_id, *fields
     yield b"XSETID", key, b"%d-%d" % stream.last_id
+    if has_counters:  # Redis 6 has none
+        *_, deleted_ms, deleted_sequence, added = stream.counters
+        counters = b"ENTRIESADDED", added, b"MAXDELETEDID", b"%d-%d" % (deleted_ms, deleted_sequence)
+        yield b"XSETID", key, b"%d-%d" % stream.last_id, *counters
     for group in stream.groups:
-        yield b"XGROUP", b"CREATE", key, group.name, b"%d-%d" % group.last_id
+        read = (b"ENTRIESREAD", group.entries_read) if has_counters and group.entries_read != UNKNOWN_COUNT else ()
+        yield b"XGROUP", b"CREATE", key, group.name, b"%d-%d" % group.last_id, *read
         for name, _, ids in group.consumers:
             yield b"XGROUP", b"CREATECONSUMER", key, group.name, name
             for entry_id in ids:

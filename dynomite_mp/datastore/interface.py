@@ -34,6 +34,8 @@ class StoreOptions(NamedTuple):
     """The password of the temporary user that runs a script with its client's rights."""
     is_only_shard: bool = False
     """The datastore holds no other shard, so it can be flushed as a whole."""
+    clock_ms: Callable[[], int] = int
+    """The node's wall clock, for a datastore whose own clock may differ from it."""
 
 
 class InterruptedRecord(bytes):

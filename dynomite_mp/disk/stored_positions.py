@@ -7,10 +7,8 @@ keep stale values, and after an older one it would apply writes twice.
 from dynomite_mp.datastore.redis.script_journal import record_in
 from dynomite_mp.disk.layout import STRING, Record
 from dynomite_mp.protocol.log.entries import RESERVED, pack, unpack
-from dynomite_mp.protocol.log.messages import Contents
+from dynomite_mp.protocol.log.messages import Contents, Remains
 from dynomite_mp.replication.log import local_copy
-
-CONTENTS_AT = local_copy.Record._fields.index("contents")
 
 
 def voided(record: Record) -> Record | None:
@@ -18,9 +16,7 @@ def voided(record: Record) -> Record | None:
     if record.kind != STRING or not record.key.startswith(RESERVED):
         return None
     try:
-        fields = unpack(record_in(record.value, bool))
-    except ValueError:
+        position = local_copy.Record(*unpack(record_in(record.value, bool)))
+    except (ValueError, TypeError):  # another key of the log
         return None
-    if not isinstance(fields, tuple) or len(fields) <= CONTENTS_AT:
-        return None
-    return record._replace(value=pack((*fields[:CONTENTS_AT], Contents.LOST, *fields[CONTENTS_AT + 1 :])))
+    return record._replace(value=pack(position._replace(contents=Contents.LOST, remains=Remains.PART)))

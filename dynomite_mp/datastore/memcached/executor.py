@@ -4,8 +4,11 @@ Followers get whole items (see writes). If a request does not contain the result
 leader reads the item right behind it in the same pipeline. Only the log writes the shard's keys, so nothing comes
 between the two.
 
-If a write finds no item, followers delete theirs. Otherwise a follower would keep serving a value that the leader has
-evicted and that the client has since tried to change.
+Replicas evict separately, so a write that fails is logged too:
+
+- If it finds no item, followers and other datacenters delete theirs. They would keep serving a value that the client
+  has tried to change.
+- If an add finds an item, followers that have evicted it get it. The client would miss there for ever, and add in vain.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,14 +18,24 @@ from typing import Final
 from dynomite_mp.datastore.interface import Executed, Job, Work
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.transactions import Transactions
-from dynomite_mp.datastore.memcached.writes import FLUSH, HIT, OVERWRITES, Words, deletion, flags_in, keys_in
-from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RESERVED, Write
+from dynomite_mp.datastore.memcached.writes import (
+    FLUSH,
+    HIT,
+    OVERWRITES,
+    Words,
+    addition,
+    deletion,
+    flags_in,
+    keys_in,
+    miss,
+)
+from dynomite_mp.protocol.log.entries import CREATE, EXPECT, MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.memcache.binary import FLUSH_OFF
 from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
 from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_probe
-from dynomite_mp.protocol.memcache.forms import absolute_request, text_of
-from dynomite_mp.protocol.memcache.items import peek
+from dynomite_mp.protocol.memcache.forms import absolute_request, relative_request, text_of
+from dynomite_mp.protocol.memcache.items import item_in, line_of, peek, put
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -102,9 +115,10 @@ class MemcacheExecutor:
         is_last: bool,
     ) -> Job[None]:
         """Run works among which there is no flush."""
-        commands = []
+        commands, now_ms = [], clock_ms()
+        refused: list[tuple[Work, bytes]] = []
         for step in (step for work in works for step in work.plan):
-            text = text_of(step.command)
+            text = text_of(relative_request(step.command, now_ms))
             commands.append(self._ids.asked(text) if step.words[0] in HAVE_IDS else text)
             if step.words[0] in PROBED:
                 commands.append(text_of(peek(step.words[1])))
@@ -125,10 +139,27 @@ class MemcacheExecutor:
                     made, missing = _writes_of(step, reply, probed, now_ms)
                 if missing:
                     _note_missing(work, step, missing, executed)
+                    made = [*map(miss, missing), *made] if step.kind is None else made
+                elif step.kind is None and reply.startswith(NOT_STORED) and _is_add(step.words):
+                    refused.append((work, step.words[1]))
                 for write in made:
                     executed.keys[write[2][0]] = None
                 writes += made
             work.writes = writes
+        if refused:
+            yield from self._offer_items(refused, executed, now_ms)
+
+    def _offer_items(self, refused: Sequence[tuple[Work, bytes]], executed: Executed, now_ms: int) -> Job[None]:
+        """Log the items that adds have found. An item that this transaction writes reaches the followers anyway."""
+        works = {key: work for work, key in refused if key not in executed.keys}
+        replies = yield from self._transactions.read([text_of(peek(key)) for key in works])
+        taken = []
+        for (key, work), reply in zip(works.items(), replies, strict=True):
+            if command := addition(put(key, item_in(reply, now_ms // 1000))):
+                work.writes, executed.keys[key] = [(EXPECT, 0, (key,), command, b"", 0)], None
+            elif b"W" in reply.partition(b"\r\n")[0].split(b" "):  # the recache flag of a stale item is for a client
+                taken.append(line_of(b"md", key, b"I"))
+        yield from self._transactions.read(taken)
 
     def _after_failure(self, step: Step, now_ms: int) -> Job[list[Write]]:
         """Read what is left of the items, because memcached deletes some that it fails to replace."""
@@ -150,6 +181,10 @@ def _note_missing(work: Work, step: Step, missing: Sequence[bytes], executed: Ex
         work.failed = [*work.failed, *missing]
 
 
+def _is_add(words: Words) -> bool:
+    return words[0] == b"mc:add" or (words[0] == b"mc:ms.led" and b"ME" in flags_in(words))
+
+
 def _writes_of(step: Step, reply: bytes, probed: bytes, now_ms: int) -> tuple[list[Write], Sequence[bytes]]:
     """Return the writes of an executed command, and the keys for which it found no item."""
     words = step.words
@@ -161,8 +196,7 @@ def _writes_of(step: Step, reply: bytes, probed: bytes, now_ms: int) -> tuple[li
         return [(OVERWRITE if step.kind is None else step.kind, 0, (key,), command, b"", 0)], ()
     if name in (b"mc:gat", b"mc:gats", b"mc:touch"):
         return _touches(words, reply)
-    flags = flags_in(words)
-    is_add = name == b"mc:add" or (name == b"mc:ms.led" and b"ME" in flags)
+    is_add = _is_add(words)
     kind = step.kind if step.kind is not None else CREATE if is_add else MODIFY
     if name in PROBED:
         if reply.startswith(UNCHANGED):

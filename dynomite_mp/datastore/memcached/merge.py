@@ -4,14 +4,15 @@
     increment              all are added, unless the leader's side replaced the item later
     add                    if both sides added the item, the leader's stays, so that the increments of both count
     expiry, stale mark     applied, unless the leader's side replaced the item or changed its expiry later
+    miss                   deletes the item, unless the leader's side has written it too
 
 docs/memcached.md states the rules for users.
 """
 
 from typing import Final
 
-from dynomite_mp.datastore.memcached.writes import MARKS, flags_in
-from dynomite_mp.protocol.log.entries import CREATE, MODIFY, REPLAY, RESTATE, Write
+from dynomite_mp.datastore.memcached.writes import MARKS, flags_in, is_miss
+from dynomite_mp.protocol.log.entries import CREATE, EXPECT, MODIFY, REPLAY, RESTATE, Write
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 NEVER: Final = -1
@@ -28,7 +29,7 @@ class ItemConflicts:
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
         kind, database, keys, command, increment, _ = write
-        if kind in (REPLAY, RESTATE):
+        if kind in (REPLAY, RESTATE, EXPECT) or is_miss(write):
             return
         name = words_in(command)[0]
         if is_merged:
@@ -62,13 +63,15 @@ class ItemConflicts:
         return "increment" if is_plain else ""
 
     def is_removal(self, write: Write) -> bool:
-        return words_in(write[3])[0] == b"mc:delete"
+        return is_miss(write) or words_in(write[3])[0] == b"mc:delete"
 
     def merge_value(self, timestamp: int) -> bool:
         return timestamp > self._last
 
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         kind, database, keys, command, increment, _ = write
+        if kind == EXPECT or (is_miss(write) and self._last != NEVER):
+            return []
         if kind in (REPLAY, RESTATE) or self._replaced > timestamp or (kind == CREATE and self._is_added):
             return []
         name = words_in(command)[0]

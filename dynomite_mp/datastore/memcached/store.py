@@ -16,14 +16,12 @@ from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import ItemConflicts
 from dynomite_mp.datastore.memcached.transactions import NO_OP, Transactions
-from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, deletion
+from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion
 from dynomite_mp.protocol.log.entries import CREATE, OVERWRITE, Entry, Write
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.memcache.effects import FAILED
-from dynomite_mp.protocol.memcache.forms import text_of
+from dynomite_mp.protocol.memcache.forms import relative_request, text_of
 from dynomite_mp.protocol.memcache.items import NOT_IN_A_LINE, item_in, line_of, peek, put
-from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 ITEM_OVERHEAD_BYTES: Final = 1024
 STATISTIC: Final = re.compile(rb"STAT (\S+) (\S+)")
@@ -36,6 +34,7 @@ class MemcacheStore:
         self._transactions = Transactions(shard)
         self._keyspace = Keyspace(self._transactions, owns, options.is_only_shard)
         self._seed = options.secret
+        self._clock_ms = options.clock_ms
         self._ids = CasIds(1)
         self.evicts = True
         """False while memcached is far from its memory limit, so that no reads are sampled."""
@@ -112,7 +111,8 @@ class MemcacheStore:
         self, writes: Sequence[tuple[int, Write]], record: bytes, applied: Applied, *, is_last: bool
     ) -> Job[None]:
         """Apply writes, given with their sequence numbers, among which there is no flush."""
-        commands = [text_of(write[3]) for _, write in writes]
+        now_ms = self._clock_ms()
+        commands = [text_of(relative_request(write[3], now_ms)) for _, write in writes]
         replies = yield from self._transactions.write(commands, record, is_last=is_last)
         failed = []
         for (seq, write), reply in zip(writes, replies, strict=True):
@@ -150,13 +150,7 @@ class MemcacheStore:
         return self.values(keys, is_portable, now_ms)
 
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
-        found: list[Write] = []
-        for write in writes:
-            name, key, *item = words_in(write[3])
-            if name == b"mc:put":
-                addition = request(b"mc:ms.led", key, item[0][:-2] + b" ME\r\n", item[1])
-                found.append((CREATE, 0, (key,), addition, b"", 0))
-        return found
+        return [(CREATE, 0, write[2], command, b"", 0) for write in writes if (command := addition(write[3]))]
 
 
 def _statistics(command: bytes) -> Job[dict[bytes, bytes]]:

@@ -10,6 +10,8 @@ harmless, and it never builds on the value that a follower has:
     MODIFY     incr, decr, ma                 the whole item                 the increment, for a merge
     MODIFY     touch, gat; mg with T, N or R  the same for one key           HIT: a follower reloads a missing item
     MODIFY     md with I                      the same
+    MODIFY     any write that finds no item   `miss`, a deletion
+    EXPECT     add that finds an item         the whole item, as an add
     OVERWRITE  flush_all                      FLUSH; the write has no key
 """
 
@@ -18,7 +20,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.memcached.transactions import position_keys
-from dynomite_mp.protocol.log.entries import OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.memcache.forms import absolute_request
 from dynomite_mp.protocol.memcache.items import Item, line_of, put
 from dynomite_mp.protocol.redis.replies import OK_LINE, error_line
@@ -66,6 +68,22 @@ def stored_item(words: Words) -> Item | None:
 
 def deletion(key: bytes) -> bytes:
     return put(key, None)
+
+
+def miss(key: bytes) -> Write:
+    """Return the write of a command that has found no item. It deletes the item wherever it has not been evicted."""
+    return MODIFY, 0, (key,), request(b"mc:md", key, line_of(b"md", key)), b"", 0
+
+
+def is_miss(write: Write) -> bool:
+    """The writes of clients' own deletions have the form of `deletion`."""
+    return write[3].startswith(b"*3\r\n$5\r\nmc:md\r\n")
+
+
+def addition(command: bytes) -> bytes | None:
+    """Return a request that stores the item of a `put` only if there is none. Return None for a deletion."""
+    name, key, *item = words_in(command)
+    return request(b"mc:ms.led", key, item[0][:-2] + b" ME\r\n", item[1]) if name == b"mc:put" else None
 
 
 class MemcacheCommands:

@@ -393,19 +393,27 @@ IN_PARTS: Final[dict[bytes, Callable[[bytes, int], Question[Any]]]] = {
 
 
 def _beside(held: Sequence[tuple[bytes, bytes, Any]]) -> Question[dict[bytes, Sequence[bytes]]]:
-    """Read the consumer groups of streams and the field expiries of hashes. `held` has (key, type, value) tuples."""
+    """Read the groups and counters of streams, and the field expiries of hashes. `held` has (key, type, value)."""
     streams = [key for key, kind, value in held if kind == b"stream" and value is not None]
     hashes = {key: value[::2] for key, kind, value in held if kind == b"hash" and value}
-    groups = yield from ask_all([(b"XINFO", b"GROUPS", key) for key in streams])
+    told = yield from ask_all([(b"XINFO", part, key) for key in streams for part in (b"GROUPS", b"STREAM")])
     found: dict[bytes, Sequence[bytes]] = {
-        key: [part for group in sorted(map(_group, rows)) for part in group]
-        for key, rows in zip(streams, groups, strict=True)
+        key: [part for group in sorted(map(_group, rows)) for part in group] + _counters(stream)
+        for key, rows, stream in zip(streams, told[::2], told[1::2], strict=True)
         if isinstance(rows, list)
     }
     if hashes and (yield from _fields_expire()):
         for key, fields in hashes.items():
             found[key] = yield from _field_expiries(key, sorted(fields))
     return found
+
+
+def _counters(stream: Any) -> list[bytes]:
+    """Return what only a stream that has lost entries knows, so that others have one digest on all servers."""
+    told = dict(zip(stream[::2], stream[1::2], strict=True)) if isinstance(stream, list) else {}
+    if told.get(b"entries-added") in (None, told.get(b"length")):
+        return []
+    return [b"%d" % told[b"entries-added"], told[b"last-generated-id"]]
 
 
 def _group(row: Sequence[Any]) -> tuple[bytes, bytes, bytes]:

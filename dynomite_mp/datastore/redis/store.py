@@ -103,6 +103,7 @@ class RedisStore:
         self._transactions.may_journal = not any(map(is_error, trial))
         self._largest_bytes = _number(rb"len\r\n\$\d+\r\n", largest) or LARGEST_BYTES
         self._has_expiretime = not is_error(expiretime)
+        self._transactions.is_redis_6 = not self._has_expiretime
         yield from self._read_policy()
         stored = yield from self._transactions.read_record()
         return stored and record_in(stored, self._owns)
@@ -294,7 +295,7 @@ class RedisStore:
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
         """A value as ordinary commands. What those cannot express is restored from the oldest form that it has."""
-        plain = None if is_error(dump) else plain_value(text_of(dump))
+        plain = None if is_error(dump) else plain_value(text_of(dump), keeps_counters=True)
         if kind not in ELEMENTS or not (plain or is_error(dump)):
             if is_error(dump):
                 return [_unreadable(dump)]

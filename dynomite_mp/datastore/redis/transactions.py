@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Job
+from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.per_write import in_turn
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import RESERVED
@@ -63,6 +64,7 @@ class Transactions:
         self._end = EXEC + self._watch
         self._protocol = 2
         self._record: bytes | None = None  # the last one that was stored
+        self.is_redis_6 = False
         self.evicts = False
         self.is_full = False
         self.may_journal = False
@@ -89,7 +91,7 @@ class Transactions:
     ) -> Job[list[bytes]]:
         """One reply for each step. `is_stored`: a step stores the record. Raises Full or Rejected."""
         storing = request(b"SET", self.key, record, b"NX") if record and is_stored else self._storing(record)
-        payload, count, selects = in_turn(steps, MULTI, storing + self._end)
+        payload, count, selects = in_turn(self._fitted(steps), MULTI, storing + self._end)
         while True:
             if protocol and protocol != self._protocol:
                 yield from self._speak(protocol)
@@ -158,7 +160,7 @@ class Transactions:
     def forced(self, steps: Sequence[Step], record: bytes | None) -> Job[list[bytes]]:
         """The same as one script, which also runs when the datastore is full."""
         self.is_full, self.full_checks = True, FULL_CHECKS
-        commands, _, selects = in_turn(steps, b"", self._storing(record))
+        commands, _, selects = in_turn(self._fitted(steps), b"", self._storing(record))
         yield from self._speak(2)
         _, reply, _ = yield Exchange(request(b"UNWATCH") + force(commands) + self._watch, 3)
         if is_error(reply):
@@ -168,6 +170,9 @@ class Transactions:
             raise trouble(results[-1])
         self._record = record or self._record
         return _without(results, selects)[: len(steps)]
+
+    def _fitted(self, steps: Sequence[Step]) -> Sequence[Step]:
+        return [(database, for_redis_6(command)) for database, command in steps] if self.is_redis_6 else steps
 
     def _speak(self, protocol: int) -> Job[None]:
         if protocol and protocol != self._protocol:

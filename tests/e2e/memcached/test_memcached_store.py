@@ -30,7 +30,8 @@ class Replica:
 
     def __init__(self, client, secret):
         self.client = client
-        self.store = MemcacheStore("shard", lambda _: True, StoreOptions(secret=secret, is_only_shard=True))
+        options = StoreOptions(secret=secret, is_only_shard=True, clock_ms=now_ms)
+        self.store = MemcacheStore("shard", lambda _: True, options)
         self.record = self.run(self.store.open())
 
     def run(self, job):
@@ -128,6 +129,17 @@ def test_a_follower_keeps_no_value_that_a_write_missed_at_the_leader(connect, te
     assert follower.client.get([b"k"]) == left
 
 
+@pytest.mark.parametrize("text", [b"add k 0 0 1\r\n7", b"ms k 1 ME\r\n7"])
+def test_a_follower_gets_the_item_that_an_add_has_found(connect, text):
+    leader, follower = connect(), connect()
+    leader.client.set(b"k", b"5", flags=3, seconds=900)
+    assert not follower.apply(leader.execute(text)[1]).dirty
+    assert follower.client.call(b"get k") == b"VALUE k 3 1\r\n5\r\nEND\r\n"
+    assert 890 < int(follower.client.call(b"mg k t")[4:]) < 910
+    leader.execute(b"md k I")
+    assert not leader.execute(text)[1].keys and b" W" in leader.client.call(b"mg k")
+
+
 def test_a_follower_gets_whole_items_and_may_apply_them_twice(connect):
     leader, follower = connect(), connect()
     leader.client.set(b"n", b"5", flags=3, seconds=900)
@@ -193,6 +205,9 @@ SET_5, SET_9, ADD_0, INCR = b"set k 0 0 1\r\n5", b"set k 0 0 1\r\n9", b"add k 0 
         (b"1", [(0, INCR), (1, SET_5), (0, INCR), (1, INCR)], b"7"),
         (b"1", [(0, b"delete k"), (1, INCR), (1, b"touch k 900")], None),
         (b"1", [(1, b"touch k -1"), (0, b"touch k 900")], b"1"),
+        (None, [(0, SET_5), (1, b"touch k -1")], b"5"),
+        (None, [(1, INCR), (0, INCR), (0, ADD_0), (1, ADD_0), (1, INCR), (0, INCR)], b"2"),
+        (b"1", [(1, ADD_0), (0, b"delete k")], None),
         (b"1", [(0, b"append k 0 0 1\r\na"), (1, b"append k 0 0 1\r\nb")], b"1b"),
     ],
 )

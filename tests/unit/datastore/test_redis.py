@@ -8,10 +8,15 @@ from pathlib import Path
 
 import pytest
 
+from dynomite_mp.backup.values import are_equal
 from dynomite_mp.datastore import probe
 from dynomite_mp.datastore.question import DatastoreLoading, DatastoreUnreachable, Refused, Value
 from dynomite_mp.datastore.redis import joined_values
 from dynomite_mp.datastore.redis.dialect import CHUNK, Redis
+from dynomite_mp.datastore.redis.older_streams import for_redis_6
+from dynomite_mp.protocol.redis.plain_values import plain_value
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 from tests.kit.load.bare_store import BareStore, StoreNotFoundError, find_store_binary
 from tests.unit.datastore.redis_link import Link
 
@@ -356,3 +361,14 @@ def test_keys_of_all_served_databases_are_counted(link: Link) -> None:
         link.call("SELECT", database)
         link.call("SET", "k", "v")
     assert link.ask(Redis(4).sizes()) == {0: 1, 3: 1} and link.ask(Redis(1).count()) == 1
+
+
+def test_streams_that_differ_only_in_their_counters_have_different_digests(link: Link, redis: Redis) -> None:
+    for key, numbers in (("whole", (2, 3)), ("trimmed", (1, 2, 3))):
+        for number in numbers:
+            link.call("XADD", key, "MAXLEN", 2, f"{number}-1", "f", "v")
+    link.call("RESTORE", "copy", 0, plain_value(dump := link.call("DUMP", "trimmed"), keeps_counters=True))
+    link.call(*words_in(for_redis_6(request("RESTORE", "older", 0, dump))))
+    held = link.ask(redis.states([b"whole", b"trimmed", b"copy", b"older"]))
+    assert held[b"older"] == held[b"whole"] != held[b"trimmed"] == held[b"copy"]
+    assert not are_equal(dump, link.call("DUMP", "whole"), 0)

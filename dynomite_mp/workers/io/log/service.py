@@ -355,6 +355,7 @@ class LogService:
         user, password = (store.user, store.password) if store else (None, None)
         secret = secrets.token_hex(16).encode()
         options = StoreOptions(config.databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
+        options = options._replace(clock_ms=lambda: self.wall_us() // 1000)
         return self._kind.datastore(shard.name, self.keys_in(shard), options)
 
     def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:

@@ -1,0 +1,72 @@
+"""memcached in two datacenters, where replicas evict separately and no memcached knows the nodes' time."""
+
+import shutil
+
+import pytest
+
+from tests.kit.cluster import running_cluster
+from tests.kit.load.memcache_client import Text
+from tests.kit.nodes import wait_for
+from tests.kit.scenarios.memcached_commands import store_of
+
+pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
+LAYOUT = {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o"}}
+
+
+@pytest.fixture(scope="module", params=[-120_000, 120_000], ids=["set back", "set forward"])
+def cluster(request):
+    """The nodes' clocks are those of machines that were corrected after their memcached had started."""
+    conf = {"data_store": "memcache", "peer_silence_ms": 5000, "timeout": 30_000}
+    with running_cluster(LAYOUT, debug_clock_offset_ms=request.param, **conf) as made:
+        made.wait_leading()
+        yield made
+        assert not [node.tail() for node in made.nodes if "Traceback" in node.log()]
+
+
+def at_store(node, text):
+    with store_of(node) as store:
+        return store.call(text)
+
+
+def wait_everywhere(cluster, text, is_right):
+    wait_for(lambda: all(is_right(at_store(node, text)) for node in cluster.nodes), 30, f"{text!r} everywhere")
+
+
+def store_everywhere(cluster, client, key):
+    assert client.set(key, b"5") == b"STORED\r\n"
+    wait_everywhere(cluster, b"mg %b v" % key, b"VA 1\r\n5\r\n".__eq__)
+
+
+def test_every_deadline_holds_in_every_memcached(cluster):
+    commands = {
+        b"add lock 0 60 1\r\n1": 60, b"touch lock 200": 200, b"gat 300 lock": 300, b"mg lock T400": 400,
+        b"set lock 0 500 1\r\n1": 500, b"ms lock 1 T600\r\n1": 600, b"ma lock T700": 700, b"md lock I T800": 800,
+    }  # fmt: skip
+    with Text(cluster.nodes[0].host) as client:
+        for text, seconds in commands.items():
+            assert not client.call(text).startswith((b"N", b"EN", b"SERVER")), text
+
+            def is_near(reply, seconds=seconds):
+                return reply.startswith(b"HD t") and seconds - 45 < int(reply.split()[1][1:]) <= seconds + 2
+
+            wait_everywhere(cluster, b"mg lock t", is_near)
+            assert client.call(b"add lock 0 60 1\r\n2") == b"NOT_STORED\r\n"
+
+
+def test_a_follower_gets_an_item_that_it_has_evicted_when_an_add_is_refused(cluster):
+    leader = cluster.leader_of(b"filled", datacenter="dc1")
+    follower = next(node for node in cluster.nodes[:2] if node is not leader)
+    with Text(follower.host) as client:
+        store_everywhere(cluster, client, b"filled")
+        assert at_store(follower, b"delete filled") == b"DELETED\r\n"
+        assert client.call(b"add filled 0 0 1\r\n7") == b"NOT_STORED\r\n"
+        wait_everywhere(cluster, b"mg filled v", b"VA 1\r\n5\r\n".__eq__)
+
+
+@pytest.mark.parametrize("text", [b"replace k 0 0 1\r\n7", b"incr k 1", b"touch k -1"])
+def test_a_write_that_finds_no_item_deletes_it_in_the_other_datacenter(cluster, text):
+    with Text(cluster.nodes[0].host) as client:
+        store_everywhere(cluster, client, b"k")
+        assert at_store(cluster.leader_of(b"k", datacenter="dc1"), b"delete k") == b"DELETED\r\n"
+        assert client.call(text).startswith(b"NOT_")
+        wait_everywhere(cluster, b"mg k v", b"EN\r\n".__eq__)
