@@ -22,13 +22,14 @@ import signal
 import socket
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import psutil
 
 from dynomite_mp.config.settings import SETTINGS
+from tests.kit import damage, wall_clock
 from tests.kit.cluster import Cluster, Layout, rack_of, running_cluster
 from tests.kit.freezing import await_frozen
 from tests.kit.load.bare_store import BareStore
@@ -87,6 +88,8 @@ class Stage:
             return False
         if name in ("partition-rack", "partition-partial") and len(self.cluster.racks) < 2:
             return False
+        if name == "clock-step":
+            return all(map(wall_clock.has_own_clock, self.cluster.nodes))
         return self.cuts.is_usable if name in PARTITIONS else self.disks.is_usable or name != "fill-disks"
 
 
@@ -320,6 +323,23 @@ def kill_datastore(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     return Strike("external datastore killed", mend)
 
 
+def damaged(change: Callable[[Node, random.Random], None], text: str) -> Fault:
+    """Return the fault that kills a node, and changes its files before it starts again."""
+
+    def fault(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+        strike = kill_node(stage, victim, rng)
+        change(victim, rng)
+        return replace(strike, text=text)
+
+    return fault
+
+
+def step_clock(stage: Stage, victim: Node, rng: random.Random) -> Strike:
+    """Its machine's clock, so its datastore expires keys early."""
+    wall_clock.set_clock(victim, 120)
+    return Strike("clock two minutes ahead", functools.partial(wall_clock.set_clock, victim, 0))
+
+
 def fill_disks(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     """What the victim misses can be kept on no disk: it waits in memory."""
     others = stage.others(victim)
@@ -453,11 +473,19 @@ FAULTS: dict[str, Fault] = {
     "partition-link": partition_link,
     "partition-datacenter": partition_datacenter,
     "clock-jump": jump_clock,
+    "clock-step": step_clock,
+    "power": damaged(damage.lose_power, "power failure"),
+    "bit-flip": damaged(damage.flip_in_log, "killed, and a bit of its log flipped"),
+    "new-disk": damaged(damage.lose_disk, "killed, and its disk replaced"),
+    "lost-datastore": damaged(damage.lose_datastore, "killed, and its datastore's files deleted"),
+    "older-copy": damaged(damage.return_to_last_copy, "killed, and older files restored"),
     "fill-disks": fill_disks,
     "full": functools.partial(refuse_writes, text="datastore is full", begin=(*MAXMEMORY, 1), end=(*MAXMEMORY, 0)),
     "read-only": make_read_only,
     "upgrade": upgrade,
 }
+RECOVERY_FAULTS = ("clock-step", "power", "bit-flip", "new-disk", "lost-datastore", "older-copy")
+"""They need a managed datastore with an append-only file."""
 PARTITIONS = frozenset(name for name in FAULTS if name.startswith("partition"))
 HALTS = frozenset({
     "kill-node", "kill-supervisor", "kill-worker", "kill-io", "pause-node", "pause-process", "pause-io", "fill-disks",

@@ -85,17 +85,25 @@ class Network:
 
 
 @contextlib.contextmanager
-def lossy_network() -> Iterator[Network]:
+def own_namespace() -> Iterator[None]:
+    """This thread and its new children are in a new network namespace meanwhile."""
     libc = ctypes.CDLL(None, use_errno=True)
 
     def check(result: int) -> None:
         if result:
             raise OSError(ctypes.get_errno(), "cannot change the network namespace")
 
-    with contextlib.ExitStack() as stack:
-        before = stack.enter_context(open("/proc/thread-self/ns/net", "rb"))
+    with open("/proc/thread-self/ns/net", "rb") as before:
         check(libc.unshare(CLONE_NEWNET))
-        stack.callback(lambda: check(libc.setns(before.fileno(), CLONE_NEWNET)))
+        try:
+            yield
+        finally:
+            check(libc.setns(before.fileno(), CLONE_NEWNET))
+
+
+@contextlib.contextmanager
+def lossy_network() -> Iterator[Network]:
+    with own_namespace(), contextlib.ExitStack() as stack:
         tun = os.open(TUN, os.O_RDWR | os.O_NONBLOCK)
         stack.callback(os.close, tun)
         fcntl.ioctl(tun, TUNSETIFF, struct.pack("16sH22x", DEVICE.encode(), IFF_TUN | IFF_NO_PI))

@@ -37,6 +37,10 @@ log = logging.getLogger("dynomite_mp.io")
 CHECK_MS: Final = 1000
 TOUCHED_MOST: Final = 4096
 BUSY_SHARE: Final = 0.6  # of a request's timeout: a datastore that is silent for longer is not merely busy
+HAS_OTHER_LOG: Final = (
+    "%s has the log of another cluster. Decide which data stays. Stop the nodes with the other data, and start them "
+    "with an empty data_dir and an empty datastore"
+)
 FENCE_EPOCHS: Final = 1024
 """A leader that is elected without replicas that were declared lost skips so many epochs. If those return and elect a
 leader among themselves, its epochs stay below, and its log loses."""
@@ -126,6 +130,9 @@ class Replica:
             return own
         if self.copy.expired_ms:
             return "a clock was ahead, so it is reloading the keys with deadlines; wait"
+        others = (one for one in self._around.peers.routes if one in self.shard.members and self._is_other_log(one))
+        if not self._leader and (other := next(others, "")):
+            return HAS_OTHER_LOG % other
         is_waiting = self._around.now_ms > self._leaderless_ms + self._around.limits.timeout_ms / 2
         if is_waiting and (stuck := self.diagnosis()):
             start = f"start {', '.join(stuck.waits_for)}, or " if stuck.waits_for else ""

@@ -17,11 +17,14 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 
 from tests.kit.cluster import LAYOUTS, LEVELS
-from tests.kit.faults import FAULTS, Cuts, HintDisks, Stage, running_stage
+from tests.kit.faults import FAULTS, RECOVERY_FAULTS, Cuts, HintDisks, Stage, running_stage
+from tests.kit.nodes import Node
 from tests.kit.one_node import SKIPPED, Findings
 from tests.kit.operations import UNKNOWN_TEXT, Outcome
 from tests.kit.releases import earlier_cluster
 from tests.kit.scenarios.contract import SETTINGS, Plan, Report, run
+from tests.kit.slow_links import slow_links
+from tests.kit.wall_clock import give_own_clock
 from tests.kit.workloads import KINDS
 
 TOPIC = "contract"
@@ -58,10 +61,12 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     add("--short", action="store_const", dest="seconds", const=60.0, help="one minute")
     add("--level", type=str.upper, choices=LEVELS, default="DC_QUORUM")
     add("--faults", type=some_of(FAULTS), default=DEFAULT_FAULTS, help=f"by comma, of: {', '.join(FAULTS)}")
+    add("--recovery", action="store_true", help="also disks, datastores and clocks fail, on links of 100 Mbit/s")
     add("--workloads", type=some_of(KINDS), default=list(KINDS), help=f"by comma, of: {', '.join(KINDS)}")
     add("--seed", type=int, default=1)
     add("--set", type=setting, action="append", default=[], metavar="NAME=VALUE", help="a setting for every node")
     add("--clients", type=int, default=2, help="at each node")
+    add("--rest-ms", type=float, default=5.0, help="between two requests of a client")
     add("--longest", type=float, default=5.0, help="seconds that a fault may last")
     add("--patience", type=float, default=30.0, help="seconds for nodes to recover, and for replicas to be equal")
     add("--clock-jump-ms", type=int, default=1000, help="twice this is added to the tolerance for expiry")
@@ -74,6 +79,17 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
 @contextlib.contextmanager
 def stage_of(options: argparse.Namespace) -> Iterator[Stage]:
     layout, conf = LAYOUTS[options.layout], {**SETTINGS, **dict(options.set)}
+    if options.recovery:
+        with slow_links() as links:
+
+            def prepare(nodes: list[Node]) -> None:
+                links.limit(nodes)
+                for node in nodes:
+                    give_own_clock(node)
+
+            with running_stage(layout, prepare=prepare, datastore_persistence="aof_everysec", **conf) as stage:
+                yield stage
+        return
     if not options.release:
         with running_stage(layout, hint_disks="fill-disks" in options.faults, **conf) as stage:
             yield stage
@@ -87,6 +103,7 @@ def stage_of(options: argparse.Namespace) -> Iterator[Stage]:
 
 def main(argv: Sequence[str]) -> int:
     options = parsed(argv)
+    options.faults = [*options.faults, *((*RECOVERY_FAULTS, "full") if options.recovery else ())]
     with stage_of(options) as stage:
         stage.clock_jump_ms = options.clock_jump_ms
         faults = [name for name in options.faults if stage.allows(name)]
@@ -96,7 +113,7 @@ def main(argv: Sequence[str]) -> int:
             return SKIPPED
         plan = Plan(
             options.seconds, options.level, faults, options.workloads, options.seed, options.clients,
-            longest_fault_s=options.longest, patience_s=options.patience,
+            rest_s=options.rest_ms / 1000, longest_fault_s=options.longest, patience_s=options.patience,
             unknown_texts=[UNKNOWN_TEXT, *options.unknown],
         )  # fmt: skip
         report = run(stage, plan, lambda line: print(line, flush=True))

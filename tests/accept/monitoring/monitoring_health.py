@@ -14,7 +14,7 @@ from typing import Any
 
 from dynomite_mp.enums import ExitCode
 from tests.kit.admin_port import document
-from tests.kit.faults import FAULTS, Stage, running_stage
+from tests.kit.faults import FAULTS, RECOVERY_FAULTS, Stage, running_stage
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import Findings
 
@@ -87,7 +87,7 @@ def try_fault(stage: Stage, fault: str, findings: Findings) -> None:
 
 
 def main(argv: Sequence[str]) -> int:
-    faults = [name for name in FAULTS if name != "none"]
+    faults = [name for name in FAULTS if name != "none" and name not in RECOVERY_FAULTS]
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
     parser.add_argument("--faults", nargs="+", choices=faults, default=faults)
     findings = Findings()

@@ -122,6 +122,7 @@ def _clock_ahead(run, machines):
         machine.store.execute([b"SCAN", b"0"], machine.wall_us() // 1000)  # Redis expires keys in the background
     run.ledger.excuse(lambda fact: fact.can_expire)
     run.has_wrong_clocks = True
+    run.world.run(0.11)  # no node can notice a step that is undone before it has read its clock
 
     def end():
         for machine in machines:
@@ -139,11 +140,16 @@ def _rotten_entry(run, machines):
 
 
 def _kill_after_entry(run, machines):
-    """As a leader, it dies when its followers have an entry and have not acknowledged it."""
+    """As a leader, it dies when it has sent a transaction to its followers."""
     world, machine = run.world, machines[0]
+    leader = world.leader_of(world.shards[0])
+    machine = leader if leader in machines else machine
     logs = [replica.copy.log for replica in machine.node.replicas.values()]
     before = [log.last for log in logs]
+    request, take = run.ledger.next_write("both")
+    runs.send(machine, request, run.level, take)
     world.run(0.5, lambda: [log.last for log in logs] != before, every_us=0)
+    world.run(0.0001)
     return runs.FAULTS["kill"](world, machine)
 
 
@@ -236,12 +242,12 @@ class Disaster:
     def _count(self, name, amount=1):
         """A sync takes only milliseconds here, so it gets a burst of writes to race with."""
         self.world.counts[name] += amount
-        for number in range(BURST) if name == "log_full_syncs" and not self._is_over else ():
-            self.world.at(number * 700, self._write_once)
+        for _ in range(BURST) if name == "log_full_syncs" and not self._is_over else ():
+            self.world.at(self.rng.randrange(BURST * 700), self._write_once)
 
     def _write_once(self):
         if leader := self.world.leader_of(self.world.shards[0]):
-            request, take = self.ledger.next_write()
+            request, take = self.ledger.next_write(self.rng.choice(("both", "both", "push", "rename")))
             runs.send(leader, request, self.level, take)
 
     def _watch(self):
@@ -286,6 +292,18 @@ class Disaster:
 
     def _operate(self):
         """Take the first choice that `recover` offers. All machines are running, so it names a leader."""
+        for shard in self.world.shards:  # all disks were new once, and a copy of the earlier cluster has returned
+            machines = [self.world.machines[one] for one in shard.members]
+            ids = [one.node.replicas[shard.name].copy.ballot.log_id for one in machines]
+            if len(set(ids) - {0}) > 1 and "older_machine" in self.faults:
+                assert any("cluster" in one.node.replicas[shard.name].trouble for one in machines)
+                rarest = min(filter(None, ids), key=ids.count)
+                for machine in (one for one, own in zip(machines, ids, strict=True) if own == rarest):
+                    self.switch_off(machine)
+                    self.damage(machine, _new_disk)
+                    self.switch_on(machine)
+                self.ledger.excuse(lambda _: True)
+                return
         for machine in self.world.machines.values():
             for replica in machine.node.replicas.values():
                 if (stuck := replica.diagnosis()) and stuck.choices[0].leader and replica.trouble:

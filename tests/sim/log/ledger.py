@@ -44,10 +44,11 @@ class Ledger:
         self._written = set()
         self._refused = set()
 
-    def next_write(self):
+    def next_write(self, kind=None):
         """Return a request, and the function that takes its outcome."""
         rng, number = self._world.rng, next(self._numbers)
-        value, kind = b"v%d" % number, rng.choice(("push", "push", "both", "set", "expiring", "rename", "delete"))
+        value = b"v%d" % number
+        kind = kind or rng.choice(("push", "push", "both", "set", "expiring", "rename", "delete"))
         if kind in ("rename", "delete") and self._strings:
             old = self._strings.pop(rng.randrange(len(self._strings)))
             was_kept = old in self.facts
