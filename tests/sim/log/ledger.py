@@ -63,7 +63,7 @@ class Ledger:
         if kind == "push":
             return (b"RPUSH", tag, value), self._taker([Fact(tag, value)], value)
         if kind == "both":
-            pushes = Transaction(tuple((b"RPUSH", tag + end, value) for end in (b"a", b"b")))
+            pushes = Transaction(((b"INCR", tag + b"n"), *((b"RPUSH", tag + end, value) for end in (b"a", b"b"))))
             return pushes, self._taker([Fact(tag + end, value) for end in (b"a", b"b")], value)
         value *= rng.choice((1, 1, 1, LARGE_REPEATS))
         fact = Fact(b"%bk%d" % (tag, number), value, kind == "expiring")
@@ -112,7 +112,9 @@ class Ledger:
         """`is_exact`: no write may have been applied twice or in part."""
         found, values = [], self._final_values()
         for key, value in values.items():
-            if key.startswith(RESERVED):
+            if key.endswith(b"}n") and is_exact and int(value) != len(values.get(key[:-1] + b"a", ())):
+                found.append(f"{key!r} is {value!r}, which is not the number of its transactions")
+            if key.startswith(RESERVED) or key.endswith(b"}n"):
                 continue
             elements = Counter(value if isinstance(value, list) else [value])
             if wrong := [one for one in elements if one not in self._written or one in self._refused]:
