@@ -191,6 +191,9 @@ class Datastore(Protocol):
     def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
         """About `count` keys of this shard, from cursor 0 until the cursor is 0 again."""
 
+    def positions(self) -> Job[list[str]]:
+        """The shards that have a record in this datastore, if it can return to an earlier state."""
+
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         """Those of the keys that do not exist."""
 

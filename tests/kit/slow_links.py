@@ -30,6 +30,8 @@ class Links:
         self._rate = f"{megabits_per_s}mbit"
 
     def limit(self, nodes: Sequence[Node]) -> None:
+        for node in nodes:  # a node that is forked from the preloaded process would be outside the namespace
+            node.environ["PYTHONUNBUFFERED"] = "1"
         lines = ["qdisc add dev lo root handle 1: htb"]
         for number, node in enumerate(nodes, 1):
             lines.append(f"class add dev lo parent 1: classid 1:{number} htb rate {self._rate} burst 64k quantum 60000")

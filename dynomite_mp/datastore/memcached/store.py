@@ -128,6 +128,10 @@ class MemcacheStore:
     def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
         return self._keyspace.scan(cursor)
 
+    def positions(self) -> Job[list[str]]:
+        yield from self.pause()
+        return []
+
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         replies = yield from self._transactions.read([line_of(b"mg", key, b"u") for key in keys])
         return [key for key, reply in zip(keys, replies, strict=True) if reply.startswith(b"EN")]

@@ -205,6 +205,18 @@ class RedisStore:
         later = range(database + 1, self._options.databases)
         return next((number for number in later if b"\ndb%d:" % number in sizes), 0), keys
 
+    def positions(self) -> Job[list[str]]:
+        cursor, found = b"0", []
+        while True:
+            asked = request(b"SCAN", cursor, b"MATCH", RESERVED + b"*", b"COUNT", ELEMENTS_AT_ONCE)
+            (page,) = yield from self._transactions.one_by_one([(0, asked)], 2)
+            if is_error(page):
+                raise trouble(page)
+            cursor, keys = _parsed(page)
+            found += [key.removeprefix(RESERVED).decode(errors="replace") for key in keys if key.startswith(RESERVED)]
+            if cursor == b"0":
+                return found
+
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         replies = yield from self._about_each(b"EXISTS", keys)
         return [key for key, reply in zip(keys, replies, strict=True) if reply == b":0\r\n"]

@@ -119,6 +119,7 @@ class LocalCopy:
         self.refusal = ""  # the datastore's last reason not to apply a write
         self.clock_ms = self.expired_ms = 0  # see Record
         self.expiry_doubts = 0  # counts the reasons for `expired_ms`
+        self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
         self.needs_full_scan = False  # during a sync, an entry has moved keys that it does not name
         self.ballot = self._load_ballot()
         if has_crashed or self.log.was_damaged:
@@ -265,6 +266,7 @@ class LocalCopy:
             else:
                 self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
         self.commit = min(self.commit, self.log.last)
+        self.may_be_outdated |= bool(self.remains)
         if self.contents is not Contents.UNKNOWN:
             yield from self.save()
 

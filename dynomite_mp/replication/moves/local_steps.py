@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
+from dynomite_mp.membership.topology import LARGEST_TOKEN
 from dynomite_mp.protocol.log.entries import Position
 from dynomite_mp.protocol.log.moves import Pull, Pulled, Report
 from dynomite_mp.replication.log.leader import Leader
@@ -130,6 +131,7 @@ class LocalSteps:
         self._now_ms, cluster_map = now_ms, self._store.stored.map
         if cluster_map is None:
             return
+        self._note_outdated()
         self._host.connect(self.is_active)
         self.restrain()
         job = None
@@ -141,6 +143,17 @@ class LocalSteps:
         if job is not None:
             self._job = job
             self.on_replies(None)
+
+    def _note_outdated(self) -> None:
+        """A datastore that has returned to a state from before a change has that change's leftovers again."""
+        outdated = [replica.copy for replica in self._replicas if replica.copy.may_be_outdated]
+        everything = ((0, LARGEST_TOKEN),)
+        if not outdated or self._takes_part:
+            return
+        if self._store.save(replace(self._store.stored, held=everything, has_leftovers=True, awaits_others=True)):
+            self._cleaning = None
+            for copy in outdated:
+                copy.may_be_outdated = False
 
     def restrain(self) -> None:
         """Holds requests and freezes replicas as the map demands. A new log needs this before its first turn."""
@@ -214,17 +227,19 @@ class LocalSteps:
     def _clean_page(self, cluster_map: ClusterMap) -> Job[None]:
         layout, me = cluster_map.layout, self._store.stored.id
         ranges = without(self._store.stored.held, layout.ranges_of(me))
+        if self._cleaning is None:
+            self._cleaning = self._host.datastore(NAME, ranges), 0
+            yield from self._cleaning[0].open()
+        store, cursor = self._cleaning
         if ranges:
-            if self._cleaning is None:
-                self._cleaning = self._host.datastore(NAME, ranges), 0
-                yield from self._cleaning[0].open()
-            store, cursor = self._cleaning
             cursor = yield from delete_keys(store, cursor)
             self._cleaning, self._next_ms = (store, cursor), self._now_ms + deletion_ms(cluster_map.rate)
             if cursor:
                 return
         former = self.former_shards(cluster_map, me)
-        yield self._host.forget([*former, NAME])
+        positions = yield from store.positions()
+        current = {replica.shard.name for replica in self._replicas}
+        yield self._host.forget([*former, NAME, *(one for one in positions if current and one not in current)])
         self._host.remove_files(former)
         self._cleaning = None
         if self._store.save(replace(self._store.stored, held=(), has_leftovers=False)):

@@ -19,9 +19,10 @@ from tests.kit.one_node import Findings
 
 TOPIC = "log_syncs"
 TITLE = "a full sync carries very large values without errors, and is nearly as fast as Redis' own"
-SHORT = "--keys 50000 --string-megabytes 20 --fields 100000"
+SHORT = "--keys 50000 --string-megabytes 20 --fields 100000 --writes 10000"
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
 VALUE = b"v" * 100
+PARTS = ("large", "transaction", "speed")
 
 
 def store_keys(store: Resp, count: int) -> None:
@@ -122,15 +123,31 @@ def check_large(findings: Findings, megabytes: int, fields: int) -> None:
             findings.check(many(one, asked) == (found := many(other, asked)), f"the copy equals the leader: {found}")
 
 
+def check_transaction(findings: Findings, count: int) -> None:
+    with running_cluster(LAYOUTS["1x3"], **QUORUM) as cluster:
+        cluster.wait_leading()
+        leader = cluster.leader_of(b"n")
+        with next(node for node in cluster.nodes if node is not leader).connect(100) as client:
+            client.call("MULTI")
+            for _ in range(count // 1000):
+                many(client, [(b"INCR", b"n")] * 1000)
+            began_s, replies = time.monotonic(), client.call("EXEC")
+        last = replies[-1] if isinstance(replies, list) else replies
+        findings.check(last == count, f"a MULTI of {count} writes: {last} after {time.monotonic() - began_s:.1f} s")
+
+
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
-    parser.add_argument("--only", choices=["large", "speed"], nargs="+", default=["large", "speed"])
+    parser.add_argument("--only", choices=PARTS, nargs="+", default=PARTS)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--string-megabytes", type=int, default=200)
+    parser.add_argument("--writes", type=int, default=300_000)
     parser.add_argument("--fields", type=int, default=2_000_000)
     options, findings = parser.parse_args(list(argv)), Findings()
     if "large" in options.only:
         check_large(findings, options.string_megabytes, options.fields)
+    if "transaction" in options.only:
+        check_transaction(findings, options.writes)
     if "speed" in options.only:
         check_speed(findings, options.keys)
     return findings.code

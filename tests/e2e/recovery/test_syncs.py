@@ -157,13 +157,12 @@ def test_a_replica_with_room_leads_when_only_the_leaders_datastore_is_full():
             stage.cluster.wait_equal()
 
 
+@needs_slow_links
 def test_a_transaction_that_takes_longer_than_the_timeout_gets_its_reply():
-    count = 300_000
-    with log_stage(peer_silence_ms=30_000) as stage:
+    """The link makes it slow, whatever the machine. `make accept TOPIC=log_syncs` has one of 300,000 writes."""
+    with slow_stage(10, peer_silence_ms=5000) as (stage, _):
         _, other, _ = leader_first(stage.cluster)
         with other.connect(100) as client:
             assert client.call("dyno_config:conn_consistency", "DC_QUORUM") == client.call("MULTI") == b"OK"
-            for _ in range(count // 10_000):
-                assert set(many(client, [(b"INCR", b"n")] * 10_000)) == {b"QUEUED"}
-            replies = client.call("EXEC")
-            assert not is_error(replies) and replies[-1] == count
+            assert set(many(client, [(b"RPUSH", b"list", b"x" * 400)] * 10_000)) == {b"QUEUED"}
+            assert client.call("EXEC") == list(range(1, 10_001))

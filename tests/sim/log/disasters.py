@@ -153,6 +153,19 @@ def _kill_after_entry(run, machines):
     return runs.FAULTS["kill"](world, machine)
 
 
+def _interrupted_sync(run, machines):
+    """The first machine syncs, and the second fails when the first pages have arrived."""
+    world, counts = run.world, run.world.counts
+    run.switch_off(machines[0])
+    world.run(0.01)
+    run.damage(machines[0], run.rng.choice((_empty_datastore, _lost_position)))
+    run.switch_on(machines[0])
+    least = counts["log_synced_keys"] + run.rng.randrange(1, 30)
+    world.run(1, lambda: counts["log_synced_keys"] >= least, every_us=0)
+    name = run.rng.choice(("kill", "kill", "pause", "partition", "store_kill"))
+    return runs.FAULTS[name](world, machines[1]) if machines[1:] else lambda: None
+
+
 def _poison(run, machines):
     tag = b"{poison%d}" % len(run.events)
     runs.send(machines[0], (b"SUNIONSTORE", tag, tag + b"x"), run.level, lambda *_: None)
@@ -184,6 +197,7 @@ OTHERS = {
     "clock": _clock_ahead,
     "rotten_entry": _rotten_entry,
     "kill_after_entry": _kill_after_entry,
+    "interrupted_sync": _interrupted_sync,
     "poison": _poison,
     "lost_for_good": _lost_for_good,
 }

@@ -119,14 +119,9 @@ def with_reloads_in_entries():
     return mock.patch.object(Batches, "_run", reloading)
 
 
-def with_values_at_any_position():
-    """Copied values are applied when they arrive, and not behind the entry at which they were read."""
-    on_values = Copier.on_values
-
-    def at_once(self, sender, values):
-        on_values(self, sender, values._replace(seq=self._copy.log.last, term=self._copy.log.term))
-
-    return mock.patch.object(Copier, "on_values", at_once)
+def without_scanning_again():
+    """A sync whose source is lost counts as complete."""
+    return mock.patch.object(Copier, "_all_passes", lambda _: ())
 
 
 def without_parts():
@@ -155,7 +150,7 @@ RECOVERY_MUTANTS = {
     "with own keys as foreign": (with_own_keys_as_foreign, ("lost_position", "kill")),
     "without checksums": (without_checksums, ("rotten_entry",)),
     "with reloads in entries": (with_reloads_in_entries, ("kill_after_entry",)),
-    "with values at any position": (with_values_at_any_position, ("empty_datastore", "lost_position")),
+    "without scanning again": (without_scanning_again, ("interrupted_sync",)),
     "without parts": (without_parts, ("kill",)),
     "with hanging requests sent again": (with_hanging_requests_sent_again, ("poison",)),
     "without reloading expired keys": (without_reloading_expired_keys, ("clock",)),
