@@ -166,6 +166,8 @@ class Heartbeat(NamedTuple):
     hears_directly: Sequence[str]
     statuses: dict[str, Sequence[Any]]
     version: int = 1
+    outboxes: dict[str, int] = {}
+    """For each shard with overwrites in the sender's outbox: the entry that the oldest one came after."""
 
 
 class Relay(NamedTuple):

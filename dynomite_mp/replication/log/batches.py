@@ -215,7 +215,11 @@ class Batches:
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> None:
         number, _, _, _, writes, since, timestamp = request
         work = self._executor.prepare_writes(writes)
-        if losing := self._overwrites.newer_among(work.keys, origin, since, timestamp):
+        losing = self._overwrites.newer_among(work.keys, origin, since, timestamp)
+        if since + 1 < self._copy.log.first:  # the log had no room for all that it has missed
+            changes = self._copy.log.changes.get(work.keys).items()
+            losing |= {key for key, one in changes if one.seq > since and one.timestamp > timestamp}
+        if losing:
             work = self._executor.prepare_writes([write for write in writes if write[2][0] not in losing])
         timestamp = min(timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         batch.add(work, origin, number, timestamp, b"", AT_ONE)

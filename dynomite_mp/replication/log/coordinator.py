@@ -103,6 +103,11 @@ class Coordinator:
         return self._blind_writes + sum(map(len, self._earlier))
 
     @property
+    def outbox_since(self) -> int | None:
+        """The entry that the oldest unconfirmed overwrite came after."""
+        return next((run.since for run in chain(*(one.sent.values() for one in self._earlier), self._blind)), None)
+
+    @property
     def can_send(self) -> bool:
         """Whether the first request that waits may go now."""
         if not self._stream.unsent or self._status is None or any(self._earlier):

@@ -273,8 +273,10 @@ class LogNode:
         self._beat_ms = around.now_ms
         statuses: dict[str, Sequence[Any]] = {name: replica.status() for name, replica in self.replicas.items()}
         times = self._boot, host.monotonic_us(), host.wall_us()
+        outboxes = {one.shard.name: since for one in self.coordinators if (since := one.outbox_since) is not None}
+        around.outboxes = outboxes
         for member, peer in peers.all.items():
-            heartbeat = Heartbeat(*times, peer.echo_us, peers.hears, peers.hears_directly, statuses, VERSION)
+            heartbeat = Heartbeat(*times, peer.echo_us, peers.hears, peers.hears_directly, statuses, VERSION, outboxes)
             if peers.routes.get(member) != member:
                 frame = frame_of(self._me, [("", heartbeat)])
                 host.send(member, frame)

@@ -41,6 +41,7 @@ class Peer:
     """The parts of that heartbeat on which roles and routes depend."""
     is_current: bool = False
     """It is in this datacenter, and has this version of the protocol or a later one."""
+    outboxes: dict[str, int] = field(default_factory=dict)
     echo_us: int | None = None
     lowest_us: int = 0
     highest_us: deque[int] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES))
@@ -84,6 +85,7 @@ class Peers:
         peer.hears, peer.hears_directly = heartbeat.hears, heartbeat.hears_directly
         peer.statuses = {shard: known(Status, fields) for shard, fields in heartbeat.statuses.items()}
         peer.is_current = heartbeat.version >= VERSION and not peer.is_remote
+        peer.outboxes = heartbeat.outboxes
         peer.echo_us = wall_us - heartbeat.sent_us
         peer.lowest_us = heartbeat.wall_us - monotonic_us
         if peer.highest_us and min(peer.highest_us) < peer.lowest_us:  # its clock has jumped ahead

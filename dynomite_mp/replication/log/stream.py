@@ -16,6 +16,7 @@ from dynomite_mp.replication.log.bulk import REPLIES, REQUESTS
 from dynomite_mp.replication.log.surroundings import Surroundings
 
 REQUESTS_AT_ONCE: Final = 1024
+INQUIRIES: Final = 10  # at least, within a timeout
 
 
 @dataclass(slots=True)
@@ -75,6 +76,10 @@ class Stream:
 
     def __len__(self) -> int:
         return len(self.unsent) + len(self.sent)
+
+    @property
+    def _inquiry_ms(self) -> float:
+        return min(self._first_patience_ms, self._around.limits.timeout_ms / INQUIRIES)
 
     def aim(self, leader: str, term: int) -> None:
         if (leader, term) != (self.leader, self.term):
@@ -137,7 +142,7 @@ class Stream:
                 moved_ms = max(sent_ms, around.bulk.received_ms(self.leader, (self._shard, REPLIES)))
                 for pending in self.sent.values():
                     self._extend(pending, moved_ms)
-            self._is_inquiring, self._resend_ms = True, around.now_ms + self._first_patience_ms
+            self._is_inquiring, self._resend_ms = True, around.now_ms + self._inquiry_ms
             around.send(self.leader, self._shard, Inquiry(self.term, self.origin, self._through))
         else:
             self.is_due = True
@@ -146,4 +151,5 @@ class Stream:
 
     def _note_progress(self) -> None:
         self._patience_ms, self._is_inquiring = self._first_patience_ms, False
-        self._resend_ms = self._around.now_ms + self._patience_ms
+        is_asked = self.leader and self._around.peers.is_current(self.leader)
+        self._resend_ms = self._around.now_ms + (self._inquiry_ms if is_asked else self._patience_ms)

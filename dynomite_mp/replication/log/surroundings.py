@@ -34,6 +34,7 @@ class Surroundings:
         self.clock_jumps = 0
         self.stepped_back_from_ms = 0
         """What the wall clock showed when it was last set back."""
+        self.outboxes: dict[str, int] = {}  # as in this node's last heartbeat
         self.bulk = Bulk(me, limits, host.nonce)
         self.outgoing: dict[str, list[tuple[str, Message]]] = {}
         self.own: deque[tuple[str, Message]] = deque()

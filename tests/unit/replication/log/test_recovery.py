@@ -325,3 +325,24 @@ def test_a_partition_that_outlasts_the_log_keeps_the_overwrites_and_deletions_of
     settle(world)
     assert world.counts["log_incomplete_merges"]
     assert [stored(majority, key) for key in ("k1", "k2", "k3", minority.member)] == [None, b"late", b"late", b"80"]
+
+
+@pytest.mark.parametrize("log_bytes", [1 << 30, 2000], ids=["in the log", "in the table of changed keys"])
+@pytest.mark.parametrize("nodes_per_rack", [1, 2])
+def test_an_outbox_that_returns_late_does_not_undo_later_writes(nodes_per_rack, log_bytes):
+    world = started(1, 3, nodes_per_rack, Limits(log_bytes=log_bytes, recent_bytes=500))
+    shard = world.shards[world.shard_index(b"{k}")]
+    leader = world.leader_of(shard)
+    others = [one for one in world.machines.values() if one is not leader]
+    victim = min(others, key=lambda one: one.member in shard.members)
+    world.run(1)
+    victim.node.outboxes.is_delaying = True
+    assert [ask(victim, "SET", key, "old") for key in ("{k}set", "{k}deleted", "{k}kept")] == [b"OK"] * 3
+    end = FAULTS["kill"](world, victim)
+    world.run(1)
+    for words in ("SET {k}set new", "SET {k}deleted new", "DEL {k}deleted", *["INCR {k}n"] * 40):
+        ask(leader, *words.split(), **QUORUM)
+    world.run(3)
+    end()
+    settle(world)
+    assert [stored(leader, key) for key in ("{k}set", "{k}deleted", "{k}kept")] == [b"new", None, b"old"]
