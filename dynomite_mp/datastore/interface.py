@@ -102,6 +102,8 @@ class Applied:
     partial: list[bytes] = field(default_factory=list)
     """Those of them that were missing, and now hold only the later writes."""
     refusal: str = ""
+    replaced: set[bytes] = field(default_factory=set)
+    """Keys that were dirty before, and that an entry has overwritten or deleted. They may be in `dirty` again."""
     has_moved_keys: bool = False
     """During a sync, a write that names no key may have moved stale keys to where the scan has already been."""
 
@@ -183,7 +185,7 @@ class Datastore(Protocol):
     def apply(
         self, entries: Sequence[Entry], dirty: Collection[bytes], record: bytes, is_partial: bool
     ) -> Job[Applied]:
-        """Applies entries and stores the record, as one transaction. Writes of dirty keys are left out.
+        """Applies entries and stores the record, as one transaction. Writes that build on dirty keys are left out.
 
         `is_partial`: a full sync is under way, so any key may be missing or stale.
         """

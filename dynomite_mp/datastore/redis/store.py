@@ -40,6 +40,7 @@ JOINED_BYTES, PAGE_BYTES = 64 << 10, 2 << 20
 NONE_EXPIRE: Final = re.compile(rb"\ndb0:keys=\d+,expires=0\b")
 LARGEST: Final = request(b"CONFIG", b"GET", b"proto-max-bulk-len")
 LARGEST_BYTES: Final = 512 << 20
+REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 ROOM_SHARE: Final = 0.95
 EXPIRING_HASHES: Final = re.compile(rb"(?:subexpiry|keys_with_volatile_items)=(\d+)")
 ELEMENTS: Final = {
@@ -145,8 +146,10 @@ class RedisStore:
         applied = Applied()
         if is_partial:
             entries = [_single_key_writes(entry, applied) for entry in entries]
+        rejected: dict[bytes, int] = {}
         while True:
-            writes, seqs = self._writes_of(entries, dirty, applied.dirty, is_partial)
+            applied.dirty, applied.replaced = dict(rejected), set()
+            writes, seqs = self._writes_of(entries, dirty, rejected, applied, is_partial or self.evicts)
             if len(writes) > PAUSE_EVERY:
                 yield from self.pause()
             try:
@@ -158,26 +161,38 @@ class RedisStore:
                     if not writes[at][2]:
                         raise trouble(reply) from None
                     for key in writes[at][2]:
-                        applied.dirty.setdefault(key, seqs[at])
-        if applied.dirty or not are_expected(writes, replies):
+                        rejected.setdefault(key, seqs[at])
+        if not are_expected(writes, replies):
+            failed = Applied()
             for write, seq, reply in zip(writes, seqs, replies, strict=True):
-                _note_reply(applied, write, seq, reply)
+                _note_reply(failed, write, seq, reply)
+            for key, seq in failed.dirty.items():
+                applied.dirty[key] = min(seq, applied.dirty.get(key, seq))
+            applied.partial, applied.refusal = failed.partial, failed.refusal or applied.refusal
         return applied
 
     def _writes_of(
-        self, entries: Sequence[Entry], dirty: Collection[bytes], found: dict[bytes, int], is_partial: bool
-    ) -> tuple[list[Write], list[int]]:
-        """What the datastore is sent, and the sequence number of each. Keys that cannot be applied go to `found`."""
+        self, entries: Sequence[Entry], dirty: Collection[bytes], rejected: Collection[bytes], applied: Applied,
+        checks_all: bool,
+    ) -> tuple[list[Write], list[int]]:  # fmt: skip
+        """What the datastore is sent, and the sequence number of each. Writes that are left out make keys dirty."""
         writes: list[Write] = []
         seqs: list[int] = []
+        found, replaced = applied.dirty, applied.replaced
         for entry in entries:
-            own, are_commands = to_apply(entry, is_partial or self.evicts)
+            own, are_commands = to_apply(entry, checks_all)
             if are_commands and not (dirty or found):
                 writes += own
                 own = []
             for write in own:
                 keys = write[2]
-                if write[0] == RELOAD or ((dirty or found) and any(key in dirty or key in found for key in keys)):
+                is_dirty = any(key in found or (key in dirty and key not in replaced) for key in keys)
+                if is_dirty and _replaces(write) and not any(key in rejected for key in keys):
+                    replaced.update(key for key in keys if key in dirty)
+                    for key in keys:
+                        found.pop(key, None)
+                    writes.append(write)
+                elif write[0] == RELOAD or is_dirty:
                     for key in keys:
                         found.setdefault(key, entry.seq)
                 elif not keys and write[3].startswith(HEAD):  # a script of an earlier release's entry
@@ -377,11 +392,21 @@ def _unreadable(error: bytes) -> bytes:
     return request(b"EVAL", b"return redis.error_reply(ARGV[1])", 0, b"ERR the leader cannot read it: " + error[1:-2])
 
 
+def _replaces(write: Write) -> bool:
+    """Whether the write's keys end the same whatever they held before."""
+    return write[0] == OVERWRITE and REPLACING.match(write[3]) is not None
+
+
 def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
     """A write that failed makes its keys dirty, and so does one that has read a dirty key."""
     kind, _, keys, _, expected, _ = write
     if is_error(reply):
         applied.refusal = trouble(reply).detail
+    elif applied.dirty and _replaces(write):
+        for key in keys:
+            if applied.dirty.pop(key, None) is not None:
+                applied.partial = [one for one in applied.partial if one != key]
+        return
     elif not (expected and reply != expected) and not any(key in applied.dirty for key in keys):
         return
     elif kind == EXPECT and reply != expected:

@@ -85,9 +85,10 @@ def newer(own: Status, voters: Mapping[str, Status]) -> list[str]:
 
 
 def _holding(status: Status) -> tuple[object, ...]:
-    """A verified position ranks above keys of unknown age."""
+    """A replica with dirty keys ranks by its other keys, and above keys of unknown age."""
     verified = START if status.remains else max(status.position, status.reach)
-    return verified, status.reach, status.remains, status.contents == Contents.UNKNOWN, status.unmerged
+    has_keys = status.remains, status.contents == Contents.UNKNOWN
+    return verified, status.position, status.reach, has_keys, status.unmerged
 
 
 def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:

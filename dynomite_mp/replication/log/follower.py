@@ -192,7 +192,7 @@ class Follower:
         has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or (copy.ballot.is_founder and needs_sync)
         if has_own and not self._has_handed_over:
             if self._hand_over is None:
-                self._hand_over = HandOver(self._around, self._shard, copy, self.leader, self.epoch, fork)
+                self._hand_over = HandOver(self._around, self._shard, copy, self.leader, outline, fork)
             if not self._hand_over.is_done:
                 return self._hand_over.next_job()
             if copy.ballot.unmerged_from:  # its sequence numbers are about to be used again
@@ -232,7 +232,7 @@ class Follower:
             self._copier.sync_all_keys()
         elif copy.ballot.is_founder or copy.ballot.base != outline.base:
             copy.promise(is_founder=True, base=outline.base)
-            self._hand_over = HandOver(self._around, self._shard, copy, self.leader, self.epoch, None)
+            self._hand_over = HandOver(self._around, self._shard, copy, self.leader, outline, None)
             self._copier.stop()
         self._start(outline)
 

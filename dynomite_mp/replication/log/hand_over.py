@@ -3,7 +3,7 @@
     1. the entries whose replies it gave without a majority, one request each; the leader merges them
     2. the whole values of the keys for which the leader has no merge rule
     3. the whole values of the keys in its table of changed keys, if its log has overflowed
-    4. all its keys, if its datastore predates the log, or if that table has overflowed too
+    4. all its keys, if its datastore predates the log, or if that table has overflowed too and the leader's has not
 
 Entries are numbered by their sequence numbers under an origin that is kept in the ballot, so a hand-over that is
 interrupted can start again, with any leader, and merges each entry once.
@@ -23,7 +23,7 @@ from dynomite_mp.protocol.log.entries import (
     Operation,
     unpack,
 )
-from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, Replies
+from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, Outline, Replies
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
@@ -45,8 +45,11 @@ class HandOver:
     the leader meanwhile, and so has only keys to hand over."""
 
     def __init__(
-        self, around: Surroundings, shard: Shard, copy: LocalCopy, leader: str, epoch: int, fork: int | None
+        self, around: Surroundings, shard: Shard, copy: LocalCopy, leader: str, outline: Outline, fork: int | None
     ) -> None:
+        epoch, known_after = outline.epoch, outline.first - 1 if outline.known_after is None else outline.known_after
+        # Without the leader's history, a key that this side never wrote would replace the other side's newer value.
+        self._may_send_all = fork is not None and known_after <= fork
         self._around = around
         self._copy = copy
         self._is_following = fork is None
@@ -79,7 +82,7 @@ class HandOver:
         )
         if copy.has_position and copy.log.known_after <= self._after:
             self._changed_from = b""
-        elif copy.has_position:
+        elif copy.has_position and self._may_send_all:
             self._cursor = 0
 
     @property
@@ -161,7 +164,7 @@ class HandOver:
     def _want_changed(self, start: bytes) -> None:
         rows = self._copy.log.changes.page(start, KEYS_AT_ONCE)
         self._changed_from = max(rows) + b"\0" if rows else None
-        if self._copy.log.known_after > self._after:  # the table was found damaged
+        if self._copy.log.known_after > self._after and self._may_send_all:  # the table was found damaged
             self._cursor = 0
         for key, change in rows.items():
             if change.seq > self._after and key != ALL_KEYS:

@@ -21,6 +21,7 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     pack,
 )
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 REPLY_BYTES_KEPT: Final = 1 << 20
@@ -142,6 +143,7 @@ class Merge:
         self._highest: dict[int, int] = {}  # the request number of each origin
         self._restated: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
         self._since, self._first = since, copy.log.first
+        self._oldest_us = UNLIMITED  # of the writes in the log
         self.is_complete = since + 1 >= copy.log.first
 
     def read_log(self) -> Job[None]:
@@ -156,6 +158,8 @@ class Merge:
     def _read(self, entry: Entry) -> None:
         for origin, number, timestamp, _, writes, source in entry.operations:
             self._requests.add((origin, number))
+            if self._oldest_us == UNLIMITED and timestamp:
+                self._oldest_us = timestamp
             if writes and writes[0][0] == RESTATE:
                 keys = {write[2][0] for write in writes}
                 for own, last in entry.origins.items():
@@ -221,6 +225,12 @@ class Merge:
         return [write for write in writes if write[2][0] not in losing]
 
     def _is_outdated(self, key: bytes, timestamp: int) -> bool:
-        """Whether the leader's side wrote the key later, in an entry that its log had no room for."""
-        change = None if self.is_complete else self._copy.log.changes.get([key]).get(key)
-        return change is not None and self._since < change.seq < self._first and change.timestamp > timestamp
+        """Whether the leader's side may have written the key later, in an entry that its log does not have. A write
+        without a majority gives way if that is not known."""
+        if self.is_complete:
+            return False
+        log = self._copy.log
+        if log.known_after > self._since and 0 < timestamp < self._oldest_us:
+            return True
+        changes = log.changes.get([key, ALL_KEYS]).values()
+        return any(self._since < one.seq < self._first and one.timestamp > timestamp for one in changes)

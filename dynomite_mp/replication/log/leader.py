@@ -42,6 +42,7 @@ from dynomite_mp.replication.log.batches import Answer, Batch, Batches
 from dynomite_mp.replication.log.bulk import ENTRIES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
+from dynomite_mp.replication.log.outboxes import OutboxHistory
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.log.surroundings import Surroundings
 
@@ -102,8 +103,7 @@ class Leader:
             member: Progress(current_ms=around.now_ms) for member in shard.members if member != around.me
         }
         self._first = 0  # its first entry; 0 until that is made
-        self._outboxes = {one: 0 for one, peer in around.peers.all.items() if not peer.is_remote}
-        self._outboxes_from = 0
+        self._outboxes = OutboxHistory(around, shard.name)
         self._round = self._confirmed = 0
         self._received: dict[int, int] = {}  # the highest request number of each origin
         self._overtaking: dict[tuple[int, int], Requests] = {}  # by origin, and the number that each comes behind
@@ -173,7 +173,7 @@ class Leader:
             return job
         if self._around.now_ms > self._forget_ms + FORGET_MS:
             self._forget_ms = self._around.now_ms
-            self._note_outboxes()
+            self._outboxes.update(self._copy.commit)
             self._batches.forget_old()
             if self.exchange is not None:
                 self.exchange.forget_old()
@@ -403,16 +403,8 @@ class Leader:
             progress.in_flight.append((progress.next - 1, size_bytes))
             progress.in_flight_bytes += size_bytes
 
-    def _note_outboxes(self) -> None:
-        """An absent node may return with overwrites in its outbox. They must not undo the writes of its absence, so
-        the log keeps those."""
-        around, commit = self._around, self._copy.commit
-        for member in filter(around.peers.routes.__contains__, self._outboxes):
-            self._outboxes[member] = around.peers.all[member].outboxes.get(self._shard.name, commit)
-        self._outboxes_from = 1 + min((around.outboxes.get(self._shard.name, commit), *self._outboxes.values()))
-
     def _keep_from(self) -> int:
-        first = min(self._copy.commit + 1, self._outboxes_from)
+        first = min(self._copy.commit + 1, self._outboxes.keep_from)
         for progress in self._followers.values():
             first = min(first, progress.applied + 1)
         if self.exchange is None:  # an isolated leader does not know what other datacenters have

@@ -67,7 +67,8 @@ class Record(NamedTuple):
     origins: dict[int, int]
     remains: int = Remains.PART
     ahead: Position = START
-    """If it is AHEAD because the log lacks its last transaction: the position behind that."""
+    """A position that the keys have reached and the log may not show: that behind a transaction that the log lacks, or
+    with a negative term, that before the isolated leader's entries."""
     clock_ms: int = 0
     """The highest reading of the machine's clock since it was last set back."""
     expired_ms: int = 0
@@ -190,7 +191,10 @@ class LocalCopy:
         """The datastore may have the writes up to here, although its position is lower or unknown."""
         if self.remains is Remains.PART:
             return max(self.ballot.floor, self.log.position_at(self.log.first - 1))
-        return self.ballot.floor if self.remains else self._ahead if self.contents is Contents.AHEAD else START
+        if not self.has_position:
+            return self.ballot.floor if self.remains else START
+        is_ahead = self.contents is Contents.AHEAD or self.log.term < 0
+        return max(self.log.position_at(self.log.last) if self.dirty else START, self._ahead if is_ahead else START)
 
     def mark_dirty(self, keys: Iterable[bytes], seq: int) -> None:
         highest = next(reversed(self.dirty.values()), seq)
@@ -202,7 +206,7 @@ class LocalCopy:
     def mark_lost(self, remains: Remains, contents: Contents = Contents.LOST) -> None:
         """From now on it has no position. It still votes by what it has acknowledged."""
         self._raise_floor()
-        self.contents, self._remains, self.dirty = contents, remains, {}
+        self.contents, self._remains, self.dirty, self._ahead = contents, remains, {}, START
 
     def _raise_floor(self) -> None:
         if not self.remains:  # the entries of a sync were never acknowledged
@@ -222,9 +226,10 @@ class LocalCopy:
     def _record(
         self, term: int, seq: int, journal: Sequence[bytes], contents: Contents, dirty: Dirty, origins: dict[int, int]
     ) -> bytes:
+        ahead = self._ahead if term > 0 else max(self._ahead, self.log.position_at(seq))
         return pack((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
-            self._remains, self._ahead, self.clock_ms, self.expired_ms,
+            self._remains, ahead, self.clock_ms, self.expired_ms,
         ))  # fmt: skip
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
@@ -278,7 +283,7 @@ class LocalCopy:
             log.warning("shard %s: the datastore has lost its keys or its position; it needs a full sync", self.name)
             self.mark_lost(max(self.remains, Remains.KEYS) if has_keys else Remains.NOTHING)
         else:
-            self.contents, self.dirty, self.origins = Contents.EXACT, {}, {}
+            self.contents, self.dirty, self.origins, self._ahead = Contents.EXACT, {}, {}, START
 
     def has_keys(self) -> Job[bool]:
         cursor = 0
@@ -298,7 +303,7 @@ class LocalCopy:
             self._doubt("its log ends before the stored position")
         if is_next or (self.ballot.unmerged_from and record.seq > last):
             self.contents = max(self.contents, Contents.AHEAD)
-            self._ahead = (record.term, record.seq) if record.term > 0 else START
+            self._ahead = (record.term, record.seq) if record.term > 0 else self._ahead
             self.mark_dirty([ORIGINS, *(record.journal if is_next else [ALL_KEYS])], last + 1)
         elif self.ballot.unmerged_from:
             self.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
@@ -354,8 +359,9 @@ class LocalCopy:
         record = self.record(term, seq, journal, origins, stored_dirty)
         applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
         self.needs_full_scan |= applied.has_moved_keys
-        if not applied.dirty.keys() <= self.dirty.keys():
+        if applied.replaced or not applied.dirty.keys() <= self.dirty.keys():
             self.refusal = applied.refusal
+            self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
             for key, since in sorted(applied.dirty.items(), key=lambda item: item[1]):
                 self.mark_dirty((key,), since)
             yield from self.datastore.save(self.record(term, seq, journal, origins), applied.partial)
@@ -381,6 +387,7 @@ class LocalCopy:
         if self.has_position:  # the record first: an acknowledgement must not be ahead of it
             yield from self.datastore.save(self._record(term, seq, (), contents, left, origins))
         self.contents, self.dirty, self.origins = contents, left, origins
+        self._ahead = self._ahead if left else START
         return refused.keys()
 
     def roll_back(self, seq: int) -> Job[None]:

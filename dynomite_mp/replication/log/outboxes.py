@@ -1,8 +1,9 @@
-"""What the coordinators of one node share about the writes that they have acknowledged without a leader."""
+"""Writes that coordinators have acknowledged without a leader: what one node and what a leader know of them."""
 
 from typing import Protocol
 
 from dynomite_mp.replication.log.stream import Pending
+from dynomite_mp.replication.log.surroundings import Surroundings
 
 
 class OutboxOwner(Protocol):
@@ -32,3 +33,20 @@ class Outboxes:
         Programs store a job's data and then push its id, so whoever pops the id must find the data.
         """
         return any(one is not asking and one.leader and one.lacks(serial) for one in self.coordinators)
+
+
+class OutboxHistory:
+    """How much of its log a leader keeps for outboxes. An absent node may return with overwrites in its outbox, and
+    they must not undo the writes of its absence."""
+
+    def __init__(self, around: Surroundings, shard: str) -> None:
+        self._around = around
+        self._shard = shard
+        self._since = {one: 0 for one, peer in around.peers.all.items() if not peer.is_remote}
+        self.keep_from = 0
+
+    def update(self, commit: int) -> None:
+        peers = self._around.peers
+        for member in filter(peers.routes.__contains__, self._since):
+            self._since[member] = peers.all[member].outboxes.get(self._shard, commit)
+        self.keep_from = 1 + min((self._around.outboxes.get(self._shard, commit), *self._since.values()))

@@ -636,5 +636,6 @@ class Replica:
 
 
 def _is_fit(status: Status, most: Handicap) -> bool:
-    """Whether a follower could take over once it has caught up."""
-    return status.can_lead and status.contents < Contents.LOST and not status.sync and status.handicap <= most
+    """Whether a follower could take over once it has caught up, without the leader executing anything for it."""
+    needs_more = status.sync or status.unmerged or status.is_founder
+    return status.can_lead and status.contents < Contents.LOST and not needs_more and status.handicap <= most

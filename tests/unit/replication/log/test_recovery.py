@@ -346,3 +346,65 @@ def test_an_outbox_that_returns_late_does_not_undo_later_writes(nodes_per_rack, 
     end()
     settle(world)
     assert [stored(leader, key) for key in ("{k}set", "{k}deleted", "{k}kept")] == [b"new", None, b"old"]
+
+
+def test_replicas_that_replay_an_expired_key_keep_their_later_writes_and_win(world):
+    *others, stale = leader_first(world)
+    older = [one.store.snapshot() for one in others]
+    for words in ("INCR rate", "PEXPIRE rate 900", "INCR rate", "SET k1 1 PX 900", "INCR k1", "SET k1 forever"):
+        ask(others[0], *words.split(), **QUORUM)
+    stale.kill()
+    write(others[0], 10, prefix="later")
+    for machine, keys in zip(others, older, strict=True):
+        machine.kill()
+        machine.store.keys = keys
+    world.run(2)
+    world.start()
+    settle(world)
+    assert count_of(stale, b"later") == 10 and [stored(stale, key) for key in ("rate", "k1")] == [None, b"forever"]
+
+
+def test_a_leader_without_the_history_of_a_partition_keeps_its_quorum_writes(world):
+    first, second, minority = leader_first(world)
+    heal = partition(world, [minority.member])
+    world.run(2)
+    assert ask(minority, "SET", "k1", "earlier") == b"OK"
+    assert [ask(minority, "INCR", "n") for _ in range(3)] == [1, 2, 3]
+    entries_of(minority)[-1] = flipped(entries_of(minority)[-1][0], world.rng), entries_of(minority)[-1][1]
+    assert ask(minority, "INCR", "m") == 1
+    for words in ("SET k1 later", "SET k2 later", "DEL k3"):
+        ask(first, *words.split(), **QUORUM)
+    for machine in (second, first):  # a sync takes the log and the table
+        FAULTS["store_empty"](world, machine)()
+        world.run(3)
+    heal()
+    settle(world)
+    assert [stored(minority, key) for key in ("k1", "k2", "k3", "m")] == [b"later", b"later", None, b"1"]
+
+
+def test_a_leader_whose_clock_was_ahead_does_not_wait_for_a_follower_that_waits_for_it(world):
+    leader, other, minority = leader_first(world)
+    heal = partition(world, [minority.member])
+    world.run(2)
+    assert ask(minority, "INCR", "n") == ask(leader, "INCR", "m", **QUORUM) == 1
+    end = FAULTS["kill"](world, other)
+    for offset_us in (120_000_000, 0):
+        leader.clock_offset_us = offset_us
+        world.run(1)
+    heal()
+    world.run(3)
+    assert ask(leader, "INCR", "n", **QUORUM) == 2
+    end()
+
+
+def test_the_only_datastore_with_keys_wins_although_it_last_led_alone_and_its_log_is_gone(world):
+    survivor, *others = leader_first(world)
+    for machine in others:
+        replace_disk(machine)
+    world.run(2)
+    assert ask(survivor, "INCR", "n") == 1
+    survivor.kill()
+    survivor.disks = {}
+    world.start()
+    settle(world)
+    assert count_of(others[0]) == KEYS
