@@ -286,7 +286,7 @@ class Follower:
             self._around.host.on_written(entry.keys)
 
     def _note_commit(self) -> None:
-        copy, limits = self._copy, self._around.limits
+        copy = self._copy
         copy.commit = max(copy.commit, min(self._commit, copy.log.last))
         ballot = copy.ballot
         if ballot.unmerged_from and copy.commit >= self._joined_at:
@@ -295,6 +295,5 @@ class Follower:
             copy.promise(remembers=True)
         if self._around.now_ms > self._trimmed_ms + TRIM_MS:
             self._trimmed_ms = self._around.now_ms
-            keep_from = min(self._keep_from, copy.commit + 1, self._source.keep_from)
-            copy.log.trim(keep_from, limits.recent_bytes, limits.log_bytes)
+            copy.trim(min(self._keep_from, self._source.keep_from), self._around.limits)
         copy.log.compact()

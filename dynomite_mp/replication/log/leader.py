@@ -177,8 +177,7 @@ class Leader:
             self._batches.forget_old()
             if self.exchange is not None:
                 self.exchange.forget_old()
-            keep_from = min(self._keep_from(), self._source.keep_from)
-            self._copy.log.trim(keep_from, self._around.limits.recent_bytes, self._around.limits.log_bytes)
+            self._copy.trim(min(self._keep_from(), self._source.keep_from), self._around.limits)
         elif self.exchange is not None and self.exchange.has_more_to_forget:
             self.exchange.forget_old()
         self._copy.log.compact()

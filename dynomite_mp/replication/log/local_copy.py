@@ -31,7 +31,7 @@ from dynomite_mp.protocol.log.entries import RESERVED, RESET, START, Entry, Posi
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
 from dynomite_mp.replication.log.checksums import checksum_of, sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key
-from dynomite_mp.replication.log.ports import Disk
+from dynomite_mp.replication.log.ports import Disk, Limits
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -161,6 +161,9 @@ class LocalCopy:
         self.log.reset([], 0)
         self.ballot, self.commit, self.origins = Ballot(), 0, {}
         self._disk.save("ballot", self.ballot.stored(), sync=True)
+
+    def trim(self, keep_from: int, limits: Limits) -> None:
+        self.log.trim(min(keep_from, self.commit + 1), limits.recent_bytes, limits.log_bytes)
 
     # ---- what it holds
 
