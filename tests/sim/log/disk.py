@@ -55,7 +55,9 @@ class MemoryRecords:
 
     def trim(self, keep_from, least_bytes, most_bytes):
         size = sum(len(record) for record, _ in self.items)
-        while self.items and (size > most_bytes or (size > least_bytes and self.first < keep_from)):
+        while self.items and (
+            size > most_bytes or (size - len(self.items[0][0]) >= least_bytes and self.first < keep_from)
+        ):
             size -= len(self.items.pop(0)[0])
             self.first += 1
 
