@@ -409,8 +409,9 @@ class Replica:
             lost = tuple(one for one in newest.lost if not (one in statuses and statuses[one].is_open))
             leader = "" if any(status.term > 0 for status in statuses.values()) else newest.leader
             decision = newest if (lost, leader) == newest[1:] else Decision(newest.serial + 1, lost, leader)
-            self._around.has_news |= decision != self.copy.ballot.decision
-            self.copy.promise(decision=decision)
+            if decision != self.copy.ballot.decision:
+                self.copy.promise(decision=decision)
+                self._around.has_news = True
 
     # ---- its role
 

@@ -408,3 +408,16 @@ def test_the_only_datastore_with_keys_wins_although_it_last_led_alone_and_its_lo
     world.start()
     settle(world)
     assert count_of(others[0]) == KEYS
+
+
+def test_a_replica_with_a_full_disk_takes_a_decision_when_it_has_room(world):
+    leader, full, lost = leader_first(world)
+    end = FAULTS["kill"](world, lost)
+    (disk,) = full.disks.values()
+    disk.fill(0)
+    world.run(1)
+    replica_of(leader).decide([lost.member])
+    world.run(1)
+    disk.fill(None)
+    assert world.run(5, lambda: replica_of(full).copy.ballot.decision.lost == (lost.member,))
+    end()
