@@ -176,6 +176,10 @@ fuzz: build $(VENV)/.test-installed ## random input to the parsers, and to peer 
 
 # ---- the rest --------------------------------------------------------------------------------------------------------
 
+.PHONY: tables
+tables: build ## write the tables of settings, metrics, errors and commands into docs/
+	$(PY) -m docs.reference_tables
+
 .PHONY: docs
 docs: build $(VENV)/.docs-installed ## HTML of docs/ in docs/_build/html
 	$(PY) -m sphinx -E -q -W --keep-going -b html docs docs/_build/html

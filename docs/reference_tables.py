@@ -1,13 +1,14 @@
-"""A Sphinx extension that fills the reference pages from the project's own tables.
+"""Writes the project's own tables into the manual: `make tables`.
 
-A page asks for a table with the line `<!-- table: NAME -->`, where NAME is a key of `TABLES`. The line is replaced at
-every build, so a new setting, metric, error, command, merge rule or route appears in the manual without further work.
+A page has a table between the lines `<!-- table: NAME -->` and `<!-- end of table -->`, where NAME is a key of
+`TABLES`. The result is committed, so that the manual can be read in the repository. A test fails if it is out of date.
 """
 
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final
+from pathlib import Path
+from typing import Final
 
 import click
 
@@ -26,7 +27,8 @@ from dynomite_mp.protocol.redis.commands import COMMANDS, MOST_COMMANDS, WITH_SL
 from dynomite_mp.workers.admin.routes import ROUTES
 from dynomite_mp.workers.io.commands.administration import PASSED_ON
 
-MARKER: Final = re.compile(r"^<!-- table: ([\w-]+) -->$", re.MULTILINE)
+END: Final = "<!-- end of table -->"
+MARKED: Final = re.compile(rf"^<!-- table: ([\w-]+) -->$.*?^{END}$", re.MULTILINE | re.DOTALL)
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -48,9 +50,8 @@ def metrics() -> str:
     for family in families:
         name = family.name + "_total" * (family.type == "counter")
         labels = ", ".join(family._labelnames)  # type: ignore[attr-defined]
-        kind = f"{family.type}, by {labels}" if labels else family.type
-        entries[name] = f"`{name}` ({kind})\n: {sentence(family.documentation)}.\n\n"
-    return "".join(entries[name] for name in sorted(entries))
+        entries[name] = f"`{name}`", family.type, labels, sentence(family.documentation)
+    return table(("Metric", "Type", "Labels", "Meaning"), (entries[name] for name in sorted(entries)))
 
 
 def outcome(error: WireError) -> str:
@@ -110,7 +111,7 @@ def commands() -> str:
             names[served_by(row)].append(row.name.upper().replace("|", " "))
     first = ("Read", "Overwrite", "Write", "The", "All", "Refused")
     order = sorted(names, key=lambda where: ([*map(where.startswith, first), True].index(True), where))
-    return "".join(f"**{where}.**\n: {', '.join(sorted(names[where]))}\n\n" for where in order)
+    return "".join(f"**{where}.**\n\n{', '.join(sorted(names[where]))}\n\n" for where in order)
 
 
 WITHOUT_MEANING: Final = {
@@ -159,12 +160,15 @@ TABLES: Final[dict[str, Callable[[], str]]] = {
 
 
 def filled(page: str) -> str:
-    return MARKER.sub(lambda marker: TABLES[marker[1]](), page)
+    return MARKED.sub(lambda found: f"<!-- table: {found[1]} -->\n\n{TABLES[found[1]]().strip()}\n\n{END}", page)
 
 
-def setup(app: Any) -> dict[str, bool]:
-    def fill(_app: Any, _name: str, source: list[str]) -> None:
-        source[0] = filled(source[0])
+def outdated() -> dict[Path, str]:
+    """Return the pages whose tables differ from the code, with their current text."""
+    texts = {path: path.read_text() for path in Path(__file__).parent.rglob("*.md") if "_build" not in path.parts}
+    return {path: current for path, text in texts.items() if (current := filled(text)) != text}
 
-    app.connect("source-read", fill)
-    return {"parallel_read_safe": True}
+
+if __name__ == "__main__":
+    for path, text in outdated().items():
+        path.write_text(text)

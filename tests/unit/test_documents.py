@@ -43,12 +43,16 @@ def test_links_and_files_that_are_named_exist():
     ],
 )
 def test_a_reference_page_has_every_row_of_its_table(page, rows):
-    text = reference_tables.filled((ROOT / "docs" / page).read_text())
+    text = (ROOT / "docs" / page).read_text()
     assert [row for row in rows if row not in text] == []
 
 
+def test_the_generated_tables_are_current():
+    assert not list(reference_tables.outdated()), "run `make tables`"
+
+
 def test_the_command_reference_says_where_a_command_runs():
-    groups = re.findall(r"\*\*(.*)\*\*\n: (.*)", reference_tables.commands())
+    groups = re.findall(r"\*\*(.*)\*\*\n\n(.*)", reference_tables.commands())
     where = {name: title for title, names in groups for name in names.split(", ")}
     assert where["GET"].startswith("Read") and where["SETEX"].startswith("Overwrite")
     assert where["INCR"] == where["LPUSH"] == "Write: the key's leader."
