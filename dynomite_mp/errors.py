@@ -351,6 +351,12 @@ _LATER: tuple[Row, ...] = (
         "executed; see dynomite-mp status",
         NOT_YET | Fate.AWAY,
     ),
+    (
+        "partly_executed",
+        "-ERR dynomite-mp: outcome unknown: a part of the command was refused, and the rest may have been executed; "
+        "see dynomite-mp status, and read the keys before sending it again",
+        Fate.OPEN,
+    ),
 )
 
 

@@ -243,6 +243,10 @@ class Commands(Protocol):
     def may_hang(self, command: bytes) -> bool:
         """Whether it can keep a datastore busy for long, as a script can."""
 
+    @property
+    def in_order(self) -> Callable[[bytes], bytes] | None:
+        """Turns a read into a write that changes nothing, so that it keeps its place among a client's writes."""
+
     def joins(self, command: bytes) -> bool:
         """Whether it may travel in one request with its neighbours, which costs much less than one each."""
 

@@ -18,6 +18,7 @@ from typing import Any
 
 from tests.bench import peers
 from tests.bench.peers import OTHER_TREE, Peer, PeerMissingError, environ_of_tree, first_line, node_command, other_tree
+from tests.bench.relay import RELAY, Relay
 from tests.kit.c_node import CNode, c_binary
 from tests.kit.cluster import Cluster
 from tests.kit.load import process_tree
@@ -193,9 +194,10 @@ def start_redis(directory: Path, layout: Layout) -> Peer:
     return peers.start_redis(directory, 21000)
 
 
-STARTERS: dict[str, Callable[[Path, Layout], ClusterPeer | Peer | RedisWithReplicas]] = {
+STARTERS: dict[str, Callable[[Path, Layout], ClusterPeer | Peer | RedisWithReplicas | Relay]] = {
     NODE: start_ours,
     REDIS_REPLICAS: RedisWithReplicas,
+    RELAY: lambda directory, layout: Relay(directory, len(layout.racks)),
     OTHER_TREE: start_other_tree,
     "dynomite-c": start_dynomite_c,
     "redis": start_redis,

@@ -15,11 +15,12 @@ from typing import Any
 from tests.bench.measure import Median, Round, at_one_speed, beside
 from tests.bench.scenarios import NODE, Goal, Scenario
 
-RIVALS = ("other-tree", "dynomite-c", "nutcracker", "redis", "redis+2")
+RIVALS = ("other-tree", "dynomite-c", "nutcracker", "redis", "redis+2", "c-relay")
 FIGURE_WORDS = {
     "cpu_us": "CPU per request",
     "coordinator_cpu_us": "CPU per request of the coordinator",
     "added_ms": "added latency",
+    "p50_ms": "median latency",
     "p99_ms": "p99",
     "requests_per_s": "requests/s",
 }

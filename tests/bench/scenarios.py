@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from tests.bench import bullmq
 from tests.bench.clusters import NODE, REDIS_REPLICAS, Layout
 from tests.bench.redis_benchmark import KEYSPACE, Load
+from tests.bench.relay import RELAY
 
 
 @dataclass(frozen=True)
@@ -105,6 +106,17 @@ REPLICATED_LOADS = (
 )
 FRAMEWORK_LOADS = tuple(load.name for load in REPLICATED_LOADS if load.lines)
 
+SCRIPT_LINES = TOGETHER_LOADS[1].lines
+LEADER_LOADS = (
+    Load("INCR -c 1", "INCR", 1, 1, 4_000, 1_000),
+    Load("EVAL -c 1", "", 1, 1, 4_000, 1_000, SCRIPT_LINES),
+    Load("INCR -c 8", "INCR", 8, 1, 16_000, 4_000),
+    Load("INCR -P 16", "INCR", 50, 16, 400_000, 80_000),
+    Load("EVAL", "", 50, 1, 30_000, 8_000, SCRIPT_LINES),
+    *(Load(name, name, 50, 1, 60_000, 12_000) for name in ("INCR", "GET", "SET")),
+)
+FOLLOWER_LOADS = tuple(replace(load, name=f"{load.name} at a follower", first_place=1) for load in LEADER_LOADS)
+
 SCENARIOS = {
     "single": Scenario(
         name="single",
@@ -163,6 +175,17 @@ SCENARIOS = {
             Goal("cpu_us", ("GET", "SET", "INCR"), REDIS_REPLICAS, 1.2),
             Goal("cpu_us", ("SET -P 16", "INCR -P 16"), REDIS_REPLICAS, 1.5),
             Goal("cpu_us", FRAMEWORK_LOADS, REDIS_REPLICAS, 2.0),
+        ),
+    ),
+    "relay": Scenario(
+        name="relay",
+        what="three racks beside the same design in plain C; CPU of nodes and datastores together",
+        peers=(NODE, RELAY),
+        parts=(Part(LEADER_LOADS + FOLLOWER_LOADS, Layout("3 racks DC_ONE", (1, 1, 1), "DC_ONE", counts_stores=True)),),
+        goals=(
+            *(Goal(figure, ("INCR -c 1", "EVAL -c 1"), RELAY, 1.5) for figure in ("cpu_us", "p50_ms")),
+            Goal("cpu_us", ("INCR -c 8", "INCR -P 16", "EVAL"), RELAY, 1.3),
+            Goal("cpu_us", ("INCR", "GET", "SET"), RELAY, 1.0),
         ),
     ),
     "tls": Scenario(

@@ -106,6 +106,8 @@ class MemcacheCommands:
     def may_hang(self, command: bytes) -> bool:
         return False
 
+    in_order = None
+
     def joins(self, command: bytes) -> bool:
         return False
 

@@ -63,7 +63,7 @@ cdef class Calls:
             elif words[0] == script_probes.FORGET:
                 self.writes.append((MODIFY, 0, (), request_of([b"UNLINK", words[1]]), b"", 0))
             else:
-                said = b":%d\r\n" % value if type(value) is int else script_notes.reply_of(value)
+                said = script_notes.reply_of(value)
                 if not add_simple(self.writes, self.database, None, request_of(words), said, self.now_ms, self.room):
                     self.note_other(self, words, said, *written)
         self.database = selected

@@ -97,7 +97,7 @@ cdef class RedisExecutor:
         if self.calls_unknown_function(plans):
             listed, = yield from self.connection.one_by_one([(0, request_of([b"FUNCTION", b"LIST", b"WITHCODE"]))], 2)
             self.functions = {} if listed[0] == c'-' else functions_in(listed)
-        started_ms = clock_ms()
+        self.effects.now_ms = started_ms = clock_ms()
         probed = self.make_steps(plans, started_ms)
         protocol = max([work.protocol for work in works], default=0)
         replies = yield from self._execute(plans, about_each(b"PTTL", probed), record, protocol)
@@ -232,6 +232,9 @@ cdef class RedisExecutor:
             plan.writes = entry.checked(plan.run.writes(replies, self.effects.writes_of)) if plan.is_write else ()
         elif plan.given:
             self.finish_given(plan, replies, entry)
+        elif plan.how == transactions.EVICTED:
+            self.watches.note_writes(entry.note_missing(plan.keys))
+            plan.reply = OK_LINE
         elif plan.how == transactions.WATCH:
             self.watches.begin(plan.watch, plan.watched, replies, entry.started_ms)
             plan.reply = OK_LINE

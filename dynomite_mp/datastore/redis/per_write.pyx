@@ -6,7 +6,7 @@ What is rare leaves by the way of the general code: commands with several keys, 
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport int64_t, uint32_t
-from libc.string cimport memcpy
+from libc.string cimport memchr, memcmp, memcpy
 
 from dynomite_mp.protocol.buffer cimport Buf, ByteBuffer, buf_clear, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport (
@@ -16,13 +16,15 @@ from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan, Span, arg_is, re
 from dynomite_mp.protocol.redis.effects cimport effect_of
 from dynomite_mp.protocol.redis.expiry cimport absolute_expiry
 from dynomite_mp.protocol.redis.request_writer cimport put_array, put_bulk
-from dynomite_mp.protocol.redis.resp cimport arg_integer, next_request, nth_arg
+from dynomite_mp.protocol.redis.resp cimport arg_integer, has_word, next_request, nth_arg
 from dynomite_mp.protocol.verdicts cimport EFFECT_SAME, EXPIRY_ABSOLUTE
 
 from dynomite_mp.datastore.interface import Executed
 from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, MODIFY, NO_DEADLINE, OVERWRITE, RELOAD
+from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.commands import COMMAND_IDS, COMMANDS
-from dynomite_mp.protocol.redis.databases import NAME_MARK, named
+from dynomite_mp.protocol.redis.databases import NAME_MARK, named, unaddressed
+from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 cdef enum:
@@ -58,11 +60,13 @@ cdef int form_of(row) except -1:
 cdef Py_ssize_t HEAD_BYTES = len(NAME_MARK) + 2
 cdef long KIND_OVERWRITE = OVERWRITE, KIND_RELOAD = RELOAD, KIND_CANCELLED = CANCELLED
 cdef uint32_t SET_ID = COMMAND_IDS["set"], DEADLINE_ID = COMMAND_IDS["pexpireat"]
-cdef uint32_t EVAL_ID = COMMAND_IDS["eval"], UNIT_ID = COMMAND_IDS["dyno:unit"]
+cdef uint32_t EVAL_ID = COMMAND_IDS["eval"], UNIT_ID = COMMAND_IDS["dyno:unit"], XADD_ID = COMMAND_IDS["xadd"]
 cdef list BY_ID = [None, *COMMANDS]
 cdef bytes JOINS = bytes([
-    row is not None and row.key_spec == "1:1:1" and row.routing == "normal" and row.session == "none"
+    row is not None and row.key_spec != "none" and row.routing == "normal" and row.resp3_shape != "script"
     and ":" not in row.name and (row.access == "read" or row.replicate != "none") for row in BY_ID])
+cdef bytes SIMPLE = bytes([JOINS[at] and row.key_spec == "1:1:1" for at, row in enumerate(BY_ID)])
+cdef bytes ORDERED_HEAD = transactions.unit([], transactions.READ, [b""], transactions.ORDERED).rpartition(b"$")[0]
 cdef bytes FORMS = bytes([form_of(row) for row in BY_ID])
 cdef list SELECTS = [b"*2\r\n$6\r\nSELECT\r\n$%d\r\n%d\r\n" % (len(str(number)), number) for number in range(16)]
 
@@ -171,14 +175,41 @@ def joins(bytes command):
         return len(command) <= JOINED_SCRIPT_BYTES_MOST
     if found == UNIT_ID:
         return (len(command) <= JOINED_BYTES_MOST and scan.argc > 2 and arg_integer(command, &scan.args[1], &keys)
-                and nth_arg(command, &scan, 2 + keys, &how) and arg_is(command, &how, b"plain"))
+                and nth_arg(command, &scan, 2 + keys, &how) and (
+                    arg_is(command, &how, b"plain") or arg_is(command, &how, b"read")))
     return len(command) <= JOINED_BYTES_MOST and JOINS[found] != 0
 
 
 cdef bint is_simple(bytes command) except -1:
     """Whether it can be part of a Run."""
     cdef RequestScan scan
-    return JOINS[framed(command, &scan)] != 0 and has_plain_key(command, &scan)
+    cdef uint32_t found
+    if is_ordered(command):
+        return True
+    found = framed(command, &scan)
+    return SIMPLE[found] != 0 and has_plain_key(command, &scan) and not (found == XADD_ID and has_auto_id(command))
+
+
+cdef bint has_auto_id(bytes command) except -1:
+    """Whether it may be an XADD with IDMPAUTO."""
+    cdef RequestScan scan
+    return framed(command, &scan) == XADD_ID and has_word(command, &scan, 2, b"idmpauto")
+
+
+def in_order(bytes read):
+    """Return a request for this read that travels among writes. A leader of an earlier release understands it too."""
+    cdef ByteBuffer room
+    if memchr(<char*>read, MARK, len(read)) != NULL:
+        return transactions.unit(frame_keys(read).keys, transactions.READ, [unaddressed(read)[1]], transactions.ORDERED)
+    room = ByteBuffer()
+    if put_bulk(&room.buf, read, len(read)) < 0:
+        raise MemoryError
+    return ORDERED_HEAD + buf_ptr(&room.buf)[:buf_len(&room.buf)]
+
+
+cdef inline bint is_ordered(bytes command) noexcept:
+    """Whether it is such a request, in database 0."""
+    return len(command) > len(ORDERED_HEAD) and memcmp(<char*>command, <char*>ORDERED_HEAD, len(ORDERED_HEAD)) == 0
 
 
 def plain_set(bytes command):
@@ -236,18 +267,25 @@ cdef bint add_simple(list found, int database, name, bytes command, bytes reply,
 
 
 cdef class Run:
-    """Commands with one key each, in database 0, that travel as one request. All are reads, or all are writes."""
+    """Commands with one key each, in database 0, that travel as one request.
+
+    All are reads, or all are writes and ordered reads."""
 
     cdef readonly list steps, keys, probed, overwritten
     cdef readonly bint is_write
+    cdef list places                # of the step of each of `keys`
 
     def __init__(self, commands, int64_t now_ms):
         cdef RequestScan scan
         cdef ByteBuffer room = ByteBuffer()
         cdef CommandRow* row
         cdef bytes command
-        self.steps, self.keys, self.probed, self.overwritten = [], [], [], []
+        self.steps, self.keys, self.probed, self.overwritten, self.places = [], [], [], [], []
         for command in commands:
+            if is_ordered(command):
+                self.steps.append((0, command[command.index(b"\n", len(ORDERED_HEAD)) + 1:len(command) - 2]))
+                self.is_write = True
+                continue
             row = command_row(framed(command, &scan))
             if row == NULL or scan.argc < 2:
                 raise ValueError("a command of a run is unknown, or has no key")
@@ -261,6 +299,7 @@ cdef class Run:
                 continue
             key, self.is_write = first_key(command, &scan), True
             self.keys.append(key)
+            self.places.append(len(self.steps) - 1)
             if row.conflict == CONFLICT_OVERWRITE and (
                     row.lead_words == NULL or scan.argc == 3
                     or (scan.argc == 5 and arg_is(command, &scan.args[3], b"pxat"))):
@@ -274,9 +313,9 @@ cdef class Run:
         cdef RequestScan scan
         cdef bytes command, reply
         cdef Py_ssize_t at
-        for at in range(min(len(replies), len(self.keys))):
+        for at, key in zip(self.places, self.keys):
             command, reply = (<tuple>self.steps[at])[1], replies[at]
-            if reply[0] != c'-' and not add_simple(found, 0, self.keys[at], command, reply, 0, room):
+            if reply[0] != c'-' and not add_simple(found, 0, key, command, reply, 0, room):
                 found += writes_of(0, BY_ID[framed(command, &scan)], words_in(command), command, reply)
         return found
 
@@ -327,6 +366,16 @@ cdef class EntryKeys:
             reply = replies[at]
             if reply[0] == c':':
                 self.before[names[at]] = -(reply[2] - c'0') if reply[1] == c'-' else int(reply[1:])
+
+    cdef list note_missing(self, names):
+        """Let the followers delete those of the probed keys that did not exist. Return their removals."""
+        cdef dict seen = self.executed.keys
+        cdef list missing = [name for name in dict.fromkeys(names) if self.before.get(name) == MISSING]
+        for name in missing:
+            if name not in seen:
+                seen[name] = None
+                self.executed.absent.append(name)
+        return [removal(name) for name in missing]
 
     cpdef list checked(self, writes, removal_kind=OVERWRITE):
         """The writes of one operation, with the checks that a follower needs between them. A key that has expired

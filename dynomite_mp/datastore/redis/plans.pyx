@@ -20,7 +20,8 @@ from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.expiry import absolute
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.function_scripts import script_of
-from dynomite_mp.datastore.redis.per_write import BY_ID
+from dynomite_mp.datastore.redis.per_write import BY_ID, has_auto_id
+from dynomite_mp.datastore.redis.stream_state import with_named_content
 from dynomite_mp.datastore.redis.watches import FLUSH, watched_keys
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.request_writer import request_of
@@ -57,6 +58,8 @@ cdef Plan plan_of(bytes command, int protocol, now_ms):
     cdef list words
     cdef Plan plan
     database, bare = unaddressed(absolute(command, now_ms))
+    if has_auto_id(bare):
+        bare = with_named_content(bare)
     found = framed_row(bare, len(bare), &scan)
     row, words = None if found == NULL else BY_ID[found.id], words_in(bare)
     plan = new_plan(database, [bare])
@@ -106,7 +109,7 @@ cdef int plan_transaction(Plan plan, list words) except -1:
         raise ValueError("a transaction has a wrong number of keys")
     how, watch = words[first], words[first + 1]
     if how == transactions.READ:
-        plan.commands = requests
+        plan.commands, plan.is_write = requests, watch == transactions.ORDERED
         return 0
     plan.how, plan.watch = how, watch
     if how == transactions.WATCH:
@@ -116,7 +119,11 @@ cdef int plan_transaction(Plan plan, list words) except -1:
         plan.commands, plan.protocol = [], 0
         return 0
     plan.keys = plan.probed = [named(plan.database, key) for key in words[2:first]] if plan.database else words[2:first]
-    plan.asked, plan.is_write = requests, True
+    plan.is_write = True
+    if how == transactions.EVICTED:
+        plan.commands, plan.protocol = [request_of([b"PING"])], 0
+        return 0
+    plan.asked = requests
     plan.is_unjournalled = plan.has_other_keys = FLUSH in requests
     for asked in requests:
         if asked.startswith(script_rights.HEAD):
@@ -127,8 +134,9 @@ cdef int plan_transaction(Plan plan, list words) except -1:
     for at in range(len(plan.asked)):
         found = SCRIPT_OR_SELECT(plan.asked[at])
         if found is None:
-            continue
-        if found[1]:
+            if has_auto_id(plan.asked[at]):
+                plan.asked[at] = with_named_content(plan.asked[at])
+        elif found[1]:
             database = int(words_in(plan.asked[at])[1])
         else:
             plan.has_other_keys = True
@@ -156,7 +164,7 @@ cdef int wrap_scripts(Plan plan, position, dict functions) except -1:
     for at, script in plan.scripts.items():
         words, is_limited = script.words, bool(plan.rules and plan.rules[at])
         command = words[0].lower()
-        function = functions.get(words[1].lower()) if command == b"fcall" else None
+        function = functions.get(words[1].lower()) if command == b"fcall" and words[2].isdigit() else None
         if function is not None and b"no-writes" not in function[2] and (text := script_of(*function)):
             command, script.words = b"eval", [b"EVAL", text, *words[2:]]
             words = script.words

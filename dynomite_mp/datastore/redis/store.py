@@ -24,6 +24,7 @@ from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Trans
 from dynomite_mp.datastore.redis.watches import FLUSH, Watches
 from dynomite_mp.datastore.redis.writes import Effects
 from dynomite_mp.protocol.log.entries import EXPECT, MODIFY, OVERWRITE, RELOAD, RESERVED, Entry, Write
+from dynomite_mp.protocol.redis.blocking import BEFORE_REDIS_7_2
 from dynomite_mp.protocol.redis.databases import NAME_MARK, named
 from dynomite_mp.protocol.redis.plain_values import plain_value
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
@@ -61,7 +62,7 @@ class RedisStore:
         self._owns = owns
         self._options = options
         self._rights = Rights(options.secret, options.user, options.password)
-        self._has_expiretime = True
+        self._has_expiretime = self._creates_consumers = True
         self._is_near_limit = False
         self._largest_bytes = LARGEST_BYTES
 
@@ -82,8 +83,9 @@ class RedisStore:
 
     def executor(self) -> RedisExecutor:
         owns = (lambda _: True) if self._options.keeps_strays else self._owns
+        effects = Effects(owns, self._creates_consumers)
         position = Position(self._transactions.key, self._options.is_only_shard)
-        return RedisExecutor(self._transactions, owns, self._rights, Watches(), Effects(owns), position, self.values)
+        return RedisExecutor(self._transactions, owns, self._rights, Watches(), effects, position, self.values)
 
     def conflicts(self) -> KeyConflicts:
         return KeyConflicts(self._has_expiretime)  # both came with Redis 7.0
@@ -99,8 +101,9 @@ class RedisStore:
 
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
-        questions = request(b"PEXPIRETIME", RESERVED), LARGEST, *TRIAL
-        expiretime, largest, *trial = yield Exchange(b"".join(questions), len(questions))
+        questions = request(b"PEXPIRETIME", RESERVED), LARGEST, request(b"INFO", b"server"), *TRIAL
+        expiretime, largest, server, *trial = yield Exchange(b"".join(questions), len(questions))
+        self._creates_consumers = not BEFORE_REDIS_7_2.search(server)
         self._transactions.may_journal = not any(map(is_error, trial))
         self._largest_bytes = _number(rb"len\r\n\$\d+\r\n", largest) or LARGEST_BYTES
         self._has_expiretime = not is_error(expiretime)

@@ -4,7 +4,7 @@ The leader sees every write of its shard, so it needs no help from the datastore
 and a transaction whose watch is unknown answers null.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -20,10 +20,22 @@ FLUSH: Final = request(b"FLUSHDB", b"ASYNC")
 WATCHES_MOST: Final = 65536
 WATCH_MS: Final = 600_000  # the client's node may have gone without a word
 EXPIRY_MARGIN_MS: Final = 50  # a watched key that expires this soon may expire before the transaction runs
-REMOVING: Final = frozenset({b"del", b"unlink", b"ltrim", b"flushdb", b"flushall"})
-"""These are logged for a missing key too, which they do not change."""
-UNSEEN: Final = frozenset({b"xack", b"xclaim", b"xreadgroup"})
-"""To WATCH, the pending entries of a consumer group are no part of its stream."""
+NONE: Final = b":0\r\n"
+UNCHANGED_IF: Final[dict[bytes, Callable[[list[bytes], bytes, bool], bool]]] = {
+    **dict.fromkeys((b"del", b"unlink", b"ltrim", b"flushdb", b"flushall"), lambda _words, _reply, exists: not exists),
+    **dict.fromkeys((b"sadd", b"srem", b"pfadd"), lambda _words, reply, _exists: reply == NONE),
+    **dict.fromkeys(
+        (b"zadd", b"geoadd"),
+        lambda words, reply, exists: reply == NONE and not (exists and {b"nx", b"ch"}.isdisjoint(words[2:5])),
+    ),
+    # To WATCH, the consumer groups are no part of a stream.
+    **dict.fromkeys((b"xack", b"xclaim", b"xgroup", b"xreadgroup", b"xsetid"), lambda _words, _reply, exists: exists),
+    b"setbit": lambda words, reply, _exists: reply == b":1\r\n" and words[3] == b"1",
+    b"setrange": lambda words, _reply, _exists: not words[3],
+    b"bitfield": lambda words, _reply, _exists: {b"set", b"incrby"}.isdisjoint(words[2:]),
+}
+"""The logged writes that may have changed nothing. Each rule gets the words in lower case, the expected reply, and
+whether the key existed."""
 
 
 @dataclass(slots=True)
@@ -83,9 +95,11 @@ class Watches:
         for write in writes:
             if write[2] and self.by_key.keys().isdisjoint(write[2]):
                 continue
-            name = _name_of(write)
-            if write[0] in (EXPECT, CANCELLED) or name in UNSEEN:
+            if write[0] in (EXPECT, CANCELLED):
                 continue
+            name = _name_of(write)
+            is_unchanged = UNCHANGED_IF.get(name)
+            words = [word.lower() for word in words_in(write[3])] if is_unchanged else []
             keys: Iterable[bytes] = write[2][WRITTEN_KEYS.get(name, slice(None))]
             if name == b"flushdb":
                 keys = [key for key in self.by_key if unaddressed(request(b"PTTL", key))[0] == write[1]]
@@ -93,7 +107,7 @@ class Watches:
                 keys = self.by_key
             for key in keys:
                 for watch in self.by_key.get(key, ()):
-                    watch.has_changed |= key in watch.existing or name not in REMOVING
+                    watch.has_changed |= not (is_unchanged and is_unchanged(words, write[4], key in watch.existing))
 
     def forget_old(self, now_ms: int) -> None:
         while self._watches and next(iter(self._watches.values())).since_ms < now_ms - WATCH_MS:

@@ -15,7 +15,8 @@ from typing import Final
 
 from dynomite_mp.datastore.redis.calls import Calls
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
-from dynomite_mp.datastore.redis.per_write import joins, plain_set, simple_writes, split_name
+from dynomite_mp.datastore.redis.per_write import in_order, joins, plain_set, simple_writes, split_name
+from dynomite_mp.datastore.redis.stream_state import COMPLETED, StreamState
 from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
 from dynomite_mp.protocol.redis import blocking, group_claims
 from dynomite_mp.protocol.redis.categories import may_hang
@@ -102,8 +103,11 @@ def writes_of(database: int, row: Command, words: Words, command: bytes, reply: 
         return [one for writes in each for one in writes]
     if name == "move" or (name == "copy" and b"db" in map(bytes.lower, words[3:])):
         return _to_other_database(database, words) if reply == b":1\r\n" else []
+    if name == "pfadd" and reply == b":0\r\n":  # the reply tells watches that nothing has changed
+        return [(MODIFY, database, keys_of(row, words, command, database), command, reply, 0)]
     if row.replicate == "effect:keys" or name in AS_THEY_ARE:
         is_void = name in ("copy", "renamenx") and reply == b":0\r\n"  # it must not win a conflict
+        is_void = is_void or (name == "rename" and words[1] == words[2])
         return [] if is_void else _as_it_is(database, row, words, command)
     if name in ("lmove", "rpoplpush", "smove") and (parts := moved(command, reply)) is not None:
         return [_write(database, part.args, part.raw, row, reply) for part in frame_requests(parts)[0]]
@@ -132,11 +136,20 @@ def writes_of_command(database: int, command: bytes, reply: bytes) -> list[Write
 class Effects:
     """This module for the compiled executor, which cannot import it without a cycle. `owns(key)`: it is the shard's."""
 
-    writes_of = staticmethod(writes_of)
     of_command = staticmethod(writes_of_command)
 
-    def __init__(self, owns: Callable[[bytes], bool]) -> None:
+    def __init__(self, owns: Callable[[bytes], bool], creates_consumers: bool) -> None:
         self._owns = owns
+        self._streams = StreamState(creates_consumers)
+        self.now_ms = 0
+        """When the current transaction began."""
+
+    def writes_of(self, database: int, row: Command, words: Words, command: bytes, reply: bytes) -> list[Write]:
+        """Return the writes of a client's command that has succeeded."""
+        writes = writes_of(database, row, words, command, reply)
+        if row.name in COMPLETED:
+            return self._streams.complete(database, row.name, words, reply, writes, self.now_ms)
+        return writes
 
     def note_call(self, calls: Calls, words: Words, reply: bytes, written: Sequence[bytes], state: int) -> None:
         """Take a command of a transaction or script, unless it is one of those that simple_writes knows.
@@ -164,7 +177,7 @@ class Effects:
                 return
             if command is not asked:
                 words = words_in(command)
-            calls.writes.extend(writes_of(calls.database, row_of(words) or row, words, command, reply))
+            calls.writes.extend(self.writes_of(calls.database, row_of(words) or row, words, command, reply))
 
 
 def _of_newer(database: int, words: Words, reply: bytes, written: tuple[bytes, ...], *, has_keys: bool) -> list[Write]:
@@ -222,6 +235,7 @@ class RedisCommands:
 
     ok = OK_LINE
     joins = staticmethod(joins)
+    in_order = staticmethod(in_order)
 
     def error(self, name: str) -> bytes:
         return error_line(name)

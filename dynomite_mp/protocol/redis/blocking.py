@@ -26,7 +26,7 @@ LONGEST_MS: Final = 1 << 62
 SIDES: Final = {b"list": {b"left", b"right"}, b"zset": {b"min", b"max"}}
 STREAM_OPTIONS: Final = {b"block": 1, b"claim": 1, b"count": 1, b"group": 2, b"noack": 0}
 OF_LOST_GROUP: Final = (b"-NOGROUP", b"-WRONGTYPE")
-HAS_OWN_WORDS: Final = re.compile(rb"redis_version:(6|7\.0)\.")  # later versions rerun the reader's command
+BEFORE_REDIS_7_2: Final = re.compile(rb"redis_version:(6|7\.0)\.")  # in INFO
 
 
 @dataclass(slots=True)
@@ -47,6 +47,11 @@ class Blocking:
     def attempt(self, *keys: bytes) -> tuple[bytes, ...]:
         """Return the non-blocking command for these keys. Only streams may have several keys."""
         return (*self.before, *keys, *self.after, *(self.ids[key] for key in keys if self.ids))
+
+    def of_all_keys(self) -> tuple[bytes, ...]:
+        """Return the blocking pop itself, which is one attempt for all keys when it is in a transaction."""
+        name = b"B" + self.before[0]
+        return (name, b"0", b"%d" % len(self.keys), *self.keys, *self.after) if self.after else (name, *self.keys, b"0")
 
     def rivals(self, key: bytes) -> tuple[bytes, ...]:
         """Return a grouping key: if one request of a group finds nothing at `key`, none of them does."""
@@ -92,7 +97,7 @@ class Blocking:
 
 def told_of_loss(refusal: bytes, info: bytes, kind: bytes) -> bytes:
     """Return the error for a blocked reader whose group is gone, given the replies to an attempt, INFO and TYPE."""
-    if not HAS_OWN_WORDS.search(info):
+    if not BEFORE_REDIS_7_2.search(info):  # later versions rerun the reader's command
         return refusal
     if kind == b"+stream\r\n":
         return b"-NOGROUP the consumer group this client was blocked on no longer exists\r\n"

@@ -26,11 +26,13 @@ cdef class Fragments(SplitRequest):
     cdef size_t keys
     cdef char* frame_bytes      # all parts' frames, one behind the other
     cdef int merge_by           # MERGE_*
+    cdef bint is_write
 
     cdef void drop(self) noexcept nogil
     cdef int group_keys(self, const uint64_t* groups) noexcept nogil
     cdef int write_frames(self, const char* p, const RequestScan* s, int step) noexcept nogil
     cdef int first_error(self) noexcept nogil
+    cdef bint is_partly_refused(self, int failed) noexcept nogil
     cdef bint merge_array(self, Buf* out) noexcept nogil
     cdef bint merge_sum(self, Buf* out) noexcept nogil
     cdef bint merge_ok(self, Buf* out) noexcept nogil

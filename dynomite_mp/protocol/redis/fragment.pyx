@@ -14,7 +14,8 @@ of neighbours at a time. The reply framer finds the ends of elements, so RESP2, 
 elements need no special cases. Attributes before a part's reply describe only that part, and are dropped.
 
 The command's merge column selects the reply: the elements in key order, the sum of the integers, or +OK. If any part
-returns an error, the reply is the error of the lowest such part, whatever the order of arrival. Otherwise, a reply of
+returns an error, the reply is the error of the lowest such part, whatever the order of arrival. A write gets the wire
+error partly_executed in place of a refusal, unless all its parts were refused. Without an error, a reply of
 the wrong shape (too few elements, truncated, trailing bytes, a push) gives the wire error part_failed.
 
 This module does not choose groups, send, wait or retry, and the parts are not atomic together. The caller must put
@@ -45,6 +46,7 @@ from dynomite_mp.protocol.buffer cimport (
     buf_tail,
 )
 from dynomite_mp.protocol.command_lookup cimport (
+    ACCESS_WRITE,
     MERGE_ARRAY,
     MERGE_OK,
     MERGE_SUM,
@@ -58,12 +60,15 @@ from dynomite_mp.protocol.frames cimport (
     FRAME_ERROR, FRAME_MORE, FRAME_OK, ArgWalk, ReplyScan, RequestScan, Span, reply_scan_reset, request_scan_reset,
 )
 from dynomite_mp.protocol.redis.resp cimport LF, arg_integer, next_reply, next_request, walk_args, walk_next
+from dynomite_mp.protocol.redis.refusals cimport fate_of
 from dynomite_mp.protocol.redis.wire_errors cimport append_error
+from dynomite_mp.protocol.verdicts cimport FATE_UNDONE
 from dynomite_mp.protocol.split_request cimport SPLIT_BUILT, SPLIT_NO_MEMORY, SPLIT_UNFIT
 
 cdef enum:
     HEAD_BYTES = 24             # more than "*18446744073709551615\r\n" and the NUL of snprintf
 
+cdef uint16_t E_PARTLY_EXECUTED = WIRE_ERRORS["partly_executed"].code
 cdef uint16_t E_PART_FAILED = WIRE_ERRORS["part_failed"].code
 # The limit of a sum. arg_integer returns less than 10 ** 18, so one more addition cannot overflow.
 cdef int64_t FURTHEST_SUM = 8 * 10 ** 18
@@ -130,6 +135,10 @@ cdef inline const char* part_value(const Part* part, size_t* n) noexcept nogil:
     # The reply of a part behind its attributes; no bytes if it has not replied.
     n[0] = part.reply_len - part.value_at
     return part.reply + part.value_at
+
+
+cdef bint is_undone(const Part* part) noexcept nogil:
+    return is_failed(part) and fate_of(part.reply, part.reply_len) & FATE_UNDONE != 0
 
 
 cdef bint is_failed(const Part* part) noexcept nogil:
@@ -205,7 +214,7 @@ cdef class Fragments:
         if row.split == SPLIT_NONE or s.is_inline or keys == 0 or s.argc - 1 != <int64_t>keys * step:
             return SPLIT_UNFIT
         self.keys = keys
-        self.merge_by = row.merge
+        self.merge_by, self.is_write = row.merge, row.access == ACCESS_WRITE
         if self.group_keys(groups) < 0 or self.write_frames(p, s, step) < 0:
             self.drop()
             return SPLIT_NO_MEMORY
@@ -316,6 +325,8 @@ cdef class Fragments:
         cdef size_t room = HEAD_BYTES
         cdef bint merged = False
         cdef int i
+        if failed >= 0 and self.is_write and self.is_partly_refused(failed):
+            return append_error(out, E_PARTLY_EXECUTED)
         if failed >= 0:
             return buf_append(out, self.part_table[failed].reply, self.part_table[failed].reply_len)
         if self.merge_by == MERGE_ARRAY:
@@ -338,6 +349,15 @@ cdef class Fragments:
             if is_failed(&self.part_table[i]):
                 return i
         return -1
+
+    cdef bint is_partly_refused(self, int failed) noexcept nogil:
+        # Whether that part's error says that nothing was executed, which is not true of another part.
+        cdef int i, undone = 0
+        if not is_undone(&self.part_table[failed]):
+            return False
+        for i in range(self.parts):
+            undone += is_undone(&self.part_table[i])
+        return undone < self.parts
 
     cdef bint merge_array(self, Buf* out) noexcept nogil:
         # Returns False if a reply has the wrong shape. Bytes written until then are past the buffer's tail, so they are

@@ -29,6 +29,7 @@ QUOTED: Final = re.compile(rb"""(?<=['"])\w+(?=['"])""")
 TAIL_CALL: Final = re.compile(rb"return\s+(redis|server)\.call")
 WAY_AROUND: Final = re.compile(rb"\b(_G|getfenv|loadstring|load)\b")
 CACHED_BYTES: Final = 64 * 1024
+EXACT_MOST: Final = 1 << 53
 IS_WHOLE: Final = b'assert(loadstring(table.remove(ARGV), "@user_script")) '
 
 
@@ -231,8 +232,8 @@ def _note_calls(done: Done, notes: bytes, now_ms: int) -> None:
 
 def reply_of(value: Any) -> bytes:
     """Convert a reply from its Lua form back to RESP, as far as effects depend on it."""
-    if type(value) is int:
-        return b":%d\r\n" % value
+    if type(value) in (int, float):  # Lua has rounded a large integer, so no replica may be expected to give it
+        return b":%d\r\n" % value if -EXACT_MOST < value < EXACT_MOST else b",%d\r\n" % value
     if isinstance(value, list):
         return b"*%d\r\n%b" % (len(value), b"".join(map(reply_of, value)))
     if isinstance(value, dict):  # a status; with setresp(3) a double, a set or a map
@@ -242,4 +243,4 @@ def reply_of(value: Any) -> bytes:
         if kind == b"ok":
             return b"+%b\r\n" % inner
         return reply_of(list(inner) if isinstance(inner, dict | list) else str(inner).encode())
-    return encode_reply(None if value is False else int(value) if isinstance(value, float) else value, 2)
+    return encode_reply(None if value is False else value, 2)

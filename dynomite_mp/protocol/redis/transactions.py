@@ -13,11 +13,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.redis import blocking, group_claims
 from dynomite_mp.protocol.redis.commands import Command, command_of
 from dynomite_mp.protocol.redis.databases import addressed
-from dynomite_mp.protocol.redis.refusals import BECAUSE
-from dynomite_mp.protocol.redis.replies import array_of, elements_of, is_error
+from dynomite_mp.protocol.redis.refusals import BECAUSE, fate
+from dynomite_mp.protocol.redis.replies import array_of, elements_of, error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import note_write, words_in
 
@@ -28,6 +29,10 @@ SINGLE: Final = b"one"
 READ: Final = b"read"  # a single command that is not replicated
 WATCH: Final = b"watch"  # the requests start or extend the watch
 UNWATCH: Final = b"unwatch"
+EVICTED: Final = b"evicted"  # no requests: the followers delete those of the keys that the leader does not have
+
+ORDERED: Final = b"ordered"
+"""In place of the watch of a READ: its reply is stored like a write's, so a failover does not move it behind others."""
 
 MESSAGES: Final = frozenset({"publish", "spublish"})
 
@@ -54,8 +59,17 @@ def by_key(row: Command, words: Sequence[bytes]) -> list[bytes]:
     return [request(words[0], *words[at : at + step]) for at in range(1, len(words), step)]
 
 
+def error_of_parts(replies: Sequence[bytes]) -> bytes:
+    """Return the error of a write that was executed in parts, or b"". It is a refusal only if all were refused."""
+    error = next(filter(is_error, replies), b"")
+    is_untrue = fate(error) & Fate.UNDONE and not all(fate(reply) & Fate.UNDONE for reply in replies)
+    return error_line("partly_executed") if is_untrue else error
+
+
 def joined(row: Command, replies: Sequence[bytes]) -> bytes:
     """Merge the replies to the requests of `by_key`."""
+    if row.access == "write" and (error := error_of_parts(replies)):
+        return error
     if len(replies) == 1 or row.merge == "ok" or any(map(is_error, replies)):
         return next(filter(is_error, replies), replies[0])
     if row.merge == "sum":

@@ -1,6 +1,6 @@
 """Blocking commands such as BLPOP. Nothing blocks in a datastore: a client retries when its key has changed.
 
-    client --one attempt per key--> the keys' leaders     if all are empty, the client joins a `Line` for each key
+    client --one attempt per shard--> the keys' leaders   if all are empty, the client joins a `Line` for each key
     line   --DYNO:AWAIT key--> a replica, which returns the key's type and notifies this node of the next write
     notification --> the first client in the line tries, then the next, until one finds nothing
 
@@ -17,13 +17,14 @@ import heapq
 import itertools
 import logging
 from collections import OrderedDict
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
 from dynomite_mp.errors import Fate, ProtocolError
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.blocking import FORMS, NOTHING, OF_LOST_GROUP, Blocking, told_of_loss
 from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.databases import named
@@ -34,13 +35,14 @@ from dynomite_mp.protocol.redis.requests import integer_of, request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.path.client_conn import ClientConn
+from dynomite_mp.workers.io.path.conversations import Asker
+from dynomite_mp.workers.io.path.log_path import LogPath
 
 log = logging.getLogger("dynomite_mp.io")
 
 LOOKS: Final = 50  # keys polled per second; more if a round of all keys would take longer than ROUND_S
 ROUND_S: Final = 20
 CHAIN_MOST: Final = 16  # keys that are followed when blocked clients move an element from one to the next
-SERVED_S: Final = 0.1
 
 
 @dataclass(slots=True, eq=False)
@@ -108,9 +110,10 @@ class Line:
 class BlockedClients:
     """The blocked clients of one io worker."""
 
-    def __init__(self, context: CommandContext) -> None:
+    def __init__(self, context: CommandContext, path: LogPath) -> None:
         self._context = context
         self._lines: dict[bytes, Line] = {}  # by the key's internal name; the next to be polled comes first
+        path.blocked = self._lines
         self._waiters: dict[int, Waiter] = {}
         self._is_draining = False
         self._changes, self._arrivals = itertools.count(), itertools.count()
@@ -138,17 +141,23 @@ class BlockedClients:
 
     # ---- the writer: Redis serves blocked clients within the write, so the writer's next read must see their pops
 
-    def woken(self, writer: object, name: bytes) -> None:
-        if name not in self._lines or not isinstance(writer, ClientConn):
+    def woken(self, writer: object, names: Sequence[bytes]) -> None:
+        """`writer` is a client's connection, or the Asker of a task that writes for a client."""
+        conversations, chain = self._context.conversations, [name for name in names if self._served_line(name)]
+        if not chain:
             return
-        session, chain = self._context.conversations.session_of(writer), [name]
+        session = writer.asking if isinstance(writer, Asker) else None
+        if isinstance(writer, ClientConn):
+            session = conversations.session_of(writer)
+        if session is None or session.conn is None or session.is_blocked:
+            return
         for one in chain:
             for waiter in itertools.islice(self._lines[one].waiters, 1):
-                target = named(waiter.session.database, waiter.form.after[0]) if waiter.form.is_move else name
+                target = named(waiter.session.database, waiter.form.after[0]) if waiter.form.is_move else one
                 if target in self._lines and target not in chain and len(chain) < CHAIN_MOST:
                     chain.append(target)
         session.has_woken = tuple(chain)
-        self._context.conversations.follow(writer)
+        conversations.follow(session.conn)
 
     def would_overtake(self, session: Session, row: Command) -> bool:
         """Return whether this read must wait for the blocked clients that the session's last write woke.
@@ -162,7 +171,7 @@ class BlockedClients:
 
     async def until_served(self, session: Session) -> None:
         names, session.has_woken = session.has_woken, ()
-        until_s = self._context.loop.time() + SERVED_S
+        until_s = self._context.loop.time() + self._context.config.timeout / 1000
         for name in names:
             if line := self._served_line(name):
                 line.newcomers.append(self._context.loop.create_future())
@@ -211,7 +220,21 @@ class BlockedClients:
             log.error("what was taken from %.200r for a client that has gone may be lost: %r", words[1], said)
         return b"" if words else reply
 
+    async def _pop_any(self, session: Session, form: Blocking) -> bytes:
+        """Pop from the first key that has an element, in one step. Return b"" if the keys must be tried one by one."""
+        context, conversations = self._context, self._context.conversations
+        if len(form.keys) < 2 or form.ids or not (conversations.is_logged or context.is_alone):
+            return b""
+        names = [named(session.database, key) for key in form.keys]
+        if len(set(map(conversations.group_of, names))) > 1:
+            return b""
+        reply = await context.send_transaction(session, names, transactions.PLAIN, [request(*form.of_all_keys())])
+        reply = reply if is_error(reply) else elements_of(reply)[0]
+        return b"" if reply.startswith((b"-EXECABORT", b"-WRONGTYPE")) else reply  # a full datastore refuses MULTI
+
     async def _pop(self, session: Session, form: Blocking) -> bytes:
+        if reply := await self._pop_any(session, form):
+            return reply
         for key in form.keys:
             found = await self._context.ask(session, *form.attempt(key))
             if found not in NOTHING:
@@ -337,7 +360,8 @@ class BlockedClients:
     async def _try(self, waiter: Waiter, key: bytes, kind: bytes | None) -> bool:
         """Make one attempt for a waiter, and return whether it produced the waiter's reply."""
         waiter.is_trying = True
-        found = await self._attempt(waiter.session, waiter.form, key)
+        of_any = await self._pop_any(waiter.session, waiter.form)
+        found = of_any or await self._attempt(waiter.session, waiter.form, key)
         if waiter.form.is_of_group and found.startswith(OF_LOST_GROUP):
             about = (self._context.ask(waiter.session, *words) for words in ((b"INFO", b"server"), (b"TYPE", key)))
             found = told_of_loss(found, *await asyncio.gather(*about))
@@ -353,7 +377,7 @@ class BlockedClients:
             if waiter.instead is not None:
                 waiter.end(waiter.instead)
             return False
-        waiter.end(found if is_error(found) else waiter.form.answer(key, found))
+        waiter.end(found if of_any or is_error(found) else waiter.form.answer(key, found))
         return True
 
 

@@ -28,6 +28,7 @@ from dynomite_mp.workers.io.commands.cluster_mode import ClusterCommands
 from dynomite_mp.workers.io.commands.command_info import CommandInfo
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.element_scans import ElementScans
+from dynomite_mp.workers.io.commands.evictions import Evictions
 from dynomite_mp.workers.io.commands.execution import Execution
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.info import Info
@@ -73,9 +74,10 @@ class Dispatcher:
         self._sessions = sessions
         self._auth = Auth(context, sessions)
         self._channels = Channels(context)
-        self._blocked = BlockedClients(context)
+        self._blocked = BlockedClients(context, path.log)
         self._execution = Execution(context, self._channels, Watches(context, path, store), store, self._blocked.woken)
         self._events = KeyEvents(context, store)
+        self._evictions = Evictions(context, path.log, store)
         self._functions = Functions(context)
         self._newer = NewerCommands(context)
         self._replicas = Wait(context)
@@ -179,6 +181,7 @@ class Dispatcher:
         self._blocked.look_again()
         self._execution.forget_old()
         self._events.tick()
+        self._evictions.tick()
         self._auth.tick()
         self._tracked.tick()
         self._monitor_pause.tick()

@@ -50,7 +50,7 @@ class Plan(NamedTuple):
 
 
 class Execution:
-    """Plans requests for one io worker. `woken(source, key)` is called with the writer of an awaited key."""
+    """Plans requests for one io worker. `woken(source, keys)` is called with the writer of awaited keys."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class Execution:
         channels: Channels,
         watches: Watches,
         store: DatastoreAddress | None,
-        woken: Callable[[object, bytes], None],
+        woken: Callable[[object, Sequence[bytes]], None],
     ) -> None:
         self.woken = woken
         self._context = context
@@ -98,10 +98,15 @@ class Execution:
         for place in self.awaited.pop(key, ()):
             self._context.broadcasts.ask(place, "changed", key)
 
-    def written(self, keys: Sequence[bytes]) -> None:
-        """Hears from the replication log which keys this node's datastore has written."""
-        for key in self.awaited.keys() & keys if self.awaited else ():
+    def written(self, keys: Sequence[bytes]) -> bool:
+        """Notify those who await keys that this node's datastore has written, in the order of the writes.
+
+        Return whether there were any.
+        """
+        awaited = [key for key in keys if key in self.awaited] if self.awaited else ()
+        for key in awaited:
             self.changed(key)
+        return bool(awaited)
 
     def changed_elsewhere(self, key: bytes) -> None:
         """Notify this node's io workers of a write to a key that another worker serves."""

@@ -86,7 +86,7 @@ class Keyspace:
         if is_error(databases):
             return databases
         replies = [await self._clear(session, int(one[1:])) for one in elements_of(databases)]
-        return next(filter(is_error, replies), OK_LINE)
+        return transactions.error_of_parts(replies) or OK_LINE
 
     async def _clear(self, session: Session, database: int) -> bytes:
         context = self._context
@@ -97,13 +97,17 @@ class Keyspace:
         keys = [anchor(database)] if database else context.key_of_each_datastore()
         at_quorum = replace(session, write_consistency=Consistency.DC_QUORUM)
         flushes = (context.send_transaction(at_quorum, [key], transactions.SINGLE, [FLUSH]) for key in keys)
-        is_flushed = set(await asyncio.gather(*flushes)) == {OK_LINE} and generation == context.generation
-        return OK_LINE if is_flushed else await self._delete_each(session, database)
+        replies = await asyncio.gather(*flushes)
+        if set(replies) == {OK_LINE} and generation == context.generation:
+            return OK_LINE
+        reply = await self._delete_each(session, database)
+        return transactions.error_of_parts([reply, *replies]) if is_error(reply) else reply
 
     async def _delete_each(self, session: Session, database: int) -> bytes:
         """Delete the keys of some pages while the next page is read. No delete is running when this returns."""
         context, cursor, reply = self._context, b"", OK_LINE
         deleting: deque[asyncio.Future[bytes]] = deque()
+        deleted: set[bytes] = set()  # the replies
         while cursor != b"0" and not is_error(reply):
             reply = await context.ask_all("page", 2, database, [cursor or b"0", b"COUNT", REMOVED_AT_ONCE])
             if is_error(reply):
@@ -114,8 +118,9 @@ class Keyspace:
                 asked = b"*%d\r\n$6\r\nUNLINK\r\n%b" % (int(found[1 : found.index(b"\r")]) + 1, keys)
                 deleting.append(context.send(session, asked, database))
             if len(deleting) > PAGES_IN_FLIGHT:
-                reply = await deleting.popleft()
-        return next(filter(is_error, [reply, *await asyncio.gather(*deleting)]), OK_LINE)
+                deleted.add(reply := await deleting.popleft())
+        replies = [*([reply] if is_error(reply) else []), *deleted, *await asyncio.gather(*deleting)]
+        return transactions.error_of_parts(replies) or OK_LINE
 
     def _sort(self, session: Session, words: list[bytes]) -> Verdict:
         """Send SORT with BY or GET, which may read any key, to the leader if one datastore has all the keys."""
@@ -156,5 +161,5 @@ class Keyspace:
         restore = request(b"RESTORE", target, max(int(left[1:]), 0), text_of(value), *replace)
         reply = await context.send(session, restore, database)
         if not is_error(reply) and words[0].lower() == b"move":
-            reply = await context.ask(session, b"DEL", source)
+            reply = transactions.error_of_parts([reply, await context.ask(session, b"DEL", source)]) or reply
         return b":0\r\n" if reply.startswith(b"-BUSYKEY") else reply if is_error(reply) else b":1\r\n"

@@ -98,7 +98,7 @@ class LogService:
         self.conflicts = ConflictTally(self.commands.split_key)
         self.note_conflict = self.conflicts.note
         self._awaited: set[bytes] = set()  # keys that another datacenter has been asked for
-        self.tell_written: Callable[[Sequence[bytes]], None] = lambda _keys: None
+        self.tell_written: Callable[[Sequence[bytes]], object] = lambda _keys: None
         self.publish: Callable[[Sequence[Sequence[bytes]]], None] = lambda _messages: None
         path.log.await_id = self._kind.await_id
         path.conversations.log = self
@@ -251,9 +251,9 @@ class LogService:
         self.node.note_order()
         self._log_path.wake()
 
-    def note_read(self, index: int, command: bytes) -> None:
-        """One of a sample of the reads that a single replica answers."""
-        self.node.note_read(self.node.shards[index], self.commands.keys_of(command))
+    def note_read(self, index: int, keys: Sequence[bytes]) -> None:
+        """Takes keys that a single replica has read for clients."""
+        self.node.note_read(self.node.shards[index], keys)
 
     # ---- what the io worker asks
 

@@ -26,6 +26,7 @@ cdef class Conversations:
     cdef Buf addressed
     cdef set askers                 # the Askers whose requests are in flight
     cdef list prompt_askers         # while a prompt task runs up to its first wait
+    cdef dict deferred              # by client: the OwedReplys whose tasks have not started, in order
     cdef uint64_t busy_turn         # up to this turn tasks may wait for the event loop
     cdef public object log          # workers.io.log.service.LogService, in the io worker that has it
     cdef public object dispatcher
@@ -37,6 +38,7 @@ cdef class Conversations:
     cdef bint is_told(self, ClientConn client) except -1
     cdef int route(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1
+    cdef int start_deferred(self) except -1
     cdef int start_promptly(self, task, give) except -1
     cdef int answer(self, ClientConn client, bytes reply) except -1
     cdef int send_bytes(self, SourceConn source, bytes request, int database) except -1
@@ -55,7 +57,7 @@ cdef class Asker(SourceConn):
     cdef bytes request
     cdef int database
     cdef object future
-    cdef object asking              # the session for which it asks
+    cdef readonly object asking              # the session for which it asks
 
 
 @cython.final
@@ -63,3 +65,6 @@ cdef class OwedReply:
     cdef Conversations conversations
     cdef ClientConn client
     cdef Request* request
+    cdef object task                # while it is deferred
+    cdef uint64_t position          # in the client's queue
+    cdef uint64_t checked           # the requests before this position hold it up no longer

@@ -63,7 +63,9 @@ class Conversations:
         """Return whether this node's datastore may be read and is missing no writes."""
 
 @final
-class Asker(SourceConn): ...
+class Asker(SourceConn):
+    @property
+    def asking(self) -> Session | None: ...
 
 @final
 class OwedReply:

@@ -9,7 +9,7 @@ This module knows no individual command.
 
 Invariants:
 - a task starts after the client's earlier requests are answered, and later requests start after the task has ended. A
-  task with `may_overlap` is exempt;
+  task with `may_overlap` holds up no later request, and does not wait for other such tasks;
 - turns do not linger while a task may be waiting for the event loop.
 """
 
@@ -17,8 +17,8 @@ from libc.stdint cimport uint32_t, uint64_t
 
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport (
-    ACCESS_WRITE, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO, LOCAL_PING, LOCAL_RESET, ROUTING_ANSWERED, ROUTING_REFUSED,
-    SESSION_DISPATCHER,
+    ACCESS_WRITE, CONFLICT_LEAD, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO, LOCAL_PING, LOCAL_RESET, ROUTING_ANSWERED,
+    ROUTING_REFUSED, SESSION_DISPATCHER,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
@@ -34,7 +34,7 @@ from dynomite_mp.enums import NodeState
 
 cdef enum:
     BUSY_TURNS = 8                  # more than the longest chain of callbacks between a reply and the next request
-    OVERLAP_MOST = 256              # tasks of one client
+    OVERLAP_MOST = 1024             # requests of one client
     SLOW_STORE_NS = 50000000
     UNANSWERED_MOST = 256           # per datastore connection; the request that blocks it is among the oldest
     UNANSWERED_BYTES = 1048576
@@ -47,7 +47,7 @@ cdef class Conversations:
         self.steps = steps
         self.owners = owners
         self.answers = answers
-        self.askers = set()
+        self.askers, self.deferred = set(), {}
         buf_init(&self.addressed)
 
     def __dealloc__(self):
@@ -117,9 +117,10 @@ cdef class Conversations:
                 verdict.when_taken()
                 self.follow(client)
             return taken
+        cdef bint is_deferred = queue_len(&client.queue) and client.overlap_tail != client.queue.tail
         if queue_len(&client.queue) and not (
-                verdict.may_overlap and client.overlap_tail == client.queue.tail
-                and queue_len(&client.queue) < OVERLAP_MOST and client.in_flight_bytes < self.path.client_soft_bytes):
+                verdict.may_overlap and queue_len(&client.queue) < OVERLAP_MOST
+                and client.in_flight_bytes < self.path.client_soft_bytes):
             verdict.task.close()
             return self.answers.hold(client, 0, False)
         owed = OwedReply.__new__(OwedReply)
@@ -132,6 +133,11 @@ cdef class Conversations:
         owed.request.command, owed.request.started_ns = client.last_command, self.path.now_ns
         client.in_flight_bytes += size
         if verdict.may_overlap:
+            owed.request.conflict = CONFLICT_LEAD   # it is no read, for which a later write would have to wait
+            if is_deferred:
+                owed.task, owed.position = verdict.task, client.queue.tail - 1
+                self.deferred.setdefault(client, []).append(owed)
+                return TAKEN
             client.overlap_tail = client.queue.tail
         else:
             client.pause_bits |= PAUSE_AWAITED
@@ -141,6 +147,29 @@ cdef class Conversations:
         else:
             self.dispatcher.start(verdict.task, owed.give)
         return TAKEN
+
+    cdef int start_deferred(self) except -1:
+        """Start the tasks whose clients have the replies to all earlier requests, apart from those of such tasks."""
+        cdef ClientConn client
+        cdef OwedReply owed
+        cdef list waiting
+        cdef uint64_t at
+        cdef Py_ssize_t started
+        for client, waiting in list(self.deferred.items()):
+            at, started = max(client.queue.head, (<OwedReply>waiting[0]).checked), 0
+            for owed in waiting:
+                while at < owed.position and client.queue.items[at & client.queue.mask].state != REQUEST_WAITING:
+                    at += 1
+                if at < owed.position:
+                    owed.checked = at
+                    break
+                task, owed.task = owed.task, None
+                self.dispatcher.start(task, owed.give)
+                at, started = max(at, owed.position + 1), started + 1
+            del waiting[:started]
+            if not waiting:
+                del self.deferred[client]
+        return 0
 
     cdef int start_promptly(self, task, give) except -1:
         cdef list askers = []

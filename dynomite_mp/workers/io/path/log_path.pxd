@@ -1,6 +1,6 @@
 # The face of log_path.pyx: requests on their way to the replication log, and reads that need not pass it.
 cimport cython
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from dynomite_mp.replication.log.gathering cimport Gathered, Gathering
 from dynomite_mp.protocol.command_lookup cimport CommandRow
@@ -9,9 +9,15 @@ from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
+from dynomite_mp.workers.io.path.placing cimport Place
+from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
 from dynomite_mp.workers.links.target_conn cimport TargetConn
+
+
+cdef enum:
+    RECENT_READS = 16384
 
 
 cdef struct ShardReads:
@@ -38,7 +44,11 @@ cdef class LogPath:
     cdef ShardReads* reads          # by shard
     cdef list unflushed             # peers whose frames have been answered, but not sent the answer
     cdef uint64_t reads_seen
-    cdef public uint64_t sample_mask  # one of so many + 1 reads is told to the service
+    cdef public uint64_t sample_mask  # one of so many + 1 reads is told to the service; all bits: nothing evicts
+    cdef uint32_t[RECENT_READS] recent_reads    # a hash of each, with its period of time
+    cdef dict touched               # by shard: the keys that the service is told at the next tick
+    cdef object in_order            # makes a read travel among writes; None if the protocol cannot
+    cdef public dict blocked        # has the keys for which clients of this io worker wait
     cdef public uint32_t await_id   # the command that asks a replica to report a key's next write
     cdef public object on_late      # is told each request that the log has answered after `late_ns` or more
     cdef public uint64_t late_ns
@@ -47,6 +57,10 @@ cdef class LogPath:
     cdef bint is_due                # act must be called at the end of this turn
 
     cdef uint32_t shard_of(self, uint32_t token) noexcept
+    cdef int64_t stream_of(self, SourceConn source, const Place* place, bint is_split) noexcept
+    cdef bint order(self, SourceConn source, const CommandRow* row, Place* place, bint is_split) noexcept
+    cdef void note_order(self, SourceConn source, const CommandRow* row, const Place* place, bint is_split) noexcept
+    cdef int note_read(self, Request* request, const char* p, size_t n) except -1
     cdef int dispatch(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int serve_peer(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
@@ -62,6 +76,7 @@ cdef class LogPath:
 cdef class LogAsker(Gathered):
     cdef Request* request
     cdef bytes asked
+    cdef list waking                # the keys of a write for which clients wait
 
 
 @cython.final

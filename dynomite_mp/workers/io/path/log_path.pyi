@@ -23,6 +23,9 @@ class LogPath:
     """Gets the request, its source or None, and its latency in nanoseconds."""
     late_ns: int
     late_left: int
+    blocked: dict[bytes, Any]
+    @property
+    def evicts(self) -> bool: ...
     def connect(
         self,
         service: Any,

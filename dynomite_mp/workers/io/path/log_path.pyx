@@ -1,6 +1,7 @@
 """Where the request path meets the replication log (cluster.log).
 
     read at DC_ONE --> a replica that is in sync, this rack's first --declined or lost--> the next one, then as below
+    read behind its client's write of the shard --> as below, as a write that changes nothing (order)
     anything else  --> Gathering --> the shard's Coordinator --> LogPath.reply
 
 A direct read makes no Python object. The log's frames travel as requests `DYNO LOG part ..` on the ordinary peer
@@ -18,7 +19,7 @@ from dynomite_mp.replication.log.gathering cimport Gathered, Gathering
 from dynomite_mp.membership.route cimport LEVEL_ONE, PLAN_LOCAL, PLAN_ONE_READ
 from dynomite_mp.ipc.counters cimport cell_index
 from dynomite_mp.protocol.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
-from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, CONFLICT_OVERWRITE, CommandRow
+from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, CONFLICT_LEAD, CONFLICT_OVERWRITE, CommandRow
 from dynomite_mp.protocol.dnode.header cimport DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_MOST, EXTENSION_NOT_EXECUTED
 from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, RequestScan, reply_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_STATE, E_TAKES_LESS
@@ -26,6 +27,7 @@ from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
+from dynomite_mp.workers.io.path.placing cimport LEVEL_SHIFT, WITH_LEVEL, Place
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.steps cimport DOWN
 from dynomite_mp.workers.links.conn cimport KEEP_BYTES, Timer
@@ -34,13 +36,21 @@ from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PROBE, Request, Slot, queue_len, request_release
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
+from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
 
+cdef extern from "<string.h>" nogil:
+    void* memmem(const void* p, size_t n, const void* wanted, size_t wanted_n)
+
 cdef enum:
+    ORDERED_READS_MOST = 128        # behind one write; more would load the leader, and keep large replies in the log
+    TOUCH_PERIOD_BITS = 28          # a key that is read is touched in every period of 2 ** 28 ns, about 0.27 s
+    HASHED_BYTES_MOST = 256
     DIRECT_RACKS_MOST = 64
     GATHERING_MS = 1                # the period of the timer
     GATHERING_REST_NS = 120000      # between turns; without it, each returning client would wake this process
 
+cdef bytes LOG_KEY = RESERVED
 cdef int REMOTE_REQUESTS = cell_index("remote_peer_requests")
 cdef int REMOTE_REQUEST_BYTES = cell_index("remote_peer_request_bytes")
 
@@ -54,7 +64,7 @@ cdef class LogPath:
         self.owners = owners
         self.answers = answers
         self.targets = targets
-        self.outbox = {}
+        self.outbox, self.touched, self.blocked = {}, {}, {}
         self.unflushed = []
         self.gathering = Gathering((), None)
         self.sample_mask = ~<uint64_t>0
@@ -80,6 +90,8 @@ cdef class LogPath:
         for at in range(self.ranges):
             self.ends[at], self.shards[at] = ends[at], shards[at]
         self.service, self.coordinators = service, list(coordinators)
+        self.in_order = None if service is None else service.commands.in_order
+        self.touched = {}
         self.outbox = {} if outboxes is None else outboxes.tokens
         for asker in self.gathering.aim(coordinators, outboxes):
             asker.shard = self.shard_of((<LogAsker>asker).request.token)
@@ -101,6 +113,49 @@ cdef class LogPath:
                 high = middle
         return self.shards[low]
 
+    # ---- the order of one client's requests
+
+    cdef int64_t stream_of(self, SourceConn source, const Place* place, bint is_split) noexcept:
+        """Return the shard whose one stream would carry the request, or -1.
+
+        With other datacenters there is none, because a key with a home or a failover takes another route.
+        """
+        if self.service is None or is_split or place.is_unowned or source.frames_replies:
+            return -1
+        return -1 if self.owners.table.has_remote else <int64_t>self.shard_of(place.token)
+
+    cdef bint order(self, SourceConn source, const CommandRow* row, Place* place, bint is_split) noexcept:
+        """Return whether a request may go now, although its client has unanswered ones.
+
+        Requests in one stream keep their order. So a read joins the writes before it, and gets their class, if it would
+        have to wait for their replies in any case.
+        """
+        cdef bint is_lead = place.conflict == CONFLICT_LEAD
+        cdef bint may_go = source.may_follow(place.token, place.has_several, is_lead)
+        cdef int64_t stream = self.stream_of(source, place, is_split)
+        if not is_lead and source.waking_tail > source.queue.head:
+            return False
+        if stream < 0 or (stream != source.stream and source.lead_tail > source.queue.head):
+            return may_go
+        if is_lead:
+            return may_go or not source.has_direct_read()
+        if may_go and source.awaited_tail <= source.queue.head:
+            return True
+        if self.in_order is None or row.is_planned or source.queue.tail >= source.write_tail + ORDERED_READS_MOST:
+            return may_go
+        place.conflict = CONFLICT_LEAD
+        return True
+
+    cdef void note_order(self, SourceConn source, const CommandRow* row, const Place* place, bint is_split) noexcept:
+        """Record that the last queued request goes to a leader."""
+        cdef int64_t stream = self.stream_of(source, place, is_split)
+        source.stream = stream if stream == source.stream or source.lead_tail <= source.queue.head else -1
+        if row.access == ACCESS_WRITE:
+            source.write_tail = source.queue.tail
+        if row.conflict != CONFLICT_OVERWRITE or (place.flags & WITH_LEVEL) >> LEVEL_SHIFT != LEVEL_ONE:
+            source.awaited_tail = source.queue.tail
+        source.follow(place.has_several or is_split)
+
     # ---- requests
 
     cdef int dispatch(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
@@ -114,14 +169,35 @@ cdef class LogPath:
         if request.is_write:
             self.has_written = True
             return self.submit(request, row, p, n)
-        self.reads_seen += 0x9E3779B97F4A7C15ULL    # a step of 1 would skip keys that clients read in a cycle
-        if self.reads_seen >> 32 & self.sample_mask == 0:
-            self.service.note_read(self.shard_of(request.token), p[:n])
+        if self.sample_mask != ~<uint64_t>0:
+            self.note_read(request, p, n)
+        if request.conflict == CONFLICT_LEAD or memmem(p, n, <char*>LOG_KEY, len(LOG_KEY)) != NULL:
+            return self.submit(request, row, p, n)  # the leader refuses a key of the log
         if row.id != self.await_id and (request.level != LEVEL_ONE or (
                 self.outbox and (request.is_wide or row.is_planned or request.token in self.outbox))):
             return self.submit(request, row, p, n)
         request.mode = PLAN_ONE_READ
         return self.read_next(request, row, p, n, request.parent == NULL)
+
+    cdef int note_read(self, Request* request, const char* p, size_t n) except -1:
+        """One replica answers a read, but all of them evict. So they are told of the first read of a key in each
+        period, which LRU needs, and of a sample of the others, which LFU needs."""
+        cdef uint32_t digest = 2166136261U, mark
+        cdef size_t at
+        for at in range(min(n, <size_t>HASHED_BYTES_MOST)):
+            digest = (digest ^ <unsigned char>p[at]) * 16777619U
+        mark = digest + <uint32_t>(self.path.now_ns >> TOUCH_PERIOD_BITS)
+        self.reads_seen += 0x9E3779B97F4A7C15ULL    # a step of 1 would skip keys that clients read in a cycle
+        if self.recent_reads[digest % RECENT_READS] != mark or self.reads_seen >> 32 & self.sample_mask == 0:
+            self.recent_reads[digest % RECENT_READS] = mark
+            self.touched.setdefault(self.shard_of(request.token), []).extend(self.targets.forms.keys_of(p, n))
+            if not self.path.ticking:
+                self.path.start_ticking()
+        return 0
+
+    @property
+    def evicts(self):
+        return self.sample_mask != ~<uint64_t>0
 
     cdef int serve_peer(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         cdef int taken = DOWN
@@ -155,6 +231,7 @@ cdef class LogPath:
 
     cdef int submit(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         cdef LogAsker asker
+        cdef bint is_ordered = request.conflict == CONFLICT_LEAD and not request.is_write
         if self.service is None:                    # a read that the first io worker has left unanswered
             self.answers.fail(request, E_STATE)
             return REFUSED
@@ -166,13 +243,19 @@ cdef class LogPath:
             self.path.start_ticking()
         self.is_due = True
         asker.shard, asker.token = self.shard_of(request.token), -1 if request.is_wide else <int64_t>request.token
-        asker.is_write, asker.level, asker.protocol = request.is_write, LOG_LEVELS[request.level], 2 + request.group
         asker.asked = p[:n]
-        if request.level == LEVEL_ONE and not request.is_write:     # the outbox may have the reply
+        asker.is_write = request.is_write or is_ordered
+        asker.level, asker.protocol = LOG_LEVELS[request.level], 2 + request.group
+        if self.blocked and request.is_write and request.client != NULL and isinstance(
+                <object>request.client, SourceConn):
+            asker.waking = [key for key in self.targets.forms.keys_of(p, n) if key in self.blocked]
+            if asker.waking:
+                (<SourceConn>request.client).waking_tail = (<SourceConn>request.client).queue.tail
+        if request.level == LEVEL_ONE and not asker.is_write:       # the outbox may have the reply
             self.has_event = True
             self.coordinators[asker.shard].submit(asker, asker.asked, asker.token, False, asker.level, asker.protocol)
         else:
-            asker.command = asker.asked
+            asker.command = self.in_order(asker.asked) if is_ordered else asker.asked
             asker.is_overwrite = request.level == LEVEL_ONE and row.conflict == CONFLICT_OVERWRITE
             self.gathering.add(
                 asker, <size_t>request.client,
@@ -197,6 +280,8 @@ cdef class LogPath:
         if self.late_left > 0 and self.path.now_ns - request.started_ns >= self.late_ns:
             self.tell_late(asker.asked, request)
         asker.asked = None
+        if asker.waking and request.state == REQUEST_WAITING and request.client != NULL:
+            self.targets.forms.execution.woken(<object>request.client, asker.waking)
         self.answers.complete(request, reply, len(reply))
         request_release(request)
 
@@ -282,6 +367,9 @@ cdef class LogPath:
         for peer in self.unflushed:
             self.path.mark_dirty(peer)
         self.unflushed.clear()
+        while self.touched:
+            self.service.note_read(*self.touched.popitem())
+            self.wake()
         if self.is_timed and not self.gathering.is_waiting():
             self.is_timed = False
             self.timer.every(0)

@@ -290,7 +290,7 @@ cdef class RequestPath(DataPath):
                 source.group, 0, True, self.answers.rerunning):
             return self.answers.hold(source, 0, True)
         if row.key_kind != KEYS_NONE and (place.conflict == CONFLICT_LEAD or source.lead_tail > source.queue.head):
-            if not source.may_follow(place.token, place.has_several, place.conflict == CONFLICT_LEAD):
+            if not self.log.order(source, row, &place, code == SPLIT):
                 return self.answers.hold(source, 0, False)
         request = self.admit(source, row, scan.pos)
         if request == NULL:
@@ -306,7 +306,7 @@ cdef class RequestPath(DataPath):
             return self.answers.hold(source, order_bucket(place.token),
                                      row.access == ACCESS_WRITE and place.shard == self.owners.shard_index)
         if place.conflict == CONFLICT_LEAD:
-            source.follow(place.has_several or code == SPLIT)
+            self.log.note_order(source, row, &place, code == SPLIT)
         self.count_request(row, scan.pos)
         if source.in_flight_bytes > self.client_soft_bytes:
             self.slab.add(self.cells.pauses, 1)
@@ -460,6 +460,8 @@ cdef class RequestPath(DataPath):
             self.log.act()
             if self.answers.held:                   # the log's replies may have freed them
                 self.answers.rerun_held()
+        if self.conversations.deferred:
+            self.conversations.start_deferred()
         return 0
 
     cdef int after_flush_turn(self) except -1:

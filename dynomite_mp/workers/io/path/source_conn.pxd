@@ -1,5 +1,5 @@
 # Declarations of source_conn.pyx: a connection that requests come from.
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.workers.links.conn cimport Conn
@@ -25,6 +25,12 @@ cdef class SourceConn(Conn):
     cdef uint64_t lead_tail         # position in the queue behind the last request of class lead
     cdef uint64_t lead_run          # the position where that unbroken run of such requests starts
     cdef bint has_wide_lead         # an unanswered one of them has keys of several tokens
+    # With the replication log: see log_path.order. Each tail is the queue position behind the last such request.
+    cdef int64_t stream             # the shard of all unanswered requests of class lead; -1: they have several
+    cdef uint64_t awaited_tail      # one whose reply comes only from the leader
+    cdef uint64_t write_tail
+    cdef uint64_t waking_tail       # a write that may serve a blocked client
+    cdef uint64_t reads_done        # no direct read before this position is unanswered
     cdef uint64_t frame_id          # of the request being handled
     cdef uint8_t group              # protocol group: GROUP_BASIC or GROUP_TYPED
     cdef uint8_t read_level         # consistency of its requests
@@ -37,6 +43,7 @@ cdef class SourceConn(Conn):
     cdef void set_pause(self, uint32_t bit) noexcept
     cdef int clear_pause(self, uint32_t bit) except -1
     cdef bint may_follow(self, uint32_t token, bint has_several, bint is_lead) noexcept
+    cdef bint has_direct_read(self) noexcept
     cdef void follow(self, bint has_several) noexcept
     cdef void wait_for_all(self) noexcept
     cdef void settle(self, Request* request) noexcept

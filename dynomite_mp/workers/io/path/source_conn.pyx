@@ -6,7 +6,8 @@ it holds and closes the connection. The subclasses do the parsing.
 Invariants:
 - the connection is not read while pause_bits is set: it is over its soft budget or held, or the process is short of
   memory;
-- a request that is pipelined behind a command for a leader waits if it has the same keys (may_follow);
+- a request that is pipelined behind a command for a leader waits if it has the same keys (may_follow), unless
+  it can travel in the same stream of the replication log (log_path.order);
 - unsent replies never pause reading; past the hard limit the connection is closed.
 """
 
@@ -110,6 +111,17 @@ cdef class SourceConn(Conn):
             if request.token == token or request.fragments != NULL:
                 return False
         return True
+
+    cdef bint has_direct_read(self) noexcept:
+        """Return whether an unanswered request is not of class lead."""
+        cdef Request* request
+        self.reads_done = max(self.reads_done, self.queue.head)
+        while self.reads_done < self.queue.tail:
+            request = self.queue.items[self.reads_done & self.queue.mask]
+            if request.state == REQUEST_WAITING and request.conflict != CONFLICT_LEAD:
+                return True
+            self.reads_done += 1
+        return False
 
     cdef void follow(self, bint has_several) noexcept:
         """Record that the last queued request goes to a leader."""

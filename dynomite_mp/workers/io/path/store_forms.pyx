@@ -155,11 +155,10 @@ cdef class StoreForms:
 
     cdef int wrote(self, const Request* request, const char* p, size_t n) except -1:
         """Notify those who await the keys of an executed write. `request` is NULL if nobody awaits its reply."""
-        for key in self.keys_of(p, n):
-            if key in self.awaited:
-                self.execution.changed(key)
-                if request != NULL and request.state == REQUEST_WAITING and request.client != NULL:
-                    self.execution.woken(<object>request.client, key)
+        cdef list keys = self.keys_of(p, n)
+        if self.execution.written(keys) and request != NULL and request.state == REQUEST_WAITING and (
+                request.client != NULL):
+            self.execution.woken(<object>request.client, keys)
         return 0
 
     cdef list keys_of(self, const char* p, size_t n):

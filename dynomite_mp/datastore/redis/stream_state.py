@@ -1,0 +1,129 @@
+"""The state of a stream that a follower would not get by repeating a command's effect.
+
+    XREADGROUP .. >      [17-0]     the same, and XCLAIM key group consumer 0 17-0 TIME <the leader's> JUSTID
+    XREADGROUP .. >      nothing    XGROUP CREATECONSUMER, the first time
+    XCLAIM, XAUTOCLAIM   [17-0]     XCLAIM .. TIME <the leader's>
+    XADD k IDMP p i *    17-0       XADD k 17-0, and XIDMPRECORD k p i 17-0; nothing for a duplicate
+
+The reply of XADD does not say whether it was a duplicate, so the leader remembers its recent ids. A duplicate of an id
+that it does not know fails at the followers, which then reload the stream.
+"""
+
+import hashlib
+from collections import OrderedDict
+from typing import Final
+
+from dynomite_mp.protocol.log.entries import MODIFY, Write
+from dynomite_mp.protocol.redis.blocking import NOTHING, stream_options
+from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.replies import NULLS, elements_of, text_of
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+Words = list[bytes]
+
+REMEMBERED_MOST: Final = 10_000
+XADD_OPTIONS: Final = {
+    **dict.fromkeys((b"nomkstream", b"keepref", b"delref", b"acked"), 0),
+    **dict.fromkeys((b"maxlen", b"minid", b"limit"), 1),
+}
+"""Each with the number of its values."""
+REPLACING: Final = frozenset({"xgroup|create", "xgroup|delconsumer", "restore", "rename", "renamenx", "copy"})
+"""After one of these, a consumer may have to be created again."""
+COMPLETED: Final = REPLACING | {"xadd", "xreadgroup", "xclaim", "xautoclaim"}
+
+
+class StreamState:
+    """Completes the writes of one leader. `creates_consumers`: its datastore does so when a read finds nothing."""
+
+    def __init__(self, creates_consumers: bool) -> None:
+        self._creates_consumers = creates_consumers
+        self._known: OrderedDict[tuple[bytes, ...], None] = OrderedDict()  # consumers
+        self._added: OrderedDict[tuple[bytes, ...], None] = OrderedDict()  # entries with IDMP
+
+    def complete(
+        self, database: int, name: str, words: Words, reply: bytes, writes: list[Write], now_ms: int
+    ) -> list[Write]:
+        """Return all writes of a command in COMPLETED, given those of its plain effect."""
+        if name in REPLACING:
+            self._known.clear()
+        elif name == "xadd":
+            return self._of_added(database, words, reply, writes)
+        elif name == "xreadgroup":
+            return [*(_timed(one, now_ms) for one in writes), *self._of_read(database, words, reply, now_ms)]
+        else:
+            return [_timed(one, now_ms) for one in writes] or self._consumer(database, *words[1:4])
+        return writes
+
+    def _of_added(self, database: int, words: Words, reply: bytes, writes: list[Write]) -> list[Write]:
+        at = _after_options(words)
+        if not writes or words[at].lower() != b"idmp":
+            return writes
+        record = *words[at + 1 : at + 3], text_of(reply)
+        if not _is_new(self._added, (named(database, words[1]), *record)):
+            return []
+        return [*writes, _write(database, words[1], b"XIDMPRECORD", words[1], *record)]
+
+    def _of_read(self, database: int, words: Words, reply: bytes, now_ms: int) -> list[Write]:
+        options, (_, *rest) = stream_options(words)
+        _, group, consumer = options[b"group"]
+        if reply in NOTHING:
+            return [one for key in rest[: len(rest) // 2] for one in self._consumer(database, key, group, consumer)]
+        found, writes = elements_of(reply), []
+        streams = zip(found[::2], found[1::2], strict=True) if reply[:1] == b"%" else map(elements_of, found)
+        for name, listed in streams:
+            # XCLAIM would drop a deleted entry from the pending list.
+            ids = [text_of(entry[0]) for entry in map(elements_of, elements_of(listed)) if entry[1] not in NULLS]
+            if ids and not (b"noack" in options and rest[len(rest) // 2 + rest.index(text_of(name))] == b">"):
+                claim = b"XCLAIM", text_of(name), group, consumer, b"0", *ids, b"TIME", b"%d" % now_ms, b"JUSTID"
+                writes.append(_write(database, text_of(name), *claim))
+        return writes
+
+    def _consumer(self, database: int, key: bytes, group: bytes, consumer: bytes) -> list[Write]:
+        """Only the first time: a write wakes the blocked readers, which would then find nothing again."""
+        if not (self._creates_consumers and _is_new(self._known, (named(database, key), group, consumer))):
+            return []
+        return [_write(database, key, b"XGROUP", b"CREATECONSUMER", key, group, consumer)]
+
+
+def with_named_content(command: bytes) -> bytes:
+    """Replace IDMPAUTO in an XADD by IDMP with a digest of its fields. A datastore does not tell its own digest."""
+    words = words_in(command)
+    at = _after_options(words)
+    if words[0].lower() != b"xadd" or len(words) < at + 5 or words[at].lower() != b"idmpauto":
+        return command
+    fields = words[_after_options(words, at + 2) + 1 :]
+    pairs = sorted(request(*fields[first : first + 2]) for first in range(0, len(fields), 2))
+    digest = hashlib.blake2b(b"".join(pairs), digest_size=16).digest()
+    return request(*words[:at], b"IDMP", words[at + 1], digest, *words[at + 2 :])
+
+
+def _after_options(words: Words, at: int = 2) -> int:
+    """Return the place of the id of an XADD, or that of IDMP or IDMPAUTO."""
+    while at < len(words) and (option := words[at].lower()) in XADD_OPTIONS:
+        at += 1 + XADD_OPTIONS[option] + (words[at + 1 : at + 2] in ([b"~"], [b"="]))
+    return at
+
+
+def _timed(write: Write, now_ms: int) -> Write:
+    """Give an XCLAIM the leader's delivery time. The last of the options IDLE and TIME counts."""
+    words = words_in(write[3])
+    if words[0].lower() != b"xclaim":
+        return write
+    time_ms = now_ms
+    for option, value in zip(map(bytes.lower, words[5:]), words[6:], strict=False):
+        time_ms = now_ms - int(value) if option == b"idle" else int(value) if option == b"time" else time_ms
+    return *write[:3], request(*words, b"TIME", time_ms if 0 <= time_ms <= now_ms else now_ms), *write[4:]
+
+
+def _write(database: int, key: bytes, *words: bytes) -> Write:
+    return MODIFY, database, (named(database, key),), request(*words), b"", 0
+
+
+def _is_new(recent: OrderedDict[tuple[bytes, ...], None], item: tuple[bytes, ...]) -> bool:
+    if item in recent:
+        return False
+    recent[item] = None
+    if len(recent) > REMEMBERED_MOST:
+        recent.popitem(last=False)
+    return True

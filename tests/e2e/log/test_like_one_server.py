@@ -1,0 +1,221 @@
+"""Watches, blocked clients, pipelines and streams behave in three racks as they do in one Redis."""
+
+import contextlib
+import itertools
+
+import pytest
+
+from tests.e2e.log.stage import PATIENT, at_level, fault, is_error, leader_first, log_stage, stored, total
+from tests.kit.cluster import many
+from tests.kit.load.bare_store import find_store_binary
+from tests.kit.nodes import wait_for
+from tests.kit.rdb_values import servers
+from tests.kit.scenarios import differential
+
+AT_EACH_ROLE = pytest.mark.parametrize("place", range(2), ids=["leader", "follower"])
+
+
+@pytest.fixture(scope="module")
+def running():
+    with log_stage(**PATIENT) as stage:
+        yield stage.cluster
+
+
+@pytest.fixture
+def cluster(running):
+    assert running.nodes[0].call("FLUSHALL") == b"OK"
+    yield running
+    running.wait_equal()
+
+
+def block(client, node, *words):
+    """Send a blocking command, and wait until the node has blocked the client."""
+
+    def blocked():
+        return node.call("CLIENT", "LIST").count(b"flags=b")
+
+    before = blocked()
+    client.send(*words)
+    wait_for(lambda: blocked() > before, 30, poll_s=0.001)
+
+
+def info_of(node, field):
+    return int(stored(node, "INFO").partition(b"\n%b:" % field)[2].split()[0])
+
+
+def entries(cluster):
+    """Return how many transactions the leader's datastore has executed."""
+    calls = stored(cluster.leader_of(b"k"), "INFO", "commandstats").partition(b"cmdstat_exec:calls=")[2]
+    return int(calls.partition(b",")[0])
+
+
+@AT_EACH_ROLE
+def test_a_write_before_watch_aborts_nothing(cluster, place):
+    with leader_first(cluster)[place].connect(30) as client:
+        for number in range(100):
+            assert [client.call("SET", "k", number), client.call("WATCH", "k")] == [b"OK", b"OK"]
+            assert many(client, [("MULTI",), ("INCR", "k"), ("EXEC",)])[-1] == [number + 1]
+
+
+@pytest.mark.parametrize(
+    ("words", "is_change"),
+    [
+        (("DEL", "none"), False), (("LTRIM", "none", 0, 0), False), (("SUNIONSTORE", "other", "set"), False),
+        (("COPY", "set", "other"), False), (("ZADD", "zset", "NX", 2, "a"), False), (("PFADD", "hll", "a"), False),
+        (("ZADD", "zset", 2, "a"), True), (("DEL", "set"), True), (("COPY", "set", "none"), True),
+    ],
+)  # fmt: skip
+def test_only_a_change_aborts_a_transaction(cluster, words, is_change):
+    with cluster.nodes[1].connect(30) as client:
+        many(client, [("SADD", "set", "a"), ("ZADD", "zset", 1, "a"), ("PFADD", "hll", "a")])
+        reply = many(client, [("WATCH", "none", "set", "zset", "hll"), words, ("MULTI",), ("INCR", "k"), ("EXEC",)])[-1]
+    assert reply == (None if is_change else [1])
+
+
+@AT_EACH_ROLE
+def test_a_blocked_client_takes_its_keys_in_order(cluster, place):
+    node = leader_first(cluster)[place]
+    with node.connect(30) as consumer, cluster.nodes[2].connect(30) as producer:
+        for number in range(30):
+            high, low = b"high%d" % number, b"low%d" % number
+            if number % 2:
+                block(consumer, node, "BLPOP", high, low, 0)
+            else:  # the pushes meet its first attempt
+                consumer.send("BLPOP", high, low, 0)
+            many(producer, [("MULTI",), ("RPUSH", high, "a"), ("RPUSH", low, "b"), ("EXEC",)])
+            assert consumer.reply() == [high, b"a"]
+
+
+def test_blocked_clients_are_served_in_order(cluster):
+    node = cluster.leader_of(b"k")
+    with node.connect(30) as first, node.connect(30) as second, node.connect(30) as producer:
+        for number in range(10):
+            high, low = b"high%d" % number, b"low%d" % number
+            block(first, node, "BLPOP", high, 0)
+            block(second, node, "BLPOP", high, low, 0)
+            many(producer, [("MULTI",), ("RPUSH", high, "a"), ("RPUSH", low, "b"), ("EXEC",)])
+            assert [first.reply(), second.reply()] == [[high, b"a"], [low, b"b"]]
+
+
+@pytest.mark.parametrize(
+    "push",
+    [
+        [("LPUSH", "jobs", "x")],
+        [("MULTI",), ("LPUSH", "jobs", "x"), ("EXEC",)],
+        [("EVAL", "redis.call('LPUSH', KEYS[1], 'x')", 1, "jobs")],
+    ],
+    ids=["alone", "transaction", "script"],
+)
+def test_a_producer_at_the_leader_sees_its_job_taken(cluster, push):
+    node = cluster.leader_of(b"k")
+    with node.connect(30) as consumer, node.connect(30) as producer:
+        for number in range(40):
+            block(consumer, node, "BLPOP", "jobs", 0)
+            if number % 2:
+                assert many(producer, [*push, ("LLEN", "jobs")])[-1] == 0
+            else:
+                many(producer, push)
+                assert producer.call("LLEN", "jobs") == 0
+            assert consumer.reply() == [b"jobs", b"x"]
+
+
+@AT_EACH_ROLE
+@pytest.mark.parametrize(
+    "commands",
+    [
+        [("INCR", "n"), ("GET", "n")],
+        [("SET", "n", 1), ("MGET", "n", "m")],
+        [("INCR", "n"), ("PUBLISH", "channel", "x")],
+        [("INCR", "n"), ("DEL", "a", "b")],
+        [("INCR", "n"), ("EVAL", "return redis.call('INCR', KEYS[2])", 2, "a", "b")],
+        [("MULTI",), ("INCR", "n"), ("INCR", "m"), ("EXEC",), ("GET", "n")],
+    ],
+    ids=["read", "overwrite", "publish", "two keys", "script", "transaction"],
+)
+def test_a_mixed_pipeline_takes_few_entries(cluster, place, commands):
+    with leader_first(cluster)[place].connect(30) as client:
+        before = entries(cluster)
+        replies = many(client, commands * 100)
+        assert entries(cluster) - before < 25
+    assert not any(map(is_error, replies))
+    if commands[-1] == ("GET", "n"):
+        assert replies[len(commands) - 1 :: len(commands)] == [b"%d" % count for count in range(1, 101)]
+
+
+def test_a_pipelined_message_comes_after_the_write_before_it(cluster):
+    _, node, _ = leader_first(cluster)
+    with node.connect(30) as publisher, node.connect(30) as subscriber, at_level(node, "DC_QUORUM") as reader:
+        subscriber.call("SUBSCRIBE", "channel")
+        for number in range(1, 101):
+            publisher.send("INCR", "n")
+            publisher.send("PUBLISH", "channel", number)
+        for number in range(1, 101):
+            assert int(subscriber.reply()[2]) == number <= int(reader.call("GET", "n"))
+
+
+def test_no_client_reads_the_position(cluster):
+    node = cluster.nodes[1]
+    (position,) = stored(node, "KEYS", "*")
+    assert node.call("RPUSH", "list", "a") == 1
+    for words in (("GET", position), ("MGET", "k", position), ("WATCH", position), ("SORT", "list", "BY", position)):
+        with node.connect(30) as client:
+            for reply in (client.call(*words), many(client, [("INCR", "k"), words])[1]):
+                assert is_error(reply, "position of the replication log"), (words, reply)
+
+
+def test_a_split_write_is_refused_only_if_no_part_was_executed():
+    with log_stage("3x2", transactions="split") as stage, contextlib.ExitStack() as stack:
+        node, other, *_ = stage.cluster.nodes
+        served, refused = stage.cluster.key_of(node), stage.cluster.key_of(other)
+        for victim in stage.cluster.owners(refused)[1:]:
+            victim.stop()
+        client = stack.enter_context(at_level(node, "DC_QUORUM"))
+        wait_for(lambda: is_error(client.call("DEL", refused), "nothing was executed"), 60)
+        for words in (("MSET", refused, 1, served, 1), ("DEL", served, refused)):
+            assert is_error(client.call(*words), "outcome unknown"), words
+        in_transaction = many(client, [("MULTI",), ("DEL", served, refused), ("EXEC",)])[-1]
+        assert is_error(in_transaction[0], "outcome unknown"), in_transaction
+        assert is_error(client.call("MGET", served, refused), "nothing was executed")
+
+
+def test_hot_keys_stay_and_evicted_keys_go_everywhere():
+    hot, value = [b"hot%d" % number for number in range(20)], b"x" * 2000
+    with log_stage(external_stores=True, **PATIENT) as stage:
+        leader, follower, _ = leader_first(stage.cluster)
+        used, new = info_of(leader, b"used_memory"), itertools.count()
+        for node in stage.cluster.nodes:  # only the leader runs out of memory
+            limit = used + (3 << 20 if node is leader else 1 << 30)
+            stored(node, "CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru")
+            stored(node, "CONFIG", "SET", "maxmemory-samples", 64)
+        for node in stage.cluster.nodes:
+            wait_for(lambda node=node: b"e" in stored(node, "CONFIG", "GET", "notify-keyspace-events")[1], 30)
+        with follower.connect(30) as client:
+            many(client, [("SET", key, value, "NX") for key in hot])
+            many(client, [("SET", b"cold%d" % number, value, "NX") for number in range(600)])
+            wait_for(lambda: stored(leader, "OBJECT", "IDLETIME", "cold599") >= 2, 30)
+            assert many(client, [("GET", key) for key in hot]) == [value] * len(hot)
+            wait_for(lambda: all(stored(leader, "OBJECT", "IDLETIME", key) < 2 for key in hot), 30)
+            while info_of(leader, b"evicted_keys") < 100:
+                many(client, [("SET", next(new), value, "NX") for _ in range(50)])
+        assert stored(leader, "EXISTS", *hot) == len(hot)
+        assert stored(leader, "EXISTS", *(b"cold%d" % number for number in range(600))) < 600
+        stage.cluster.wait_equal()
+
+
+def test_a_producers_id_is_known_after_a_failover():
+    binary = next((one for one in servers() if differential.knows(one, b"xidmprecord")), None)
+    if binary is None:
+        pytest.skip("it needs Redis 8.8 in DYNOMITE_MP_MORE_SERVERS")
+    adds = [("XADD", "s", *once, "*", "f", "v") for once in (("IDMP", "p", 1), ("MAXLEN", "~", 99, "IDMPAUTO", "q"))]
+    with differential.stage_of(binary) as stage:
+        leader, follower, _ = leader_first(stage.cluster)
+        with at_level(follower, "DC_QUORUM") as client:
+            ids = many(client, adds)
+            assert many(client, adds) == ids and total(stage.cluster, "log_reloaded_keys") == 0
+            with fault(stage, "kill-node", leader):
+                assert many(client, adds) == ids and client.call("XLEN", "s") == 2
+        stage.cluster.wait_equal()
+
+
+def test_random_pipelines_get_the_replies_of_one_server():
+    assert differential.run(find_store_binary(), 4000, 1)[1] == []
