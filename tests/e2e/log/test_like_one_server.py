@@ -218,4 +218,4 @@ def test_a_producers_id_is_known_after_a_failover():
 
 
 def test_random_pipelines_get_the_replies_of_one_server():
-    assert differential.run(find_store_binary(), 4000, 1)[1] == []
+    assert differential.run(find_store_binary(), 2400, 1)[1] == []

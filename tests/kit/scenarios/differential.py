@@ -161,6 +161,7 @@ class Run:
 
     def __init__(self, stage: Stage, bare: BareStore, seed: int) -> None:
         self._stage, self._cluster, self._bare = stage, stage.cluster, bare
+        self._running = list(stage.cluster.nodes)
         self.problems: list[str] = []
         self.commands = 0
         with Resp(bare.host, bare.port) as theirs, self._cluster.nodes[0].connect(30) as ours:
@@ -184,12 +185,14 @@ class Run:
         """Stop a follower for longer than the tolerance of the times that it must get from the log."""
         leader, follower, away = self._nodes()
         strike = FAULTS["term-node"](self._stage, away, self._pipelines.rng)
+        self._running.remove(away)
         self.at(follower, count)
         with self._clients(leader, 2) as clients:
             self._compare(clients, self._pipelines.expiring())
         time.sleep(1.5 * DELIVERY_TOLERANCE_MS / 1000)
         strike.mend()
         away.wait_ready()
+        self._running.append(away)
         self._cluster.wait_leading()
 
     def with_failover(self, count: int) -> None:
@@ -223,11 +226,13 @@ class Run:
     @contextlib.contextmanager
     def _clients(self, node: Node, protocol: int) -> Iterator[list[RawDriver]]:
         """Yield a client of the node, which has every earlier write, and one of the server."""
-        wait_for(lambda: self._cluster.replica_problems() == [], 30, "equal replicas", poll_s=0.1)
+        wait_for(lambda: Cluster(self._running).replica_problems() == [], 30, "equal replicas", poll_s=0.1)
         with contextlib.ExitStack() as stack:
             addresses = target(node), (self._bare.host, self._bare.port)
             drivers = (RawDriver(address, protocol, random.Random(0)) for address in addresses)
-            yield [stack.enter_context(contextlib.closing(driver)) for driver in drivers]
+            clients = [stack.enter_context(contextlib.closing(driver)) for driver in drivers]
+            yield clients
+            clients[0].send([(b"DEL", b"no such key")])  # its reply comes after the leader has the node's outbox
 
     def _compare(self, clients: list[RawDriver], groups: list[list[Step]]) -> None:
         asked = [step.args for group in groups for step in group]
