@@ -259,7 +259,7 @@ def _membership(survey: Survey, name: str, report: NodeReport) -> Iterator[Findi
 def _service(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
     """A node that is out of service for another reason has a finding of its own."""
     is_isolated = any(row.address == name and row.role == "isolated" for row in report.replicas)
-    is_explained = report.is_outside or report.datastore is None or report.state in ("STANDBY", "WRITES_ONLY")
+    is_explained = report.is_outside or report.datastore is None or report.state not in ("NORMAL", "RESUMING")
     advice = "Bring back the other replicas, or check this node's network."
     if report.cannot_serve and not is_explained:
         yield Finding(CRITICAL, "isolated", "reaches too few replicas to serve its clients", advice)

@@ -117,6 +117,10 @@ class NodeReport:
     shortcoming: str = ""
     """What the datastore does not allow, although replication needs it."""
 
+    @property
+    def is_stopping(self) -> bool:
+        return any(one.name == "io[0]" and one.state == "draining" for one in self.processes)
+
 
 def node_id(node: Node) -> str:
     """Return an id that all nodes agree on."""

@@ -100,7 +100,10 @@ class Observer:
         for one in now.processes:
             if one.restarts > restarts.get(one.name, one.restarts):
                 yield "node", f"has restarted its process {one.name} ({exit_text(one)})"
-        if self._has_served and now.cannot_serve != before.cannot_serve and not now.is_outside:
+        if now.is_stopping and not before.is_stopping:
+            yield "node", "is stopping"
+        is_serving = now.state in ("NORMAL", "RESUMING") and not now.is_outside
+        if self._has_served and is_serving and now.cannot_serve != before.cannot_serve:
             yield "node", "cannot serve its clients" if now.cannot_serve else "serves its clients again"
         self._has_served |= not now.cannot_serve
         if now.state != before.state and {now.state, before.state} & {"STANDBY", "WRITES_ONLY"}:

@@ -122,11 +122,16 @@ class ServiceWatch:
         self._shards: Sequence[Shard] = ()
         self._looked_s = -math.inf
         self._blocked_s = math.inf  # since when there is an obstacle
-        self._is_stopping = self._is_synced = False
+        self._has_started = self._is_stopping = self._is_synced = False
         broadcasts.handlers |= {"contact": lambda: asdict(own_contact(sources.config())), "outlook": self._receive}
 
     def swap(self, topology: Topology) -> None:
         self._me, self._shards = member_of(topology.local), shards_of(topology.local_dc)
+
+    def start(self) -> None:
+        """Call it once the node knows whether it runs the log. Before that, an empty node would look synced."""
+        self._has_started = True
+        self.look()
 
     def poll(self) -> None:
         if self._loop.time() >= self._looked_s + LOOK_S:
@@ -143,7 +148,7 @@ class ServiceWatch:
 
     def look(self) -> Outlook:
         """Return the outlook. The first io worker renews it first."""
-        if not (self._is_first and self._me):
+        if not (self._is_first and self._has_started):
             return self.outlook
         self._looked_s = self._loop.time()
         me, members = self._me, {member_of(one.node): one for one in self._sources.members()}
@@ -154,7 +159,8 @@ class ServiceWatch:
         self._note_sync(me, own)
         self._slab.set_gauge("cannot_serve", bool(obstacle))
         before = self.outlook.obstacle
-        if obstacle not in (before, STOPPING, OUTSIDE) and (obstacle or before not in (STARTING, OUTSIDE)):
+        has_turned = before in ("", STARTING) if obstacle else before not in (STARTING, OUTSIDE)
+        if has_turned and obstacle not in (before, STOPPING, OUTSIDE):
             log.warning("this node %s", f"cannot serve clients: {obstacle}" if obstacle else "serves clients again")
         if self._take(outlook):
             self.tick()

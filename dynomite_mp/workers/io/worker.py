@@ -239,7 +239,7 @@ class IoWorker(Worker):
         self._timer.start()
         await self._mode.start()
         self._path.shards.open()
-        self._watch.look()
+        self._watch.start()
         self._listeners.open_to_clients(self.context.sockets[0], *self.context.sockets[2:])
         if self.config.io_uring:
             try:

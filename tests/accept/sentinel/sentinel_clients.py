@@ -62,7 +62,7 @@ PROGRAMS = {
 def install() -> None:
     if not (FOLDER / "node_modules" / "bullmq").exists():
         subprocess.run([sys.executable, "-m", "venv", FOLDER], check=True)
-        subprocess.run([PYTHON, "-m", "pip", "install", "--quiet", "celery", "redis"], check=True)
+        subprocess.run([PYTHON, "-m", "pip", "install", "--quiet", "celery", "packaging", "redis"], check=True)
         subprocess.run(["npm", "install", "--silent", "--prefix", FOLDER, "bullmq", "ioredis"], check=True)
 
 
@@ -122,7 +122,8 @@ def measure(system, names: Sequence[str], options: argparse.Namespace, folder: P
     with contextlib.ExitStack() as stack:
         for name in names:
             stack.enter_context(running(name, system.hosts, folder, options.jedis))
-            wait_for(lambda name=name: has_done(name, 0), 120, f"{name} to start; see {folder}", poll_s=0.3)
+        for name in names:
+            wait_for(lambda name=name: has_done(name, 0), 180, f"{name} to start; see {folder}", poll_s=0.3)
         windows = strike_all(system, options.faults, options.seconds)
         sent = {name: ledger(folder, name, "SENT") for name in names}
         time.sleep(QUIET_S)

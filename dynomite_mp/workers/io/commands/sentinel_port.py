@@ -16,7 +16,7 @@ from dynomite_mp.workers.io.service_watch import ServiceWatch
 
 AS_AT_CLIENT_PORT: Final = frozenset({
     "sentinel", "ping", "echo", "quit", "subscribe", "unsubscribe", "psubscribe", "punsubscribe", "client|id",
-    "client|getname", "client|setname", "client|setinfo", "command", "command|count", "command|docs", "command|info",
+    "client|getname", "client|setname", "client|setinfo",
 })  # fmt: skip
 SUBSCRIPTIONS_MOST: Final = 256  # Redis Sentinel has about 40 channels
 NAME_BYTES_MOST: Final = 256

@@ -5,10 +5,12 @@ import redis.clients.jedis.*;
 
 public class WithJedis {
     public static void main(String[] words) throws Exception {
-        Set<String> sentinels = new LinkedHashSet<>();
-        for (String host : System.getenv("HOSTS").split(",")) sentinels.add(host + ":26379");
+        Set<HostAndPort> sentinels = new LinkedHashSet<>();
+        for (String host : System.getenv("HOSTS").split(",")) sentinels.add(new HostAndPort(host, 26379));
         int timeoutMs = (int) (Double.parseDouble(System.getenv("TIMEOUT_S")) * 1000);
-        JedisSentinelPool pool = new JedisSentinelPool("mymaster", sentinels, new JedisPoolConfig(), timeoutMs);
+        JedisClientConfig config =
+            DefaultJedisClientConfig.builder().connectionTimeoutMillis(timeoutMs).socketTimeoutMillis(timeoutMs).build();
+        JedisSentinelPool pool = new JedisSentinelPool("mymaster", sentinels, config, config);
         for (int number = 0; ; number++) {
             try (Jedis jedis = pool.getResource()) {
                 jedis.sadd("jedis", String.valueOf(number));

@@ -14,7 +14,12 @@ else:
     app = Celery(broker=f"redis://{HOSTS[0]}:8102/2")
     app.conf.broker_transport = "dynomite_mp.client.for_celery:Transport"
     app.conf.broker_transport_options = timeouts
-job = app.task(name="job")(lambda number: note("DONE", number))
+
+
+@app.task(name="job")
+def job(number):
+    note("DONE", number)
+
 
 if IS_WORKER:
     app.worker_main(["worker", "--concurrency=1", "--loglevel=warning", "--without-mingle", "--without-gossip"])

@@ -4,6 +4,7 @@ require "redis"
 require "sidekiq"
 
 $stdout.sync = true
+Redis.silence_deprecations = true
 timeout = Float(ENV["TIMEOUT_S"])
 sentinels = ENV["HOSTS"].split(",").map { |host| { host: host, port: 26379 } }
 options = { url: "redis://mymaster", sentinels: sentinels, role: :master, timeout: timeout }
@@ -32,7 +33,7 @@ class Job
   end
 end
 
-Sidekiq.redis = options.merge(db: 4, size: 8)
+Sidekiq.redis = options.merge(db: 4)
 case [ENV["PROGRAM"], ARGV.pop] # a worker loads this file once more
 in ["redis_rb", _]
   redis = Redis.new(options)

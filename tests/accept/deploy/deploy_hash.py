@@ -1,0 +1,62 @@
+"""Installs and upgrades the chart in a real API server, and reads the configuration that a pod would get."""
+
+import ctypes
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+import yaml
+
+from tests.accept.deploy.containers import CLONE_NEWNET, GATEWAY, output
+from tests.accept.deploy.control_plane import ControlPlane, program, running_control_plane
+from tests.accept.deploy.release import CHART
+from tests.kit.one_node import SKIPPED, Findings
+
+TOPIC = "deploy"
+TITLE = "a new release has the hash of Redis Cluster, and an upgrade keeps the hash that a cluster has"
+SHORT = ""
+
+
+def settings_after(plane: ControlPlane, name: str, *values: str) -> dict[str, object]:
+    words = "upgrade", "--install", "--no-hooks", "--reset-values", name, CHART, *(f"--set={one}" for one in values)
+    done = plane.command("helm", *words)
+    assert done.returncode == 0, done.stdout
+    maps, prefix = "/api/v1/namespaces/default/configmaps", f"{name}-dynomite-mp"
+    told = {
+        "RELEASE": plane.call("GET", f"{maps}/{prefix}")["data"]["release.json"],
+        "INITIAL_LAYOUT": plane.call("GET", f"{maps}/{prefix}-initial")["data"]["layout.json"],
+    }
+    file = plane.directory / "node.yml"
+    command = [sys.executable, "-m", "dynomite_mp", "kubernetes", "configure", f"--pod={prefix}-rack1-0", file]
+    subprocess.run(command, env=os.environ | told, check=True)
+    return dict(yaml.safe_load(file.read_text())["dyn_o_mite"])
+
+
+def check(plane: ControlPlane, findings: Findings) -> None:
+    settings_after(plane, "old", "initialHash=")  # version 0.3 recorded no hash
+    findings.check("hash" not in settings_after(plane, "old"), "a cluster of version 0.3 keeps murmur")
+    findings.check(settings_after(plane, "new")["hash"] == "redis_slot", "a new release has redis_slot")
+    found = settings_after(plane, "new", "initialHash=md5", "settings.cluster_mode=slots", "sentinel.enabled=true")
+    shown = found["hash"], found["cluster_mode"], found["sentinel_listen"]
+    findings.check(shown == ("redis_slot", "slots", "0.0.0.0:26379"), f"after an upgrade it has {shown}")
+
+
+def main(_argv: Sequence[str]) -> int:
+    if os.geteuid() or not (shutil.which("ip") and program("kube-apiserver")):
+        print("this needs root, ip, and Kubernetes or micromamba")
+        return SKIPPED
+    findings, libc = Findings(), ctypes.CDLL(None, use_errno=True)
+    with open("/proc/thread-self/ns/net", "rb") as before, tempfile.TemporaryDirectory() as folder:
+        if libc.unshare(CLONE_NEWNET):
+            raise OSError(ctypes.get_errno(), "cannot create a network namespace")
+        try:
+            output("ip", "-batch", "-", text=f"link set lo up\naddress add {GATEWAY}/24 dev lo\n")
+            with running_control_plane(Path(folder)) as plane:
+                check(plane, findings)
+        finally:
+            libc.setns(before.fileno(), CLONE_NEWNET)
+    return findings.code
