@@ -146,6 +146,13 @@ class ServiceWatch:
         self._is_stopping = True
         self.look()
 
+    def is_blocked(self) -> bool:
+        """Return whether this node has an obstacle now, however briefly. Other io workers know only lasting ones."""
+        if not self._is_first:
+            return bool(self.outlook.obstacle) or len(self._shards) == 1
+        members = {member_of(one.node): one for one in self._sources.members()}
+        return serving.obstacle_of(self._views(self._me, members)) is not None
+
     def look(self) -> Outlook:
         """Return the outlook. The first io worker renews it first."""
         if not (self._is_first and self._has_started):

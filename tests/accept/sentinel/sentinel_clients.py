@@ -5,7 +5,7 @@ one machine from the other two, and clients still reach all three. A pause is th
 writes of one client. A write is lost if it was acknowledged, and its member is not in the set at the end.
 
 Celery, BullMQ and ioredis are installed into .venv/sentinel. Ruby's clients are Debian's ruby-redis and ruby-sidekiq.
-Jedis runs if --jedis names its class path.
+Jedis runs if --jedis names its class path. It needs version 4, because version 3 takes all loopback addresses for one.
 """
 
 import argparse
@@ -181,7 +181,8 @@ def main(argv: Sequence[str]) -> int:
             results = measure(started, [one for one in names if is_ours or "dyno" not in one], options, folder)
         show(title, results, options.faults)
         for name, row in results.items() if is_ours else ():
-            pause_s, program = max(row[fault][0] for fault in options.faults), PROGRAMS[name]
+            program = PROGRAMS[name]
+            pause_s = max(row[fault][0] for fault in options.faults)
             findings.check(pause_s <= FAILOVER_S + program.timeouts_s, f"{name} goes on after {pause_s:.1f} s")
             allowed = program.may_drop * len(options.faults) * len(started.hosts)
             findings.check(row["all"][2] <= allowed, f"{name} has lost {row['all'][2]} of {row['all'][0]}")

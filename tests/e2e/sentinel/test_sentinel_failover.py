@@ -69,12 +69,15 @@ def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
     old, witness, _ = master_first(stage)
     seeker, stranger = block.take(), block.take()
     assert named_master(witness, seeker) == old.host
-    with Resp(old.host, CLIENT_PORT, 60, seeker) as found, Resp(old.host, CLIENT_PORT, 60, stranger) as plain:
-        assert found.call("PING") == plain.call("PING") == b"PONG"
+    found, idle, plain = (Resp(old.host, CLIENT_PORT, 60, source) for source in (seeker, seeker, stranger))
+    with found, idle, plain:
+        assert found.call("PING") == idle.call("PING") == plain.call("PING") == b"PONG"
         with Resp(witness.host, CLIENT_PORT, 60, stranger) as barrier:  # broadcasts keep their order
             barrier.call("PUBLISH", "barrier", "")
         with fault(stage, "partition", old):
-            assert found.at_eof()
+            with pytest.raises(ConnectionError):
+                pytest.fail(f"a Sentinel client has got the reply {found.call('INCR', 'n')!r}")
+            assert idle.at_eof()
             assert named_master(old) is None
             assert "s_down" in fields(ask(old, "SENTINEL", "MASTER", SERVICE))["flags"]
             assert "NOQUORUM" in str(ask(old, "SENTINEL", "CKQUORUM", SERVICE))

@@ -119,6 +119,7 @@ class Dispatcher:
         }
         sessions.on_leaving, sessions.on_closed = self._blocked.leave, self._closed
         path.conversations.dispatcher = self
+        path.answers.on_error = self._sentinel.on_error
         path.forms.connect(self._execution)
 
     def serve_log(self, service: LogService) -> None:

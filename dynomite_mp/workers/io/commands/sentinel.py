@@ -6,6 +6,7 @@ nodes tell each other which hosts use Sentinel.
 Invariants:
 - all nodes name the same master for a client host, so a client that listens to several Sentinels sees one history;
 - a node that cannot serve names no master, and closes the connections of the hosts that use Sentinel;
+- those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal;
 - every other host sees a master at every node, because some libraries refuse to write to a replica.
 """
 
@@ -31,6 +32,7 @@ TELL_AGAIN_S: Final = 5.0
 TELL_WAIT_S: Final = 0.05  # clients give a Sentinel as little as 0.1 s
 REPLICA_ROLE_S: Final = 60.0
 SWEEP_S: Final = 0.25
+WITHOUT_QUORUM: Final = frozenset(map(error_line, ("no_leader", "no_majority", "outcome_unknown")))
 HELP: Final = (
     "SENTINEL <subcommand> [<arg> ...]. Subcommands are:", "CKQUORUM <master-name>",
     "GET-MASTER-ADDR-BY-NAME <master-name>", "MASTER <master-name>", "MASTERS", "MYID", "REPLICAS <master-name>",
@@ -229,6 +231,17 @@ class Sentinel:
         with_patterns = session.is_at_sentinel or _host_of(session) in self._hosts
         for name in self.names:
             self._channels.notify(session, SWITCH_MASTER, f"{name} {addresses}".encode(), with_patterns=with_patterns)
+
+    def on_error(self, reply: bytes, source: object) -> bool:
+        """Return whether the source has been closed. The source of a task's request outlives its client."""
+        if not self._hosts or reply not in WITHOUT_QUORUM:
+            return False
+        session = self._context.conversations.session_behind(source)
+        if session is None or _host_of(session) not in self._hosts or not self._watch.is_blocked():
+            return False
+        is_source = session.conn is source
+        session.close()
+        return is_source
 
     @property
     def _must_close_clients(self) -> bool:

@@ -8,6 +8,7 @@ const connection = new Redis({
   sentinels: process.env.HOSTS.split(",").map((host) => ({ host, port: 26379 })),
   name: "mymaster",
   failoverDetector: true, // without it, ioredis stays at a master that hangs
+  sentinelReconnectStrategy: () => timeoutMs, // by default, it listens to a restarted Sentinel after a minute
   connectTimeout: timeoutMs,
   disconnectTimeout: timeoutMs,
   sentinelCommandTimeout: timeoutMs,
