@@ -11,7 +11,6 @@ from typing import Final
 from dynomite_mp.datastore.inspection import Usage
 from dynomite_mp.enums import NodeState, Role
 from dynomite_mp.ipc.bulletin import REFUSED, CertificateRow, LagRow, RecoveryRow, RepairRow, ReplicaRow
-from dynomite_mp.ipc.counter_table import GROUPS
 from dynomite_mp.membership.places import DISAGREES
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.metrics.cluster import peers_of
@@ -24,7 +23,7 @@ BLOCKING: Final = frozenset(row.name for row in COMMANDS if row.tested_by == "bl
     "xread", "xreadgroup", "wait", "waitaof",
 }  # fmt: skip
 """These commands wait on purpose, so they do not count towards a node's overall latency."""
-EXECUTED: Final = "log_executed_requests", *(f"{kind}_requests:{one}" for kind in ("read", "write") for one in GROUPS)
+EXECUTED: Final = "log_executed_requests", "read_requests", "write_requests"
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +159,7 @@ def report_of(node: NodeMetrics, topology: Topology, now_ns: int, now_s: float) 
         cannot_serve=bool(node.total("cannot_serve")),
         recoveries=() if is_outdated else node.cluster.recoveries,
         full_syncs=node.total("log_full_syncs"),
-        executed=sum(process.cell(name) for process in node.processes for name in EXECUTED),
+        executed=sum(map(node.total, EXECUTED)),
         errors=node.total("client_error_responses"),
         repair=next(iter(node.cluster.repairs), None),
     )

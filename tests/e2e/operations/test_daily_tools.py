@@ -89,12 +89,16 @@ def test_the_timeline_has_a_failover_and_outlives_the_restart(stage):
     def events(since_s=0.0):
         return [(one["node"], one["text"]) for one in document(witness, "/history")["events"] if one["at_s"] > since_s]
 
-    def executed():
+    def executed(addresses):
         reports = {one["address"]: one["report"] for one in document(witness, "/health/cluster")["nodes"]}
-        return sum(reports[one]["executed"] for one in leaders if reports[one])
+        return sum(reports[one]["executed"] for one in addresses if reports[one])
 
     assert all(witness.call("INCR", f"counter{number}") for number in range(50))
-    wait_for(lambda: executed() >= 50, 30, "the leaders to count what they execute")
+    wait_for(lambda: executed(leaders) >= 50, 30, "the leaders to count what they execute")
+    everyone = [node.conf["dyn_listen"] for node in nodes]
+    before = executed(everyone)
+    assert all(witness.call("GET", f"counter{number}") for number in range(50))
+    wait_for(lambda: executed(everyone) >= before + 50, 30, "direct reads to be counted too")
     wait_for(lambda: any(node == address and "become the leader" in text for node, text in events()), 30, poll_s=0.3)
     since_s = document(witness, "/history")["time_s"]
     strike = FAULTS["kill-node"](stage, victim, random.Random(0))
