@@ -1,10 +1,10 @@
-"""Checks the model of the replication log with Spin: every scenario must pass, and must fail without each rule.
+"""Checks the models of the replication log with Spin: every scenario must pass, and must fail without each rule.
 
     python -m tests.models.replication                  everything
     python -m tests.models.replication merge FENCING    some scenarios and rules; a violation is shown with its trace
 
-The verifier is compiled once and reads the bounds and the rules from its environment, because compiling takes longer
-than most searches.
+A model's verifier is compiled once and reads the bounds and the rules from its environment, because compiling takes
+longer than most searches.
 """
 
 import argparse
@@ -18,9 +18,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.models.replication.scenarios import LIMITS, RULES, SCENARIOS, Bounds
+from tests.models.replication.scenarios import LIMITS, MODELS, RULES, SCENARIOS, AnyBounds
 
-MODEL: Final = "replication.pml"
 MEMORY_MB: Final = 2000
 JOBS: Final = 2
 SHORT_TRACE_STEPS: Final = (12, 16, 20, 28)
@@ -39,20 +38,26 @@ class SearchFailed(Exception):
     """The verifier ended without a verdict."""
 
 
-def compile_verifier(folder: Path) -> None:
+def bounds_of(name: str) -> AnyBounds:
+    return (SCENARIOS | LIMITS)[RULES[name].scenario if name in RULES else name]
+
+
+def compile_verifier(root: Path, kind: type[AnyBounds]) -> None:
+    folder = root / kind.__name__
+    folder.mkdir()
     for source in Path(__file__).parent.glob("*.pml"):
         shutil.copy(source, folder)
-    names = [*map(str.upper, Bounds._fields), *RULES]
+    names = [*map(str.upper, kind._fields), *RULES]
     reads = "".join(f'{name} = atoi(getenv("{name}"));\n' for name in names)
     declarations = f"hidden byte {', '.join(names)};\ninline read_parameters() {{ c_code {{\n{reads}}} }}\n"
     (folder / "parameters.pml").write_text(declarations)
-    subprocess.run(["spin", "-a", MODEL], cwd=folder, check=True)
+    subprocess.run(["spin", "-a", MODELS[kind]], cwd=folder, check=True)
     # All steps use global variables, so partial order reduction would save nothing.
     options = ["-O1", "-w", "-DSAFETY", "-DNOREDUCE", f"-DMEMLIM={MEMORY_MB}"]
     subprocess.run(["gcc", *options, "-o", "pan", "pan.c"], cwd=folder, check=True)
 
 
-def search(folder: Path, bounds: Bounds, without: str, is_violation_expected: bool) -> Outcome:
+def search(folder: Path, bounds: AnyBounds, without: str, is_violation_expected: bool) -> Outcome:
     """Looks for a short trace first if one is expected. Only a complete search can pass."""
     values = {name.upper(): value for name, value in bounds._asdict().items()} | {one: one != without for one in RULES}
     environment = os.environ | {name: str(int(value)) for name, value in values.items()}
@@ -72,14 +77,14 @@ def search(folder: Path, bounds: Bounds, without: str, is_violation_expected: bo
     return Outcome(int(states[1]), "", "")
 
 
-def check(folder: Path, name: str, shows_trace: bool) -> tuple[bool, str]:
+def check(root: Path, name: str, shows_trace: bool) -> tuple[bool, str]:
     """Returns whether the outcome is the expected one, and the text to print."""
     rule = RULES.get(name)
     must_fail = name not in SCENARIOS
-    bounds = (SCENARIOS | LIMITS)[rule.scenario if rule else name]
+    bounds = bounds_of(name)
     label = f"{rule.scenario} without {name}" if rule else f"{name} (a known limit)" if must_fail else name
     try:
-        outcome = search(folder, bounds, name, must_fail)
+        outcome = search(root / type(bounds).__name__, bounds, name, must_fail)
     except SearchFailed as failure:
         return False, f"FAILED  {label}: the search did not finish; Spin's output follows\n{failure}"
     is_expected = bool(outcome.violated) == must_fail
@@ -102,7 +107,8 @@ def main() -> int:
         sys.exit(f"The model cannot be checked without {' and '.join(missing)}: apt-get install {' '.join(missing)}")
     failures = 0
     with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(JOBS) as pool:
-        compile_verifier(Path(folder))
+        for kind in {type(bounds_of(name)) for name in names or known}:
+            compile_verifier(Path(folder), kind)
         for is_expected, text in pool.map(lambda name: check(Path(folder), name, bool(names)), names or known):
             print(text, flush=True)
             failures += not is_expected

@@ -4,7 +4,7 @@ from typing import Final, NamedTuple
 
 
 class Bounds(NamedTuple):
-    """Each field is a variable of the model, in upper case."""
+    """Each field is a variable of replication.pml, in upper case."""
 
     racks: int = 3
     epochs: int = 3
@@ -25,14 +25,41 @@ class Bounds(NamedTuple):
     """Power failures and new disks."""
 
 
+class RecoveryBounds(NamedTuple):
+    """Each field is a variable of recovery.pml, in upper case."""
+
+    racks: int = 3
+    starts_new: bool = False
+    """No replica has a log yet. Otherwise a run starts in epoch 1."""
+    elections: int = 2
+    """How often a replica stands, at most 3."""
+    writes: int = 1
+    """Entries besides the first one of each leader."""
+    orders: int = 0
+    """Whether an operator declares members lost: 0 or 1."""
+    faults: int = 2
+    """Of the following kinds together."""
+    loses_tails: bool = False
+    """Power failures, and logs that are cut at a damaged entry."""
+    loses_disks: bool = False
+    restores_copies: bool = False
+    loses_datastores: bool = False
+
+
+AnyBounds = Bounds | RecoveryBounds
+MODELS: Final[dict[type[AnyBounds], str]] = {Bounds: "replication.pml", RecoveryBounds: "recovery.pml"}
+
+
 class Rule(NamedTuple):
     scenario: str
     """It passes with the rule, and must fail without it."""
     statement: str
 
 
+ALL_LOSSES: Final = {"loses_tails": True, "loses_disks": True, "restores_copies": True, "loses_datastores": True}
+
 # The largest come first, so that the searches end at about the same time.
-SCENARIOS: Final = {
+SCENARIOS: Final[dict[str, AnyBounds]] = {
     "three-elections-merge": Bounds(epochs=4, dc_one_requests=1, sends=1),
     "both-levels": Bounds(quorum_requests=1, dc_one_requests=1),
     "merge-two-writes": Bounds(racks=2, dc_one_requests=2, sends=3, kills=1),
@@ -45,6 +72,12 @@ SCENARIOS: Final = {
     "dirty-keys": Bounds(quorum_requests=1, kills=1, skipped_writes=1),
     "two-racks": Bounds(racks=2, campaigns=True, dc_one_requests=1, datastore_losses=1),
     "two-racks-machine-loss": Bounds(racks=2, epochs=4, campaigns=True, quorum_requests=1, machine_losses=1),
+    "forgetting-two-elections": RecoveryBounds(writes=0, **ALL_LOSSES),
+    "declared-lost": RecoveryBounds(writes=0, orders=1, faults=0),
+    "forgetting": RecoveryBounds(elections=1, **ALL_LOSSES),
+    "older-copy": RecoveryBounds(faults=1, restores_copies=True),
+    "founding": RecoveryBounds(starts_new=True, writes=0, **ALL_LOSSES),
+    "two-racks-founding": RecoveryBounds(racks=2, starts_new=True, **ALL_LOSSES),
 }
 
 RULES: Final = {
@@ -80,7 +113,30 @@ RULES: Final = {
     "LEADER_TAKES_OVER": Rule("merge", "A leader hands over the merged entries that it has not committed."),
     "KEEP_UNTIL_COMMIT": Rule("three-elections-merge", "A follower forgets its unmerged entries only at a commit."),
     "KEEP_AFTER_ROLLBACK": Rule("three-elections-merge", "Unmerged entries are remembered after a rollback."),
+    # Replicas that forget
+    "DOUBT_LOST_TAIL": Rule("forgetting", "A replica counts in no clean election after a power failure or a cut log."),
+    "DOUBT_NEW_DISK": Rule("forgetting", "A replica on a new disk counts in no clean election."),
+    "DOUBT_COPY": Rule("older-copy", "A replica whose files are copies counts in no clean election."),
+    "WHOLE_LOG_TO_COUNT": Rule("forgetting", "A replica that forgot counts again only when it has caught up."),
+    "KEEP_POSITION": Rule("forgetting", "A replica that forgot keeps the position that it can verify."),
+    "COPY_ASKS_EPOCH": Rule("older-copy", "A replica whose files are copies learns the highest epoch again."),
+    "MEMBER_TO_FOLLOW": Rule("older-copy", "A replica follows no leader until it has learnt the highest epoch."),
+    "WHOLE_TO_LEAD": Rule("forgetting", "A replica that has lost its datastore wins no clean election."),
+    "VOTE_WITHOUT_DATASTORE": Rule("forgetting", "A replica that has lost only its datastore counts as a voter."),
+    # Unclean elections
+    "WAIT_FOR_ALL": Rule("forgetting", "An unclean election waits for all replicas."),
+    "BEST_LEADS": Rule("forgetting", "The highest verified position wins an unclean election."),
+    "KEEP_NEWER_KEYS": Rule("forgetting", "No replica wins while keys without a position may be newer."),
+    "DECISION_ENDS": Rule("declared-lost", "A decision ends for a member that is reachable again."),
+    "SKIP_EPOCHS": Rule("declared-lost", "An election without lost members skips the epochs that those may use."),
+    # Founding
+    "FOUND_BY_ALL": Rule("founding", "A first election waits for all replicas."),
+    "ONLY_FIRST_ENDS_DOUBT": Rule("founding", "A new replica counts without catch-up only in a first election."),
+    "ID_OF_FIRST_ENTRY": Rule("founding", "All leaders whose logs have the same first entry choose the same log id."),
 }
 
-# The protocol does lose a write here; README.md says when. The run keeps that statement true.
-LIMITS: Final = {"skipped-early-write": Bounds(racks=2, dc_one_requests=1, sends=1, skipped_writes=1)}
+# The protocol does lose a write in these; README.md says when. The runs keep those statements true.
+LIMITS: Final[dict[str, AnyBounds]] = {
+    "skipped-early-write": Bounds(racks=2, dc_one_requests=1, sends=1, skipped_writes=1),
+    "declared-lost-new-disk": RecoveryBounds(elections=1, orders=1, faults=1, loses_disks=True),
+}
