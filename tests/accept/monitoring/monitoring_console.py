@@ -68,7 +68,7 @@ def check_failover(stage: Stage, page: Page, findings: Findings, shoot: Callable
     page.call("Emulation.setEmulatedMedia", features=[])
     if stage.allows("partition"):
         strike = FAULTS["partition"](stage, asked, random.Random(0))
-        wait_text(page, "#findings", "leads without a majority")
+        wait_text(page, "#findings", "reaches too few replicas")
         is_green = page.text(f"[data-node='{asked.conf['dyn_listen']}'].healthy")
         findings.check(not is_green, "an isolated node is not green")
         shoot("isolated")
