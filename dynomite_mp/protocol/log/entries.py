@@ -74,7 +74,7 @@ class Entry(NamedTuple):
     origins: dict[int, int] = {}
     """The highest request number of each origin in this entry."""
     clock: int = 0
-    """With several datacenters: its time in microseconds, which is later than that of every entry before it."""
+    """Its time in microseconds: in a log's first entry, and with several datacenters. There it rises with each."""
     seen: dict[int, int] = {}
     """With several datacenters: how far the log has merged each of their logs, this entry included."""
     is_sent: bool = False

@@ -153,6 +153,8 @@ class Status(NamedTuple):
     handicap: int = Handicap.NONE
     decision: Sequence[Any] = ()
     """A Decision."""
+    is_member: bool = True
+    """It knows the highest epoch that it can have voted in. Until then it follows nobody."""
 
 
 class Heartbeat(NamedTuple):

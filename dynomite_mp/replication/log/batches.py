@@ -150,6 +150,8 @@ class Batches:
         batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
         if self._exchange is not None:
             batch.entry = self._exchange.stamp(batch.entry, copy.origins, is_sent=True)
+        elif not copy.ballot.log_id:
+            batch.entry = batch.entry._replace(clock=batch.started_us)
         return batch
 
     def execute(self) -> Job[Batch]:

@@ -26,7 +26,8 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
     """Return None if the shard has a leader with a majority, or gets there without help."""
     leader = next((status for status in statuses.values() if status.term > 0), None)
     if absent := awaited(shard, statuses, decision):
-        if leader is not None and (leader.has_quorum or all(one.epoch == leader.epoch for one in statuses.values())):
+        following = (one.is_member and one.epoch == leader.epoch for one in statuses.values() if leader)
+        if leader is not None and (leader.has_quorum or all(following)):
             return None
         if all(map(is_new, statuses.values())):
             reason = "no reachable replica has a log, and only all replicas together may start one"

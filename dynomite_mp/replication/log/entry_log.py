@@ -125,6 +125,10 @@ class EntryLog:
                 after = page[-1].seq
                 yield page
 
+    def founded_us(self) -> int:
+        """Return when the first elected leader began, or 0. Every leader finds the same time, so it names the log."""
+        return next((one.clock for page in self.pages(0) for one in page if one.term > 0 and one.clock), 0)
+
     def truncate(self, last: int) -> None:
         if self.changes.span[1] > last:
             self.changes.reset(0)

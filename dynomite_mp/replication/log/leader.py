@@ -147,9 +147,9 @@ class Leader:
 
     def note_statuses(self, statuses: dict[str, Status]) -> None:
         able = (
-            status.is_open and status.epoch == self.term and status.contents < Contents.LOST and not status.sync
+            status.is_open and status.contents < Contents.LOST and not status.sync
             for one, status in statuses.items()
-            if one != self._around.me
+            if one != self._around.me and status.is_member and status.epoch == self.term
         )
         self._around.has_news |= self.admission.update(statuses, self._around.now_ms, self._around.limits.timeout_ms)
         if 1 + sum(able) >= self._shard.majority:
@@ -441,7 +441,7 @@ class Leader:
         while self._uncommitted and self._uncommitted[0][0] <= seq:
             self._uncommitted.popleft()
         if not copy.ballot.log_id:
-            copy.promise(log_id=self._around.host.nonce())
+            copy.promise(log_id=copy.log.founded_us() or self._around.host.nonce())
             self._around.has_news = True
         if copy.ballot.unmerged_from and seq >= self._early and not self._is_degraded():
             copy.promise(unmerged_from=0, unmerged_origin=0)

@@ -302,7 +302,8 @@ class LocalCopy:
                 yield from self._replay(record.seq)
             return
         is_next = record.previous == last < record.seq  # the process has ended between the transaction and the log
-        if record.seq > last and not is_next:
+        is_prepared = record.seq == 1 and self.ballot.floor == (record.term, 1)  # by a move, which writes no entry
+        if record.seq > last and not (is_next or is_prepared):
             self._doubt("its log ends before the stored position")
         if is_next or (self.ballot.unmerged_from and record.seq > last):
             self.contents = max(self.contents, Contents.AHEAD)

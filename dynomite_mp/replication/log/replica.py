@@ -89,6 +89,7 @@ class Replica:
             self._can_lead, max(unmerged, bool(ballot.unmerged_from)), is_founder=ballot.is_founder,
             remains=copy.remains, reach=copy.reach, sync=self._copier.progress if self._needs_sync else 0,
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
+            is_member=ballot.is_member,
         )  # fmt: skip
         if not isinstance(role, Leader):
             return status
@@ -354,7 +355,7 @@ class Replica:
         if not (ballot.is_member or is_first) or self._has_foreign_log or self._is_other_log(sender):
             return
         if request.epoch > ballot.epoch or (request.epoch == ballot.epoch and ballot.voted_for in ("", sender)):
-            self._enter(request.epoch, sender, is_member=True, remembers=ballot.remembers or is_first)
+            self._enter(request.epoch, sender, is_member=True, remembers=ballot.remembers or self._is_founding())
             if request.position == START and self.copy.contents is Contents.UNKNOWN:
                 self.copy.promise(is_founder=True)
             self._may_stand_ms = self._around.now_ms + self._around.limits.silence_ms / 2
@@ -447,7 +448,7 @@ class Replica:
         self._follow_epochs(statuses)
         me, role, epoch = self._around.me, self.role, self.copy.ballot.epoch
         elected = next((one for one, status in statuses.items() if one != me and 0 < epoch == status.term), "")
-        if elected:
+        if elected and self.copy.ballot.is_member:  # else it may have voted against that leader since
             self._follow(elected, statuses[elected])
             return
         if isinstance(role, Follower) or (role is not None and not self._may_go_on(role, statuses)):
@@ -595,9 +596,12 @@ class Replica:
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
         return verdict(self.shard, member, voters, self.copy.ballot.decision, self._around.limits.seniors)
 
+    def _is_founding(self) -> bool:
+        return all(map(is_new, self.statuses().values()))
+
     def _stand(self, epoch: int) -> None:
         own = self.status()
-        self._enter(epoch, self._around.me, is_member=True, remembers=self.copy.ballot.remembers or is_new(own))
+        self._enter(epoch, self._around.me, is_member=True, remembers=self.copy.ballot.remembers or self._is_founding())
         self._votes, self._may_stand_ms = {}, None
         self._campaign_ends_ms = self._around.now_ms + self._around.heartbeat_ms * (2 + self._host.nonce() % 100 / 50)
         for member in self.shard.members:

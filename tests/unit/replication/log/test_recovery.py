@@ -10,6 +10,7 @@ from tests.sim.log.disk import flipped
 from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
+from tests.sim.log.world import World
 
 QUORUM = {"level": "DC_QUORUM"}
 SHORT_LOG = Limits(log_bytes=4000, recent_bytes=500, part_bytes=2048)
@@ -421,3 +422,33 @@ def test_a_replica_with_a_full_disk_takes_a_decision_when_it_has_room(world):
     disk.fill(None)
     assert world.run(5, lambda: replica_of(full).copy.ballot.decision.lost == (lost.member,))
     end()
+
+
+def test_an_older_copy_does_not_follow_a_leader_that_it_has_voted_out(world):
+    a, b, c = leader_first(world)
+    older = b.store.snapshot(), b.files()
+    a.pause(True)
+    assert ask(c, "SET", "x", 1, **QUORUM) == b"OK"
+    b.kill()
+    b.store.keys = older[0]
+    b.restore(older[1])
+    heal = partition(world, [c.member])
+    b.start()
+    world.run(0.2)
+    a.pause(False)
+    for _ in range(5):
+        assert isinstance(ask(a, "GET", "x", **QUORUM), Error)
+        world.run(0.2)
+    heal()
+
+
+def test_a_first_leader_that_is_partitioned_at_its_first_commit_has_the_same_log_as_the_next():
+    world = World(0, 3)
+    world.start()
+    first, other, _ = world.machines.values()
+    assert world.run(5, lambda: replica_of(first).copy.log.last, every_us=0)
+    assert world.run(5, lambda: replica_of(other).copy.log.last, every_us=0)
+    partition(world, [first.member], is_one_way=True)
+    assert world.run(5, lambda: replica_of(first).copy.ballot.log_id and replica_of(other).copy.ballot.log_id)
+    world.cut.clear()
+    settle(world)
