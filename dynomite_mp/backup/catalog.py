@@ -58,20 +58,19 @@ def list_backups(location: Location) -> list[Listed]:
     return sorted(found, key=lambda one: (one.manifest is None, one.manifest.started_ms if one.manifest else 0))
 
 
-def _clusters(manifests: Sequence[Manifest]) -> dict[str, str | int]:
-    """Return the cluster of each backup: its name, or else a number. Pass the backups from the oldest to the newest.
+def _clusters(manifests: Sequence[Manifest]) -> dict[str, tuple[str, int]]:
+    """Return the cluster of each backup, as its name and a number. Pass the backups from the oldest to the newest.
 
-    Two backups without a cluster name are of different clusters if their nodes share no address.
+    Two backups are of different clusters if their nodes share no address. A name alone does not show that they are of
+    one cluster, because `init` gives every cluster the same name by default.
     """
-    found: dict[str, str | int] = {}
-    latest: list[Identity] = []
+    found = {}
+    by_name: dict[str, list[Identity]] = {}
     for manifest in manifests:
-        found[manifest.name] = manifest.cluster
-        if not manifest.cluster:
-            own = Identity.of((), manifest.addresses)
-            number = next((at for at, other in enumerate(latest) if not own.differs_from(other)), len(latest))
-            found[manifest.name] = number
-            latest[number : number + 1] = [own if own.addresses or number == len(latest) else latest[number]]
+        own, latest = Identity.of((), manifest.addresses), by_name.setdefault(manifest.cluster, [])
+        number = next((at for at, other in enumerate(latest) if not own.differs_from(other)), len(latest))
+        found[manifest.name] = manifest.cluster, number
+        latest[number : number + 1] = [own if own.addresses or number == len(latest) else latest[number]]
     return found
 
 

@@ -36,7 +36,7 @@ class Access:
     """How to reach the cluster and log in."""
 
     admins: Sequence[Destination]
-    """Admin ports. The first one that answers is the contact node; the others override discovered addresses."""
+    """Admin ports. The first member that answers is the contact node; the others override discovered addresses."""
     user: str | None = None
     password: str | None = field(default=None, repr=False)
     token: str | None = field(default=None, repr=False)
@@ -76,6 +76,7 @@ class Cluster:
                 errors.append(error)
         if not answers or answers[0][0] not in access.admins:
             raise BackupError(errors[0].detail, errors[0].hint or "name a running node with --node or --conf")
+        answers.sort(key=lambda one: (one[0] not in access.admins, one[1].get("is_outside", False)))
         first, self.settings = answers[0]
         self.known_as = Identity.of_report(self.settings, first.address.host)
         check_configured(access.expected, self.known_as, first.address)

@@ -106,6 +106,11 @@ class Creation:
     def __init__(self, cluster: Cluster, location: Location, options: CreateOptions, progress: Progress) -> None:
         self.replicas: dict[str, tuple[Member, Replica]] = {}
         self._cluster, self._location, self._options, self._progress = cluster, location, options, progress
+        if cluster.settings.get("is_outside"):  # such a node may know only itself, and have an empty datastore
+            raise BackupError(
+                f"{cluster.contact.address} is no member of its cluster, is being removed, or serves no keys",
+                "name another node with --node or --conf",
+            )
         datacenter = options.datacenter or cluster.contact.datacenter
         self._members = [member for member in cluster.members if member.datacenter == datacenter]
         if not any(options.rack in (None, member.rack) for member in self._members):
@@ -211,6 +216,7 @@ class Creation:
     ) -> dict[Member, Ranges]:
         """Prefer the rack that was asked for, then whole healthy racks, then the contact node's."""
         unusable = {member: str(report) for member, report in reports.items() if isinstance(report, BackupError)}
+        unusable |= {m: why for m, one in reports.items() if isinstance(one, dict) and (why := self._misfit(m, one))}
         unusable |= self._failed | ({} if self._options.allows_stale else stale)
         troubled = {member.rack for member in self._members if member in unusable or member in stale}
         ranks: dict[Member, tuple[object, ...]] = {
@@ -238,6 +244,18 @@ class Creation:
             kind = _OnlyStale if has_stale else BackupError
             raise kind(f"no usable replica has the tokens from {chosen[None][0][0]} on ({reasons})", hint)
         return {member: part for member, part in chosen.items() if member is not None}
+
+    def _misfit(self, member: Member, report: Report) -> str:
+        """Return the setting by which the backup would leave out keys of this node, or "".
+
+        The contact node's settings select the keys of every file.
+        """
+        own = self._cluster.settings
+        names = ["databases"] if report["databases"] > own["databases"] else []
+        if sum(other.rack == member.rack for other in self._members) > 1:
+            names += (name for name in ("hash", "hash_tag") if report[name] != own[name])
+        here = self._cluster.contact.address
+        return next((f"{name} is {report[name]!r} there, and {own[name]!r} at {here}" for name in names), "")
 
     @contextlib.contextmanager
     def _paused(self) -> Iterator[None]:

@@ -55,7 +55,9 @@ class Importer:
         self._endpoint, self._loader, self._cut_over = endpoint, loader, cut_over
         self._options, self._progress = loader.options, loader.progress
         reports = [one for one in self._target.cluster.reports().values() if isinstance(one, dict)]
-        self._own_ids = self._target.datastore_ids.union(*(report.get("datastore_ids", ()) for report in reports))
+        # The cluster writes nothing to a datastore with foreign keys, and an import is the way to keep those keys.
+        used = (report.get("datastore_ids", ()) for report in reports if not report.get("has_foreign_keys"))
+        self._own_ids = self._target.datastore_ids.union(*used)
         self._sources = find_sources(replace(endpoint, check=self._refuse_the_target), self._progress)
 
     def _refuse_the_target(self, connection: Connection) -> None:

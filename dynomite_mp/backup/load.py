@@ -189,6 +189,12 @@ class Loader:
                 existing += len(page)
                 self.progress.advance(len(page))
         there, new = f"{existing:,} keys of {self.target.cluster}", f"{rehearsal.tally.written:,}"
+        is_empty = not (rehearsal.tally.written or rehearsal.tally.failed.count)
+        if existing and is_empty and options.replaces and options.selects_all:
+            raise BackupError(
+                f"the source has no keys that are still valid, so --replace would only delete the {there}",
+                "check the source, or name an earlier backup; to empty the cluster, use FLUSHALL",
+            )
         step = f"delete {there}, and write {new}" if options.replaces else f"write {new} keys over the {there}"
         return rehearsal.tally, step if existing else ""
 

@@ -23,6 +23,7 @@ from dynomite_mp.metrics.health import node_state
 from dynomite_mp.metrics.node import NodeMetrics
 from dynomite_mp.metrics.report import node_id
 from dynomite_mp.node import last_backup
+from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 
@@ -119,9 +120,12 @@ class BackupService:
         config, nodes = self._context.config, list(view.topology.nodes())
         stats_ports = {(row.host, row.port): row.stats_port or config.stats_listen.port for row in view.rows}
         ids = {node.address: node_id(node) for node in nodes}
+        own = [row for row in figures.cluster.replicas if row.address == view.topology.local.address]
         return {
             "id": next(node_id(node) for node in nodes if node.is_local),
             "state": node_state(figures).name,
+            "is_outside": bool(figures.total("outside_cluster")),
+            "has_foreign_keys": bool(own) and all(row.trouble == HAS_FOREIGN_KEYS for row in own),
             "cluster_name": config.cluster_names[0],
             "cluster_names": config.cluster_names,
             "seeds": config.seed_addresses,

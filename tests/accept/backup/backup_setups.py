@@ -156,7 +156,8 @@ def the_replication_log(directory: Path) -> None:
             result = succeeds("restore", directory / "b", "--at", moment, "--verify", *at(node))
             assert result["written"] == len(expected) + 1 and link.call("GETDEL", "counter") == b"1"
             assert content(link) == expected
-            with kit.server() as source, Command("import", url_of(source), "--replace", "--verify", *at(node)) as it:
+            link.call("FLUSHALL")
+            with kit.server() as source, Command("import", url_of(source), "--verify", *at(node)) as it:
                 with Writer([(source.host, source.port)], 500):
                     it.wait_for("following", lambda status: status["done"] > 1000)
                 assert (result := it.stop())["ok"], result

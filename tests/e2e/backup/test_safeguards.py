@@ -13,13 +13,20 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
+from dynomite_mp.backup.cluster import Access, Cluster
+from dynomite_mp.backup.create import CreateOptions, Creation
+from dynomite_mp.backup.location import Directory
+from dynomite_mp.backup.progress import Progress
 from dynomite_mp.cli import commands
+from dynomite_mp.cli.console import load
+from dynomite_mp.errors import BackupError
+from dynomite_mp.node.connections import admin_port
 from dynomite_mp.workers.admin.routes import ROUTES
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import get
-from tests.kit.cluster import LAYOUTS, contents, running_cluster
+from tests.kit.cluster import LAYOUTS, contents, lead_first, running_cluster
 from tests.kit.faults import both_ways, running_stage
-from tests.kit.nodes import CLIENT_PORT, PRODUCT, REPO, STATS_PORT, conf_text
+from tests.kit.nodes import CLIENT_PORT, PRODUCT, REPO, STATS_PORT, conf_text, wait_for
 from tests.kit.transfers import at, fails, succeeds, url_of
 
 KEYS = 300
@@ -46,12 +53,15 @@ def world(tmp_path_factory):
             kit.run(link, [("ACL", "SETUSER", name, "on", ">password", *rules) for name, rules in USERS.items()])
         production.wait_equal()
         with other.connect(30) as link, kit.connect(redis) as source:
+            (folder / "empty.rdb").write_bytes(kit.snapshot_of(redis))
             for one in (link, source):
                 kit.run(one, [("SET", "key:1", "other"), ("SET", "more", 1)])
         succeeds("backup", "create", folder / "backups", *at(other))
         (folder / "dump.rdb").write_bytes(data := kit.snapshot_of(redis))
         (folder / "damaged.rdb").write_bytes(data.replace(b"other", b"Other"))
         next(shutil.copytree(folder / "backups", folder / "damaged").glob("*/*.gz")).write_bytes(b"damaged")
+        (folder / "broken").mkdir()
+        (folder / "broken/cluster.json").write_text("{")
         (folder / "password").write_text("password")
         here = {key: node.conf[key] for key in ("listen", "stats_listen")}
         # As when both files say 0.0.0.0, and staging's file is used on a machine of production.
@@ -103,6 +113,8 @@ MISTAKES = [
     ("import redis://:password@{own} --replace --verify --conf {conf}", "cannot be imported into itself"),
     ("import redis://:password@{remote} --replace --conf {conf}", "cannot be imported into itself"),
     ("import unix://{socket} --replace --conf {conf}", "cannot be imported into itself"),
+    ("import {folder}/empty.rdb --replace --conf {conf}", "the source has no keys"),
+    ("import {folder}/empty.rdb --replace --dry-run --conf {conf}", "the source has no keys"),
     ("export {folder}/dump.rdb --overwrite --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("export {folder}/dump.rdb --overwrite {production} --user viewer", "403"),
     ("export {folder}/damaged {folder}/dump.rdb --overwrite", "is damaged"),
@@ -126,7 +138,13 @@ MISTAKES = [
     ("repair --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("repair --conf {folder}/no-token.yml", "admin_token"),
     ("cluster down --purge --directory {folder}", "no cluster"),
+    ("cluster down --purge --directory {folder}/broken", "cannot be read"),
+    ("cluster resize --nodes 1 --directory {folder}", "no cluster"),
+    ("cluster resize --nodes 1 --directory {folder}/broken", "cannot be read"),
+    ("cluster resize --nodes 0 --directory {folder}", "not in the range"),
     ("init 10.0.0.1 --directory {folder}", "is not empty"),
+    ("init 10.0.0.1 --add --directory {folder}/backups", "holds no configuration"),
+    ("init 10.0.0.1 --config hash=nothing --directory {folder}/new", "hash"),
 ]
 
 
@@ -217,3 +235,33 @@ def test_a_partitioned_node_is_no_source_of_a_backup(tmp_path):
             node.destroy()
         assert "reaches only 1 of the 3 replicas" in fails("backup", "create", tmp_path, *at(victim))
         assert succeeds("backup", "create", tmp_path, "--allow-stale", *at(victim))["is_stale"]
+
+
+def test_a_node_that_is_no_member_gives_no_backup(world, nodes, tmp_path):
+    waiting = nodes.start(join=[world.other.conf["dyn_listen"]])
+    assert "is no member" in fails("backup", "create", tmp_path / "backups", *at(waiting))
+    assert "is no member" in fails("export", tmp_path / "dump.rdb", *at(waiting))
+    assert succeeds("backup", "create", tmp_path / "backups", *at(waiting), *at(world.other))["keys"] == 2
+
+
+@pytest.mark.parametrize("settings", [{"hash": "crc32"}, {"hash_tag": ":y"}, {"databases": 1}])
+def test_the_settings_of_the_contact_node_do_not_drop_keys_of_another(world, tmp_path, settings):
+    cluster = Cluster(Access([admin_port(load(str(world.other.conf_path)))]))
+    cluster.settings = cluster.settings | settings
+    with pytest.raises(BackupError, match=f"{next(iter(settings))} is .* there"):
+        Creation(cluster, Directory(tmp_path), CreateOptions(allows_stale=True), Progress()).run()
+
+
+def test_foreign_keys_are_imported_from_the_datastore_of_a_node():
+    with running_cluster(LAYOUTS["1x3"]) as cluster, kit.server() as store, kit.connect(store) as link:
+        cluster.wait_leading()
+        node, _, moved = lead_first(cluster.nodes)
+        node.call("SET", "own", 1), link.call("SET", "foreign", 1)
+        moved.stop()
+        shutil.rmtree(moved.conf["data_dir"])
+        del moved.conf["datastore_persistence"]
+        moved.conf["servers"] = [f"{store.host}:{store.port}:1"]
+        moved.start(timeout_s=60)
+        wait_for(lambda: "not from this cluster" in get(moved, "/status")[1], 30, "the foreign keys")
+        succeeds("import", url_of(store), "--merge", "--until-idle", 0, *at(node))
+        assert node.call("MGET", "own", "foreign") == [b"1", b"1"]

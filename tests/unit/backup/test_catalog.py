@@ -124,10 +124,11 @@ def test_prune_keeps_as_many_backups_as_can_be_restored(location):
     assert [note.split()[0] for note in progress.notes] == ["day5", "day3"]
 
 
-def test_clusters_without_a_name_do_not_prune_or_replace_each_other(location):
-    add_backup(location, "production", 1, cluster="", addresses=["10.0.0.1:8101", "10.0.0.2:8101"])
-    add_backup(location, "staging1", 2, cluster="", addresses=["10.1.0.1:8101", "10.1.0.2:8101"])
-    add_backup(location, "staging2", 3, cluster="", addresses=["10.1.0.2:8101", "10.1.0.3:8101"])
+@pytest.mark.parametrize("name", ["", "production"])
+def test_clusters_with_the_same_name_do_not_prune_or_replace_each_other(location, name):
+    add_backup(location, "production", 1, cluster=name, addresses=["10.0.0.1:8101", "10.0.0.2:8101"])
+    add_backup(location, "staging1", 2, cluster=name, addresses=["10.1.0.1:8101", "10.1.0.2:8101"])
+    add_backup(location, "staging2", 3, cluster=name, addresses=["10.1.0.2:8101", "10.1.0.3:8101"])
     assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["staging1"]
     with pytest.raises(BackupError, match="several clusters"):
         catalog.choose(location, None)
