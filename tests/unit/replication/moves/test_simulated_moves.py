@@ -21,6 +21,7 @@ def test_a_change_keeps_every_write(name):
     run = Run(PLANS[name], 1).go()
     assert run.problems == []
     assert run.has_struck == bool(run.plan.fault)
+    assert run.plan.fault or not run.world.counts["log_unclean_elections"]
 
 
 def test_a_new_machine_that_has_missed_the_switch_deletes_the_position_of_its_former_shard():
