@@ -6,6 +6,7 @@ Invariants:
 - a node is judged by the consistency level of its clients. At DC_ONE a partitioned node still serves;
 - a shard that is down for every node is no obstacle. Otherwise load balancers would drop all nodes, and with them the
   shards that work;
+- a node that reports an obstacle is neither master nor reader, because it closes Sentinel clients;
 - nodes with the same view choose the same master for a client.
 """
 
@@ -84,18 +85,21 @@ def obstacle_of(views: Sequence[ShardView]) -> Obstacle | None:
     return Obstacle(f"too few replicas of {counts} are available for the consistency level")
 
 
-def readers_of(views: Sequence[ShardView]) -> list[str]:
+def readers_of(views: Sequence[ShardView], refusing: Collection[str] = ()) -> list[str]:
     """Return the nodes whose replicas are all usable and current. Shards that are down do not count against a node."""
     replicas = [(view, replica) for view in views for replica in view.replicas]
     unfit = {one.member for view, one in replicas if not one.is_usable or (view.is_served and not one.is_current)}
-    return sorted({one.member for _, one in replicas} - unfit)
+    return sorted({one.member for _, one in replicas} - unfit - set(refusing))
 
 
-def masters_of(views: Sequence[ShardView], me: str) -> list[str]:
-    """Return the nodes to which Sentinel clients may be sent. Call it only if this node has no obstacle."""
-    if len(views) == 1 and views[0].leader:
+def masters_of(views: Sequence[ShardView], me: str, refusing: Collection[str] = ()) -> list[str]:
+    """Return the nodes to which Sentinel clients may be sent. Call it only if this node has no obstacle.
+
+    `refusing` are the other nodes that report an obstacle.
+    """
+    if len(views) == 1 and views[0].leader and views[0].leader not in refusing:
         return [views[0].leader]
-    return readers_of(views) or [me]
+    return readers_of(views, refusing) or [me]
 
 
 def master_for(client_host: str, masters: Sequence[str]) -> str:

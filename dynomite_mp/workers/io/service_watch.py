@@ -3,6 +3,7 @@
     first io worker, ten times a second: replication.serving --> Outlook --> gauges, the other io workers, `on_change`
 
 Each node tells the others at which address its clients reach it. Until it has, its ports are taken to be this node's.
+A node with an obstacle tells the others too, because they cannot see its state or its links.
 
 Invariant: an obstacle counts only after it has lasted longer than a failover. Until then the masters stay as they were,
 so a node that has just been partitioned never names itself.
@@ -24,7 +25,7 @@ from dynomite_mp.membership.places import place_of
 from dynomite_mp.membership.slots import Member
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.metrics.documents import restored
-from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER, OWN_NODE
 from dynomite_mp.replication import serving
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.shards import Shard, member_of, shards_of
@@ -35,6 +36,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 LOOK_S: Final = 0.08  # the worker's timer is a little slower
 ASK_AGAIN_S: Final = 5.0
+REPORT_VALID_S: Final = 3.0  # an obstacle is reported each second, and the report of its end may be lost
 START_S: Final = 10.0  # for the other nodes to start too
 ELECTION_SILENCES: Final = 4  # as long as a coordinator holds requests for a leader
 STARTING: Final = "this node is starting"
@@ -118,12 +120,14 @@ class ServiceWatch:
         self._loop = asyncio.get_running_loop()
         self._contacts: dict[str, Contact] = {}
         self._asked_s: dict[str, float] = {}
+        self._refusing_until_s: dict[str, float] = {}
         self._me = ""
         self._shards: Sequence[Shard] = ()
         self._looked_s = -math.inf
         self._blocked_s = math.inf  # since when there is an obstacle
         self._has_started = self._is_stopping = self._is_synced = False
         broadcasts.handlers |= {"contact": lambda: asdict(own_contact(sources.config())), "outlook": self._receive}
+        broadcasts.handlers["cannot_serve"] = self._note_report
 
     def swap(self, topology: Topology) -> None:
         self._me, self._shards = member_of(topology.local), shards_of(topology.local_dc)
@@ -138,7 +142,27 @@ class ServiceWatch:
             self.look()
 
     def tick(self) -> None:
-        """Send the other io workers the lags, and the whole outlook if they have restarted. Call it once a second."""
+        """Call it once a second."""
+        self._share()
+        if self._is_first and self.outlook.obstacle:
+            self._report()
+
+    def _report(self) -> None:
+        if self.outlook.obstacle not in (STARTING, OUTSIDE) and self._can_ask():
+            self._broadcasts.ask(OWN_DATACENTER, "cannot_serve", self._me, bool(self.outlook.obstacle))
+
+    def _note_report(self, member: str, cannot_serve: bool) -> None:
+        if cannot_serve and member != self._me:
+            self._refusing_until_s[member] = self._loop.time() + REPORT_VALID_S
+        else:
+            self._refusing_until_s.pop(member, None)
+
+    @property
+    def _refusing(self) -> list[str]:
+        return [member for member, until_s in self._refusing_until_s.items() if until_s > self._looked_s]
+
+    def _share(self) -> None:
+        """Send the other io workers the lags, and the whole outlook if they have restarted."""
         if self._is_first and self._sources.config().io_workers > 1:
             self._broadcasts.ask(OWN_NODE, "outlook", asdict(self.outlook))
 
@@ -170,7 +194,9 @@ class ServiceWatch:
         if has_turned and obstacle not in (before, STOPPING, OUTSIDE):
             log.warning("this node %s", f"cannot serve clients: {obstacle}" if obstacle else "serves clients again")
         if self._take(outlook):
-            self.tick()
+            self._share()
+        if obstacle != before and (obstacle or before != STARTING):
+            self._report()
         return outlook
 
     def _receive(self, document: dict[str, Any]) -> None:
@@ -207,7 +233,7 @@ class ServiceWatch:
         obstacle = serving.obstacle_of(views)
         if obstacle is None:
             self._blocked_s = math.inf
-            return "", tuple(serving.masters_of(views, me))
+            return "", tuple(serving.masters_of(views, me, self._refusing))
         self._blocked_s = min(self._blocked_s, self._looked_s)
         patience_s = self._patience_s(obstacle) if self.outlook.obstacle != STARTING else START_S
         if self.outlook.obstacle in ("", STARTING) and self._looked_s < self._blocked_s + patience_s:
@@ -230,7 +256,7 @@ class ServiceWatch:
         self, members: dict[str, Member], views: Sequence[ShardView], own: Sequence[ShardView]
     ) -> tuple[Peer, ...]:
         reached = {replica.member for view in views for replica in view.replicas}
-        readers = set(serving.readers_of(views))
+        readers = set(serving.readers_of(views, self._refusing))
         peers = []
         for name, member in members.items():
             rows = [replica for view in own for replica in view.replicas if replica.member == name]

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tests.kit.cluster import LAYOUTS
+from tests.kit.cluster import LAYOUTS, rest, running_cluster
 from tests.kit.faults import FAULTS, running_stage
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
 from tests.kit.scenarios.load_balancer import haproxy, writers
@@ -86,6 +86,51 @@ def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
             wait_for(lambda: named_master(witness, seeker) not in (None, old.host), 60, "another master")
             wait_for(lambda: passes(witness, "ready"), 60, "the majority to be ready")
     wait_for(lambda: passes(old, "ready") and named_master(old), 60, "the node to serve again")
+
+
+@contextlib.contextmanager
+def in_state(node, state):
+    rest(node, f"/state/{state}")
+    try:
+        yield
+    finally:
+        rest(node, "/state/normal")
+
+
+def test_pops_in_flight_are_answered_before_their_clients_are_closed(stage):
+    leader, follower, _ = master_first(stage)
+    leader.call("RPUSH", "jobs", "job", "job")
+    with contextlib.ExitStack() as stack:
+        store = stack.enter_context(leader.store())
+        popping, blocking, blocked, waiting = (stack.enter_context(follower.connect(60)) for _ in range(4))
+        blocked.send("BRPOP", "no jobs", 0)
+        waiting.send("WAIT", 9, 0)
+        wait_for(lambda: follower.call("CLIENT", "LIST").count(b"flags=b") == 2, 60, "two clients to block")
+        store.call("CLIENT", "PAUSE", 60_000, "WRITE")
+        stack.callback(store.call, "CLIENT", "UNPAUSE")
+        popping.send("RPOP", "jobs")
+        blocking.send("BRPOP", "jobs", 0)
+        assert follower.call("PING") == b"PONG"
+        stack.enter_context(in_state(follower, "standby"))
+        for _ in range(3):  # the node closes new clients periodically, and the pops must outlast that
+            with follower.connect(60) as idle:
+                assert idle.at_eof()
+        store.call("CLIENT", "UNPAUSE")
+        assert (popping.reply(), blocking.reply()) == (b"job", [b"jobs", b"job"])
+        assert waiting.reply() < 9
+        assert all(client.at_eof() for client in (popping, blocking, blocked, waiting))
+
+
+def test_no_node_names_a_master_that_closes_its_clients():
+    with running_cluster(LAYOUTS["1x3"], prepare=open_sentinel_ports, replication="fanout", **QUORUM) as cluster:
+        nodes = cluster.nodes
+        wait_for(lambda: all(len(ask(one, "SENTINEL", "REPLICAS", SERVICE)) == 2 for one in nodes), 60, "all to serve")
+        old, *others = sorted(nodes, key=lambda node: node.host != named_master(nodes[0]))
+        for state in ("standby", "writes_only"):
+            with in_state(old, state):
+                wait_for(lambda: not {None, old.host} & set(map(named_master, others)), 60, "another master")
+                assert [len(ask(one, "SENTINEL", "REPLICAS", SERVICE)) for one in others] == [1, 1]
+            wait_for(lambda: set(map(named_master, nodes)) == {old.host}, 60, "the first master")
 
 
 def test_a_node_that_is_missing_writes_is_not_synced(stage):

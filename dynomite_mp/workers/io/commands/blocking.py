@@ -115,6 +115,7 @@ class BlockedClients:
         self._lines: dict[bytes, Line] = {}  # by the key's internal name; the next to be polled comes first
         path.blocked = self._lines
         self._waiters: dict[int, Waiter] = {}
+        self._served: set[int] = set()  # the sessions within a blocking command, whether they wait or try
         self._is_draining = False
         self._changes, self._arrivals = itertools.count(), itertools.count()
         context.broadcasts.handlers |= {"changed": partial(self._stir, has_changed=True), "unblock": self._unblock}
@@ -124,9 +125,17 @@ class BlockedClients:
 
     def leave(self, session: Session) -> None:
         session.is_leaving = True
+        self.dismiss(session)
+
+    def dismiss(self, session: Session) -> bool:
+        """End the wait of a client that is closing. Return whether it is within a blocking command.
+
+        It still gets an element that an attempt in flight finds.
+        """
         if session.id in self._waiters:
             self._waiters[session.id].end(b"")
             self._context.conversations.make_way()
+        return session.id in self._served
 
     def drain(self) -> None:
         """Close all blocked clients, as Redis does at shutdown."""
@@ -200,6 +209,13 @@ class BlockedClients:
         return self._context.ask(session, *form.attempt(*keys))
 
     async def _serve(self, session: Session, form: Blocking) -> bytes:
+        self._served.add(session.id)
+        try:
+            return await self._try_and_wait(session, form)
+        finally:
+            self._served.discard(session.id)
+
+    async def _try_and_wait(self, session: Session, form: Blocking) -> bytes:
         for key in form.keys:
             line = self._served_line(named(session.database, key))
             if line and (line.has_changed or line.is_giving):
@@ -207,7 +223,8 @@ class BlockedClients:
                 await line.newcomers[-1]
         reply = await (self._read(session, form) if form.ids else self._pop(session, form))
         if reply in NOTHING:
-            reply = b"" if session.is_leaving or self._is_draining else await self._wait(session, form)
+            must_end = session.is_leaving or session.is_closing or self._is_draining
+            reply = b"" if must_end else await self._wait(session, form)
         if session.is_leaving and reply and reply not in NOTHING and not is_error(reply):
             reply = await self._put_back(session, form, reply)
         if not reply:

@@ -85,7 +85,7 @@ class Dispatcher:
         self._slow = SlowLog(context, path.log, self._follow)
         self._administration = Administration(context, self._events, store, self._configured)
         self._cluster = ClusterCommands(context, sessions)
-        self._sentinel = Sentinel(context, watch, self._channels)
+        self._sentinel = Sentinel(context, watch, self._channels, self._blocked)
         self._sentinel_port = SentinelPort(sessions, watch, self._sentinel, self._judge)
         roles = Roles(watch, self._sentinel)
         scripts = Scripts(context, self._functions)

@@ -20,6 +20,7 @@ from typing import Final
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
 from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply, error_line, no_array
 from dynomite_mp.replication.serving import master_for
+from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
@@ -82,10 +83,13 @@ class SentinelHosts:
 class Sentinel:
     """The Sentinel of one io worker."""
 
-    def __init__(self, context: CommandContext, watch: ServiceWatch, channels: Channels) -> None:
+    def __init__(
+        self, context: CommandContext, watch: ServiceWatch, channels: Channels, blocked: BlockedClients
+    ) -> None:
         self._context = context
         self._watch = watch
         self._channels = channels
+        self._blocked = blocked
         self._hosts = SentinelHosts(context)
         self._announced = Outlook()  # the last one that had a master
         self._sweep: asyncio.Task[None] | None = None
@@ -253,16 +257,18 @@ class Sentinel:
             self._sweep = self._context.spawn(self._close_clients())
 
     async def _close_clients(self) -> None:
-        """A client first gets the replies that are under way. If it still waits at the next sweep, it is closed."""
+        """A client first gets the replies that are under way, because a reply may carry the only copy of a job.
+
+        A blocking command's connection is still read until its reply, so that the element of a client that
+        disconnects is put back.
+        """
         conversations = self._context.conversations
         while self._must_close_clients:
             for session in conversations.open_sessions():
                 if session.conn is None or session.is_at_sentinel or _host_of(session) not in self._hosts:
                     continue
-                if session.is_closing:
-                    session.close()
-                else:
-                    session.is_closing = True
+                session.is_closing = True
+                if not self._blocked.dismiss(session):
                     conversations.follow(session.conn)
             await asyncio.sleep(SWEEP_S)
 

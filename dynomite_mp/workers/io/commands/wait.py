@@ -47,7 +47,9 @@ class Wait:
         session.is_blocked = True
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000 or None):
-                while (count := await anext(counts)) < wanted and not (session.is_leaving or self._is_draining):
+                while (count := await anext(counts)) < wanted:
+                    if session.is_leaving or session.is_closing or self._is_draining:
+                        break
                     await asyncio.sleep(rest_s)
                     rest_s = min(2 * rest_s, LONGEST_REST_S)
         session.is_blocked = False
