@@ -26,6 +26,7 @@ from dynomite_mp.errors import BackupError, StoreError
 
 ABANDONED_MS: Final = 86_400_000
 RECORDING_INTERVALS: Final = 6  # a change log that grew within this many intervals is still being recorded
+SHRINK_FACTOR: Final = 10  # a cluster that has lost this much may have been flushed by mistake
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,16 +155,27 @@ def try_loading(location: Location, manifest: Manifest, server: str | None, work
 
 
 def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progress: Progress) -> Iterator[str]:
-    """Yield the backups of one cluster that have `keep` intact successors. A stale one succeeds only stale ones."""
+    """Yield the backups of one cluster that have `keep` intact successors. A stale one succeeds only stale ones.
+
+    A backup that has far more keys than each successor stays, because it may be the last one from before a loss.
+    """
     intact: list[bool] = []  # whether each is stale
+    most_keys = 0
     for manifest in reversed(manifests) if len(manifests) > keep else ():
         is_stale = any(file.is_stale for file in manifest.files)
-        if sum(is_stale or not other for other in intact) >= keep:
+        has_successors = sum(is_stale or not other for other in intact) >= keep
+        if has_successors and manifest.keys <= most_keys * SHRINK_FACTOR:
             yield manifest.name
             continue
         try:
             check_files(location, manifest, progress)
+            if has_successors:
+                progress.note(
+                    f"{manifest.name} is kept, because it has {manifest.keys:,} keys and the newer backups have at most"
+                    f" {most_keys:,}; if those keys were deleted on purpose, delete its folder"
+                )
             intact.append(is_stale)
+            most_keys = max(most_keys, manifest.keys)
         except BackupError as error:
             if isinstance(error, LocationError) and not isinstance(error, Missing):
                 raise

@@ -4,6 +4,8 @@
                               '----stream-----> replay --^
 
 A source that forbids PSYNC is compared with the cluster again and again, and what differs is copied.
+
+Invariant: a source that has restarted never replaces keys of the cluster, which may then have their only copy.
 """
 
 import contextlib
@@ -23,7 +25,7 @@ from dynomite_mp.backup.identity import Identity
 from dynomite_mp.backup.load import Loader, Outcome, checked_file
 from dynomite_mp.backup.rdb_file import Batch
 from dynomite_mp.backup.replay import Replay, VolatileKeys
-from dynomite_mp.backup.replica import HistoryLost, PsyncRefused
+from dynomite_mp.backup.replica import HistoryLost, OtherHistory, PsyncRefused
 from dynomite_mp.backup.servers import RedisServer, fetched
 from dynomite_mp.backup.source import Endpoint, Source, find_sources
 from dynomite_mp.backup.spool import Spool
@@ -35,6 +37,7 @@ SAMPLE_S: Final = 0.25
 PASS_PAUSE_S: Final = 1.0
 FULL_SYNCS: Final = 3
 RELATIVE_EXPIRY_TOLERANCE_MS: Final = 1000
+CHECK_THE_SOURCE: Final = "it may have restarted, so check that it has all its keys; then begin again with"
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +99,9 @@ class Importer:
                     self._progress.note(f"{error}; keys are copied by repeated scans instead")
                     return self._copy_by_scans(checkpoint)
                 except HistoryLost as error:
+                    if isinstance(error, OtherHistory) and (checkpoint.has_begun or self._options.replaces):
+                        again = "--restart" if self._options.merges else "--restart --replace"
+                        raise BackupError(error.detail, f"{CHECK_THE_SOURCE} {again}") from None
                     if attempt == FULL_SYNCS or (checkpoint.has_begun and not self._options.replaces):
                         again = "--restart" if self._options.merges else "--replace"
                         hint = f"raise repl-backlog-size at the source, and begin again with {again}"
@@ -247,8 +253,12 @@ class Importer:
                 comparison.differences.add(f"function library {code.splitlines()[0][:100]!r}: it is missing or differs")
         return comparison
 
+    def _run_id(self, source: Source) -> str | None:
+        return source.ask(lambda server: server.info("server").get("run_id"))
+
     def _copy_by_scans(self, checkpoint: Checkpoint) -> None:
         """This saves no checkpoint: a restarted importer must not overwrite a cluster whose clients have moved."""
+        run_ids = {source: self._run_id(source) for source in self._sources}
         self._loader.prepare_cluster(checkpoint, self._scanned(), self._libraries())
         comparison, changed_s, is_last = self._comparison(), time.monotonic(), False
         while not is_last:
@@ -256,8 +266,13 @@ class Importer:
             is_last = self._cut_over.requested.is_set() or (idle_s is not None and began_s - changed_s >= idle_s)
             self._target.tally.failed.count, self._target.tally.failed.first = 0, []  # each pass tries them again
             differing = 0
-            for _, batch in self._expected("copying"):
-                self._target.write([entries := [entry for entry, _ in comparison.differing(batch)]])
+            for source, batch in self._expected("copying"):
+                entries = [entry for entry, _ in comparison.differing(batch)]
+                if entries and self._run_id(source) != run_ids[source]:
+                    again = "--merge" if self._options.merges else "--replace"
+                    name = source.server.connection.name
+                    raise BackupError(f"{name} has a new run_id", f"{CHECK_THE_SOURCE} {again}")
+                self._target.write([entries])
                 differing += len(entries)
             for source in self._sources:
                 source.check_slots()

@@ -26,6 +26,10 @@ class HistoryLost(BackupError):
     """The server can no longer send the writes after our offset."""
 
 
+class OtherHistory(HistoryLost):
+    """The server has another replication id, as after a restart. So it may have lost keys that it has sent us."""
+
+
 class Replica:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -45,7 +49,8 @@ class Replica:
         self.replication_id, self.offset = replication_id, offset
         reply = self._psync([])
         if reply[0] != b"+CONTINUE":
-            raise HistoryLost(f"{self.connection.name} no longer has the writes since the connection was lost")
+            kind = HistoryLost if reply[1:2] == [replication_id.encode()] else OtherHistory
+            raise kind(f"{self.connection.name} no longer has the writes since the connection was lost")
         self.replication_id = reply[1].decode() if len(reply) > 1 else replication_id  # it changes at a failover
         self._heard_s = time.monotonic()
 

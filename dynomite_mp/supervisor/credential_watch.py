@@ -32,7 +32,7 @@ class CredentialWatch:
         self.fd = credential_memory.create()
         self._announce = announce
         self._looked_ms = now_ms
-        self._seen: list[bytes] | None = None  # the files that were last read without an error
+        self._seen: list[bytes] | None = None  # the files of the last read, unless that has failed
         credential_memory.write(self.fd, credentials)
 
     def look(self, config: Config, now_ms: int) -> None:
@@ -49,6 +49,7 @@ class CredentialWatch:
             check_renewal(old, new)
             self._seen = digests
         except ConfigError as problem:
+            self._seen = None  # so that putting the old files back ends the error
             new = replace(old, reload_error=str(problem), failed_reloads=old.failed_reloads + 1)
             if new.reload_error != old.reload_error:
                 logger.error("%s; the old certificates and keys stay in use", problem)

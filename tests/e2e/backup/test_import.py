@@ -9,6 +9,7 @@ from dynomite_mp.backup.target import RedisTarget
 from dynomite_mp.datastore import managed
 from tests.kit import rdb_values as kit
 from tests.kit.cluster import running_cluster
+from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import wait_for
 from tests.kit.transfers import Command, Writer, at, fails, redis_cluster, succeeds, tool, url_of
 
@@ -205,6 +206,24 @@ def test_lost_history_deletes_keys_only_with_replace(source, empty, while_follow
     assert empty.call("GET", "text") == b"value"
     succeeds("import", url_of(store), "--until-idle", 0, "--replace", *at(empty))
     assert_equal(link, empty)
+
+
+@pytest.mark.parametrize("rights", [(), ("-psync", "-sync")], ids=["psync", "scans"])
+def test_a_source_that_restarts_with_few_keys_does_not_replace_the_imported_ones(empty, tmp_path, rights):
+    options = "--dir", str(tmp_path), "--user", "default", "on", "nopass", "~*", "&*", "+@all", *rights
+    with kit.server(None, *options) as store, kit.connect(store) as link:
+        kit.run(link, [("SET", "early", 1), ("SAVE",), *(("SET", n, n) for n in range(99))])
+        arguments = "import", url_of(store), "--replace", *at(empty)
+        with Command(*arguments, "--until-idle", 30) as importer:
+            importer.wait_for("following")
+            store.stop()
+            with BareStore(store.host, store.port, options=(*kit.NO_DELAY, *options)):
+                result = importer.result(60)
+                assert empty.call("DBSIZE") == 100 and "check that it has all its keys" in result["error"], result
+                if not rights:
+                    assert "--restart --replace" in fails(*arguments, "--until-idle", 0)
+                    assert empty.call("DBSIZE") == 100
+                assert succeeds(*arguments, "--restart", "--until-idle", 0)["written"] == empty.call("DBSIZE") == 1
 
 
 def test_a_source_that_forbids_psync_is_copied_by_scans(source, empty):

@@ -2,6 +2,7 @@
 damaged input. The data stays as it was. docs/safeguards.md has the table."""
 
 import base64
+import ctypes
 import os
 import pty
 import re
@@ -62,6 +63,7 @@ def world(tmp_path_factory):
         next(shutil.copytree(folder / "backups", folder / "damaged").glob("*/*.gz")).write_bytes(b"damaged")
         (folder / "broken").mkdir()
         (folder / "broken/cluster.json").write_text("{")
+        (folder / "damaged.yml").write_text(node.conf_path.read_text() + "\n[")
         (folder / "password").write_text("password")
         here = {key: node.conf[key] for key in ("listen", "stats_listen")}
         # As when both files say 0.0.0.0, and staging's file is used on a machine of production.
@@ -106,6 +108,10 @@ def mistakes_of(command, damaged, message):
     yield f"{damaged} --replace --conf {{conf}}", message
 
 
+# Some mistakes cannot apply. `cluster down`, `cluster resize` and `init` are local: a directory chooses the cluster,
+# and they have no user whose rights could be missing. `backup prune` contacts no cluster either, so its own tests below
+# use a shared location and the location's permissions. A route cannot tell which cluster was meant, except by the
+# token. `topology abort` and `repair` have no input but their file, and `/election/force` has none.
 MISTAKES = [
     *mistakes_of("restore {folder}/backups", "restore {folder}/damaged", "is damaged"),
     *mistakes_of("import {folder}/dump.rdb", "import {folder}/damaged.rdb", "checksum does not match"),
@@ -119,24 +125,36 @@ MISTAKES = [
     ("export {folder}/dump.rdb --overwrite {production} --user viewer", "403"),
     ("export {folder}/damaged {folder}/dump.rdb --overwrite", "is damaged"),
     ("backup create {folder}/backups --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("backup create {folder}/backups {production} --user viewer", "403"),
+    ("backup create {folder}/backups --conf {folder}/damaged.yml", "damaged.yml"),
     ("backup prune {folder}/backups --keep 0", "not in the range"),
+    ("backup prune {folder}/none --keep 1", "No such file"),
     ("topology apply --remove {second} --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("topology apply --remove {second} --conf {folder}/no-token.yml", "admin_token"),
     ("topology apply --remove dc1/r9 --conf {conf}", "dc1/r9"),
+    ("topology apply --lost {second} --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("topology apply --lost {second} --conf {folder}/no-token.yml", "admin_token"),
     ("topology apply --lost {second} --conf {conf}", "is running, so it is not lost"),
     ("topology abort --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("topology abort --conf {folder}/no-token.yml", "admin_token"),
+    ("topology abort --conf {folder}/damaged.yml", "damaged.yml"),
+    ("topology abort --conf {conf}", "no change is under way"),
     ("home move streams dc2 --force --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("home move streams dc2 --force --conf {folder}/no-token.yml", "admin_token"),
     ("home move streams dc9 --force --conf {conf}", "no such datacenter"),
     ("recover --lost {second} --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("recover --lost {second} --conf {folder}/no-token.yml", "admin_token"),
     ("recover --accept-loss --conf {folder}/no-token.yml", "admin_token"),
     ("recover --lost {second} --conf {conf}", "so it is not lost"),
     ("recover --lost nobody --conf {conf}", "does not name one node"),
+    ("recover --elect {second} --conf {folder}/staging.yml", "--conf is for the cluster of"),
+    ("recover --elect {second} --conf {folder}/no-token.yml", "admin_token"),
+    ("recover --elect nobody --conf {conf}", "does not name one node"),
     ("recover --elect {second} --conf {conf}", "no shard waits"),
     ("recover --restored --conf {conf}", "is locked"),
     ("repair --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("repair --conf {folder}/no-token.yml", "admin_token"),
+    ("repair --conf {folder}/damaged.yml", "damaged.yml"),
     ("cluster down --purge --directory {folder}", "no cluster"),
     ("cluster down --purge --directory {folder}/broken", "cannot be read"),
     ("cluster resize --nodes 1 --directory {folder}", "no cluster"),
@@ -162,6 +180,52 @@ def test_a_route_refuses_other_credentials_and_bad_words(world, unchanged, route
         assert get(world.node, path, **credentials)[0] == 403
     if "{" in route.path:
         assert 400 <= get(world.node, re.sub(r"\{\w+\}", "%ff%00", route.path), **TOKEN)[0] < 500
+
+
+@pytest.fixture
+def backups(world, tmp_path):
+    """A location with the backups `old` and `new` of staging."""
+    for name in ("old", "new"):
+        succeeds("backup", "create", tmp_path / "backups", "--name", name, *at(world.other))
+    return tmp_path / "backups"
+
+
+def test_prune_leaves_the_backup_of_another_cluster(world, tmp_path):
+    succeeds("backup", "create", tmp_path, "--name", "staging", *at(world.other))
+    for name in ("old", "new"):
+        succeeds("backup", "create", tmp_path, "--name", name, "--conf", world.node.conf_path)
+    assert succeeds("backup", "prune", tmp_path, "--keep", 1)["deleted"] == ["old"]
+    assert succeeds("backup", "verify", tmp_path, "staging")["keys"] == 2
+
+
+def test_prune_without_rights_fails_and_deletes_nothing(backups):
+    def obey_permissions():
+        ctypes.CDLL(None).prctl(24, 1, 0, 0, 0)  # PR_CAPBSET_DROP of CAP_DAC_OVERRIDE, which root has
+
+    (backups / "old").chmod(0o500)
+    words = [sys.executable, *PRODUCT, "backup", "prune", backups, "--keep", "1", "--yes"]
+    result = subprocess.run(words, cwd=REPO, capture_output=True, text=True, timeout=60, preexec_fn=obey_permissions)
+    (backups / "old").chmod(0o700)
+    assert result.returncode == 1 and "Permission denied" in result.stderr, result
+    assert succeeds("backup", "verify", backups, "old")["keys"] == 2
+
+
+@pytest.mark.parametrize("damaged", ["*.gz", "manifest.json"])
+def test_prune_keeps_the_predecessor_of_a_damaged_backup(backups, damaged):
+    next((backups / "new").glob(damaged)).write_bytes(b"damaged")
+    result = succeeds("backup", "prune", backups, "--keep", 1)
+    assert result["deleted"] == [] and result["notes"][0].startswith("new ")
+
+
+def test_prune_keeps_the_last_backup_from_before_a_flushall(world, backups):
+    assert world.other.call("FLUSHALL") == b"OK"
+    try:
+        for name, deleted in (("empty1", ["old"]), ("empty2", ["empty1"])):
+            succeeds("backup", "create", backups, "--name", name, *at(world.other))
+            result = succeeds("backup", "prune", backups, "--keep", 1)
+            assert result["deleted"] == deleted and "new is kept, because it has 2 keys" in result["notes"][0]
+    finally:
+        succeeds("restore", world.folder / "backups", *at(world.other))
 
 
 def test_beside_node_conf_only_supplies_credentials(world, unchanged):

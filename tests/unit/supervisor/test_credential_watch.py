@@ -32,6 +32,19 @@ def test_files_that_change_one_after_the_other_take_effect_together(tmp_path):
         os.close(watch.fd)
 
 
+def test_putting_the_old_files_back_ends_the_error(tmp_path):
+    files = Authority(tmp_path).settings("node")
+    config = build({"tls_listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101", **files})
+    watch, good = CredentialWatch(read_credentials(config), lambda: None, now_ms=0), config.tls_cert_file.read_bytes()
+    try:
+        for number, content in enumerate((good, b"damaged", good), 1):
+            config.tls_cert_file.write_bytes(content)
+            watch.look(config, number * LOOK_MS)
+            assert bool(watch.credentials.reload_error) == (content != good)
+    finally:
+        os.close(watch.fd)
+
+
 def without_intermediates(cert_file, key_file):
     cert_file.write_bytes(b"-----BEGIN" + cert_file.read_bytes().split(b"-----BEGIN")[1])
     return cert_file, key_file
