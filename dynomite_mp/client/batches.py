@@ -127,7 +127,7 @@ class Batches:
     async def lend(self, replicas: Replicas) -> Lease:
         """A line of its own, for a transaction."""
         lane = Lane(replicas)
-        while pool := replicas.choose(lane.tried, False):
+        while pool := self._cluster.choose_to_stay(replicas, lane.tried):
             was_active = pool.is_active
             try:
                 lease = await pool.borrow()
@@ -200,7 +200,9 @@ class Batches:
         has_fates = False
         for request, reply in zip(part.requests, part.replies, strict=False):
             request.result = reply
-            has_fates = has_fates or (isinstance(reply, Exception) and bool(fate_of(reply)))
+            if not has_fates and isinstance(reply, Exception) and fate_of(reply):
+                has_fates = True
+                self._cluster.note_refusal(part.pool, reply)
         problem, pool = part.problem, part.pool
         if problem is None:
             pool.counts["success"] += 1

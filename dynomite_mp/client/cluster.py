@@ -8,20 +8,20 @@ import logging
 import os
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any, Final
 
 import redis
 
 from dynomite_mp.client.config import DynoConfig
 from dynomite_mp.client.discovery import Discovery
-from dynomite_mp.client.errors import LOGIN, TRANSPORT, DynoConnectError, NoAvailableHostsError
+from dynomite_mp.client.errors import LOGIN, TRANSPORT, DynoConnectError, NoAvailableHostsError, fate_of
 from dynomite_mp.client.health import State
 from dynomite_mp.client.hosts import Host, Topology
 from dynomite_mp.client.known_hosts import known_hosts
 from dynomite_mp.client.pool import Connect, HostPool
 from dynomite_mp.client.redis_versions import retries_of
-from dynomite_mp.client.ring import Rack, Ring
+from dynomite_mp.client.ring import Rack, Replicas, Ring
 from dynomite_mp.client.runtime import Runtime
 from dynomite_mp.client.stats import Stats
 
@@ -30,6 +30,7 @@ log = logging.getLogger("dynomite_mp.client")
 RECONNECT_FIRST_S, RECONNECT_MOST_S = 0.05, 1.0
 REFRESH_APART_S: Final = 0.5  # of those that errors ask for
 DRAIN_LOOK_S: Final = 0.005
+AVOID_S: Final = 30.0  # a partitioned node answers PING, so no check tells when it serves again
 
 
 class Cluster:
@@ -174,11 +175,27 @@ class Cluster:
     async def note_failure(self, pool: HostPool, problem: Exception) -> None:
         """Of a connection, or of the attempt to make one. One timeout is enough, or each check would cost another."""
         pool.counts["error"] += 1
+        self.note_refusal(pool, problem)
         is_gone = isinstance(problem, NoAvailableHostsError | redis.TimeoutError)
         if is_gone or pool.errors.is_full_with(time.monotonic()):
             await self._take_down(pool, problem)
         self._watch(pool)
         self.refresh_soon()
+
+    def note_refusal(self, pool: HostPool, problem: Exception) -> None:
+        """A node that cannot serve sends an error. If a Sentinel client shares this machine, it disconnects instead."""
+        if fate_of(problem) or self.is_hosts_fault(problem):
+            self._known.refused_s[pool.host.address] = time.monotonic()
+
+    def choose_to_stay(self, replicas: Replicas, tried: Collection[HostPool]) -> HostPool | None:
+        """Choose the host of a transaction or a kept connection, which cannot go on to the next rack after an error.
+
+        Hosts that have recently refused a request come last.
+        """
+        refused_s, since_s = self._known.refused_s, time.monotonic() - AVOID_S
+        near = [pool for pool in replicas.near if pool.is_active and pool not in tried]
+        best = min(near, key=lambda pool: max(refused_s.get(pool.host.address, since_s), since_s), default=None)
+        return best or replicas.choose(tried, False)
 
     async def _take_down(self, pool: HostPool, problem: Exception) -> None:
         if pool.is_active:

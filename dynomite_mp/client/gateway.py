@@ -119,6 +119,7 @@ class Gateway:
         if isinstance(cause, TRANSPORT) and not isinstance(cause, DynoError) and self.cluster.is_hosts_fault(cause):
             await self.cluster.note_failure(lease.pool, cause)
             return as_unknown(cause, lease.pool.host.address)
+        self.cluster.note_refusal(lease.pool, problem)
         fate = fate_of(problem)
         return as_unknown(problem, lease.pool.host.address) if fate and not fate & Fate.UNDONE else problem
 

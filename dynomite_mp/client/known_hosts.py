@@ -20,6 +20,8 @@ class KnownHosts:
     """Of the last topology."""
     down: set[str] = field(default_factory=set)
     """The addresses of the hosts that were last found DOWN."""
+    refused_s: dict[str, float] = field(default_factory=dict)
+    """By address: when the host last answered with an error of its own, or closed a connection instead."""
     teller: Host | None = None
     """The seed that first described the cluster, as the topology has it. Its rack is the default rack."""
 

@@ -98,10 +98,14 @@ def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type
                 self._leave_drained_host()
                 return super().can_read(*args, **options)
 
-            def read_response(self, *args: Any, **options: Any) -> Any:
-                if options.get("push_request"):
-                    self._leave_drained_host()
+        def read_response(self, *args: Any, **options: Any) -> Any:
+            if MAJOR < 8 and options.get("push_request"):
+                self._leave_drained_host()
+            try:
                 return super().read_response(*args, **options)
+            except (redis.ResponseError, redis.ConnectionError) as problem:
+                roaming.note_refusal(self, problem)
+                raise
 
     setattr(RoamingConnection, CONNECT_HOOK, RoamingConnection._log_in)
     return RoamingConnection
@@ -263,9 +267,13 @@ class DynoPipeline(Pipeline):
         return self.connection_pool.leases[self.connection]
 
     async def _immediately(self, call: Call) -> Any:
-        await self._lease(call)
+        lease = await self._lease(call)
         ((args, options),) = call.commands
-        return super().immediate_execute_command(*args, **options)
+        try:
+            return super().immediate_execute_command(*args, **options)
+        except redis.RedisError as problem:
+            self._gateway.cluster.note_refusal(lease.pool, problem)
+            raise
 
     async def _as_unit(self, call: Call) -> list[Any]:
         lease = await self._lease(call)

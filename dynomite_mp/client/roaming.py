@@ -28,7 +28,7 @@ class Roaming:
         replicas = ring.of_database(self._database) if self._database else ring.of_any()
         tried: set[HostPool] = set()
         problem = NoAvailableHostsError(NOBODY)
-        while (pool := replicas.choose(tried, False)) and pool not in tried:
+        while (pool := self._cluster.choose_to_stay(replicas, tried)) and pool not in tried:
             tried.add(pool)
             connection.host, connection.port = pool.host.host, pool.port
             try:
@@ -40,6 +40,10 @@ class Roaming:
                 self._places[connection] = pool
                 return made
         raise problem
+
+    def note_refusal(self, connection: Any, problem: Exception) -> None:
+        if pool := self._places.get(connection):
+            self._cluster.note_refusal(pool, problem)
 
     def must_move(self, connection: Any) -> bool:
         """Return whether the host of this connection is being drained."""

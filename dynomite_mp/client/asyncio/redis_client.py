@@ -249,9 +249,13 @@ class DynoPipeline(Pipeline):
         return self.connection_pool.leases[self.connection]
 
     async def _immediately(self, call: Call) -> Any:
-        await self._lease(call)
+        lease = await self._lease(call)
         ((args, options),) = call.commands
-        return await super().immediate_execute_command(*args, **options)
+        try:
+            return await super().immediate_execute_command(*args, **options)
+        except redis.RedisError as problem:
+            self._gateway.cluster.note_refusal(lease.pool, problem)
+            raise
 
     async def _as_unit(self, call: Call) -> list[Any]:
         lease = await self._lease(call)

@@ -6,7 +6,9 @@ import shutil
 import time
 
 import pytest
+import redis
 
+from dynomite_mp.client import DynoRedis
 from tests.kit.cluster import LAYOUTS, rest, running_cluster
 from tests.kit.faults import FAULTS, running_stage
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
@@ -86,6 +88,28 @@ def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
             wait_for(lambda: named_master(witness, seeker) not in (None, old.host), 60, "another master")
             wait_for(lambda: passes(witness, "ready"), 60, "the majority to be ready")
     wait_for(lambda: passes(old, "ready") and named_master(old), 60, "the node to serve again")
+
+
+@pytest.mark.parametrize("how", ["transaction", "watch", "kept connection"])
+def test_the_python_client_leaves_a_partitioned_seed(stage, how):
+    """Like Celery, the test makes a new client after each error. Each case has a seed of its own."""
+    seed = stage.cluster.nodes[["transaction", "watch", "kept connection"].index(how)]
+
+    def write():
+        is_kept = how == "kept connection"
+        with (
+            contextlib.suppress(redis.RedisError),
+            DynoRedis(seed.host, CLIENT_PORT, single_connection_client=is_kept) as client,
+            client.pipeline(transaction=True) as pipeline,
+        ):
+            if how == "watch":
+                pipeline.watch("n")
+                pipeline.multi()
+            return client.incr("n") if is_kept else pipeline.incr("n").execute()
+
+    wait_for(write, 60, "a write")
+    with fault(stage, "partition", seed):
+        wait_for(write, 60, "a write at another node")
 
 
 @contextlib.contextmanager
