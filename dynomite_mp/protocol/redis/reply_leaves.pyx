@@ -54,5 +54,5 @@ cdef int64_t count_leaves(const char* p, size_t n) noexcept nogil:
 
 
 cdef bint is_nothing(const char* p, size_t n) noexcept nogil:
-    # Null, or an empty array.
-    return n <= 5 and count_leaves(p, n) == 0
+    # Null or an empty array, also as the one reply in a transaction.
+    return n <= 9 and count_leaves(p, n) == 0

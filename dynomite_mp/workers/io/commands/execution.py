@@ -245,7 +245,8 @@ def _plain(requests: Sequence[bytes], database: int, reply: bytes, refusal: byte
     if requests:
         now_ms = int(time.time() * 1000)
         for asked, answer in zip(requests, elements_of(reply), strict=True):
-            if not (is_error(answer) or note_write(done, database, asked, answer, now_ms)):
+            # A blocking pop that found nothing is no write. If it counted as one, it would wake its own client.
+            if answer in NULLS or not (is_error(answer) or note_write(done, database, asked, answer, now_ms)):
                 done.note(transactions.words_of(asked), answer, now_ms)
     return done
 

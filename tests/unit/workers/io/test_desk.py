@@ -122,11 +122,14 @@ async def test_the_key_that_has_changed_first_serves_all_its_waiters_first(stage
     waiters, writer = [await stage.client(), await stage.client()], await stage.client()
     for waiter in waiters:
         waiter.send("BLPOP", "a", "b", 0)
-        await serve(stage, ("LPOP a", NIL), ("LPOP b", NIL), ("TYPE a", b"+none\r\n"), ("TYPE b", b"+none\r\n"))
+        await serve(stage, ("MULTI", OK), ("BLPOP a b 0", QUEUED), ("EXEC", b"*1\r\n*-1\r\n"))
+        await serve(stage, ("TYPE a", b"+none\r\n"), ("TYPE b", b"+none\r\n"))
     writer.send("RPUSH", "a", 1, 2)
     writer.send("RPUSH", "b", 3)
     await serve(stage, ("RPUSH a 1 2", None), ("RPUSH b 3", b":2\r\n:1\r\n"))
-    await serve(stage, ("LPOP a", b"$1\r\n1\r\n"), ("LPOP a", b"$1\r\n2\r\n"))
+    for element in (b"1", b"2"):
+        popped = b"*1\r\n*2\r\n$1\r\na\r\n$1\r\n%b\r\n" % element
+        await serve(stage, ("MULTI", OK), ("BLPOP a b 0", QUEUED), ("EXEC", popped))
     assert [await waiter.reply() for waiter in waiters] == [[b"a", b"1"], [b"a", b"2"]]
 
 
