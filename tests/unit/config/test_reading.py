@@ -1,6 +1,7 @@
 """Configuration files: what is accepted, what it means, and what is said about everything that is wrong."""
 
 import dataclasses
+import re
 from pathlib import Path
 
 import pytest
@@ -461,8 +462,11 @@ def test_examples_load(tmp_path):
         is_setting = line.startswith("  #") and not line.startswith("  # ")
         lines.append(line.replace("#", "", 1) if is_setting else line)
     text = "\n".join(lines).replace("  replication: fanout", "  replication: log")  # the example of `homes` needs it
-    config = load(write(tmp_path, text))
+    # `servers` names an external datastore, and `datastore_config` is for a managed one. Each loads without the other.
+    external, managed = (re.sub(rf"(?m)^  {key}:.*\n(  +- .*\n)*", "", text) for key in ("datastore_config", "servers"))
+    config = load(write(tmp_path, external))
     assert len(config.dyn_seeds) == len(config.servers) == 1
+    assert len(load(write(tmp_path, managed)).datastore_config) == 1
 
 
 NODE_FILES = sorted(path for path in (ROOT / "conf").rglob("*.yml") if path.parent.name != "monitoring")

@@ -12,7 +12,7 @@ from dynomite_mp.backup.values import are_equal
 from dynomite_mp.datastore import probe
 from dynomite_mp.datastore.question import DatastoreLoading, DatastoreUnreachable, Refused, Value
 from dynomite_mp.datastore.redis import joined_values
-from dynomite_mp.datastore.redis.dialect import CHUNK, Redis
+from dynomite_mp.datastore.redis.dialect import CHUNK, NEEDED_COMMANDS, Redis
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.protocol.redis.plain_values import plain_value
 from dynomite_mp.protocol.redis.requests import request
@@ -301,6 +301,8 @@ def test_a_value_that_is_refused_is_none(stores: dict[str, BareStore], redis: Re
 
 # ---- whole datastores
 
+ALL_ALLOWED = [b"OK"] * len(NEEDED_COMMANDS)
+
 
 @pytest.mark.parametrize(
     ("version", "getex", "said"),
@@ -312,12 +314,8 @@ def test_a_value_that_is_refused_is_none(stores: dict[str, BareStore], redis: Re
     ],
 )
 def test_one_that_is_too_old_is_named(redis: Redis, version: bytes, getex: object, said: str) -> None:
-    question = redis.shortcoming()
-    next(question)
-    with pytest.raises(StopIteration) as answer:
-        question.send([b"# Server\r\nredis_version:" + version + b"\r\nrun_id:0\r\n"])
-        question.send([[getex], []])
-    assert answer.value.value == said
+    info = b"# Server\r\nredis_version:" + version + b"\r\nrun_id:0\r\n"
+    assert answered(redis.shortcoming(), ALL_ALLOWED, [info], [[getex], []]) == said
 
 
 def answered(question, *rounds):
@@ -335,7 +333,7 @@ def test_a_datastore_that_keeps_no_count_is_not_taken_for_empty(redis: Redis) ->
 
 def test_cursors_that_are_not_numbers_name_the_setting(redis: Redis) -> None:
     setting, info, page = "redis-cursor-compatible", b"redis_version:4.0.0\r\n", [b"_key", [b"key"]]
-    assert setting in answered(redis.shortcoming(), [info], [[[b"getex"]], [setting.encode(), b"no"]])
+    assert setting in answered(redis.shortcoming(), ALL_ALLOWED, [info], [[[b"getex"]], [setting.encode(), b"no"]])
     with pytest.raises(DatastoreUnreachable, match=setting):
         answered(redis.page(0, 1), [page])
     with pytest.raises(Refused, match=setting):
