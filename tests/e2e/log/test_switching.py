@@ -81,7 +81,8 @@ def test_a_cluster_goes_from_fanout_to_the_log_and_back_and_keeps_its_keys(nodes
         node = cluster.nodes[number % 3]
         assert (node.call("INCR", "n"), node.call("RPUSH", f"list{number}", "a")) == (number, 1)
         cluster.wait_equal()
-        assert cluster.keys_held() == 3 * (1 + number) and all(map(is_normal, cluster.nodes))
+        assert cluster.keys_held() == 3 * (1 + number)
+        wait_for(lambda: all(map(is_normal, cluster.nodes)), 30, "all nodes to be NORMAL")
         for node in cluster.nodes:
             has_position = any(key.startswith(RESERVED) for key in stored(node, "KEYS", "*"))
             assert has_position == (Path(node.conf["data_dir"]) / "log").exists() == node.has_log

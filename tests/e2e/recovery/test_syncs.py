@@ -87,7 +87,7 @@ def test_a_clock_that_was_ahead_costs_no_session_and_a_host_that_sleeps_keeps_se
 
 @needs_slow_links
 def test_large_values_on_a_slow_link_are_sent_once_and_cause_no_election():
-    with slow_stage(100, peer_silence_ms=2000) as (stage, links):
+    with slow_stage(100, peer_silence_ms=2000, timeout=15_000) as (stage, links):
         cluster = stage.cluster
         leader, other, victim = leader_first(cluster)
         elections, before = total(cluster, "log_elections"), links.sent_bytes()

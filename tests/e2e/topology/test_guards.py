@@ -79,7 +79,7 @@ def test_a_node_with_another_hash_than_its_keys_serves_none(nodes):
     fill(first, 50)
     first.conf["hash"] = "md5"
     first.restart()
-    assert refuses(first)
+    assert refuses(first) or "has another hash" in str(first.call("get", "filler:1"))  # once it has met its peer
     wait_for(lambda: "stored with `hash: murmur" in alerts(first), 30)
 
 

@@ -127,6 +127,8 @@ def test_writes_that_span_moving_and_staying_keys_reach_the_new_owner(nodes):
         begin(first, add=[new], rate=SLOW_RATE * 4)
         wait_for(lambda: any(row["copied_keys"] for row in order(first)["nodes"]), 30)
         assert client.call("eval", "return _G.redis.call('SET', 'unnamed', 1)", 0) == b"OK"
+        # A flush names no keys, so the copy starts again.
+        assert [client.call(*line.split()) for line in ("select 1", "flushdb", "select 0")] == [b"OK"] * 3
         for number in itertools.takewhile(lambda _: order(first)["state"] == "copying", itertools.count()):
             one, other = (f"{rng.randrange(30)}" for _ in "ab")
             client.call("mset", f"filler:{one}", number, f"filler:{other}", number)
