@@ -177,7 +177,7 @@ class Importer:
             while unreached and all(one.offset >= offset for one, offset in zip(replays, unreached[0][1], strict=True)):
                 unreached.popleft()
             if is_last and not unreached:
-                return
+                return self._refuse_stale_sources()
             behind = zip(replays, unreached[-1][1], strict=True) if unreached else ()
             self._progress.details = {
                 "lag_bytes": sum(max(offset - replay.offset, 0) for replay, offset in behind),
@@ -185,6 +185,15 @@ class Importer:
                 "idle_s": round(time.monotonic() - max(replay.written_s for replay in replays), 1),
             }
             self._progress.wait(0 if any(has_worked) and unreached else IDLE_S)  # waiting makes batches larger
+
+    def _refuse_stale_sources(self) -> None:
+        """A replica that has lost its primary looks idle, but lacks the primary's last writes."""
+        for source in self._sources:
+            if source.ask(lambda server: server.info("replication").get("master_link_status", "up")) != "up":
+                raise BackupError(
+                    f"{source.server.connection.name} is a replica that is not connected to its primary",
+                    "reconnect it, or run REPLICAOF NO ONE if the primary is lost; then run the command again",
+                )
 
     def _offsets(self) -> list[int]:
         for source in self._sources:
@@ -284,3 +293,4 @@ class Importer:
             }  # fmt: skip
             self._cut_over.on_following()
             self._cut_over.requested.wait(0 if is_last else PASS_PAUSE_S)
+        self._refuse_stale_sources()

@@ -173,6 +173,21 @@ class Loader:
             for count in self.target.delete(database, keys):
                 self.progress.advance(count)
 
+    def follow_flush(self, databases: Sequence[int], is_doomed: Callable[[int, bytes], bool]) -> None:
+        """Repeat a flush of the source. While an import was interrupted, clients may have moved to the cluster."""
+        if self.is_resumed:
+            selected, pattern = self.options.databases(databases), self.options.pattern
+            names = ((database, key) for database in selected for key in self.target.keys(database, pattern))
+            if count := sum(itertools.starmap(is_doomed, names)):
+                step = f"delete {count:,} keys of {self.target.cluster}"
+                if not self.options.replaces:
+                    raise BackupError(
+                        f"the source was flushed, and the resumed import would {step}",
+                        "if no client uses the cluster yet, run the command with --replace",
+                    )
+                self._confirm(f"{step}, because the source was flushed")
+        self.clear(databases, is_doomed)
+
     def _rehearse(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> tuple[Tally, str]:
         """Return what would be written, and the step that would cost keys of the cluster, or ""."""
         rehearsal, options, existing = Rehearsal(self.target), self.options, 0
@@ -190,7 +205,7 @@ class Loader:
                 self.progress.advance(len(page))
         there, new = f"{existing:,} keys of {self.target.cluster}", f"{rehearsal.tally.written:,}"
         is_empty = not (rehearsal.tally.written or rehearsal.tally.failed.count)
-        if existing and is_empty and options.replaces and options.selects_all:
+        if existing and is_empty and options.replaces:
             raise BackupError(
                 f"the source has no keys that are still valid, so --replace would only delete the {there}",
                 "check the source, or name an earlier backup; to empty the cluster, use FLUSHALL",
@@ -303,12 +318,17 @@ class Loader:
         """Do what the options ask for. `make_parts` checks the files, which is slow, so the target is checked first."""
         if self.options.writes:
             with self.checkpoint(*source) as checkpoint:
-                self.load(parts := make_parts(), checkpoint)
+                parts = make_parts()
+                if self.is_resumed:
+                    self._confirm(f"write the remaining keys over those of {self.target.cluster}")
+                self.load(parts, checkpoint)
         elif self.options.verifies:
             parts = make_parts()
         else:
             return self.count(*self._contents(make_parts()))
-        return self.outcome(self.compare(parts) if self.options.verifies else None)
+        # Clients may have changed the keys that the interrupted run wrote, and --replace promises the source's values.
+        must_compare = self.options.verifies or (self.is_resumed and self.options.replaces)
+        return self.outcome(self.compare(parts) if must_compare else None)
 
     def outcome(self, comparison: Comparison | None = None) -> Outcome:
         tally = self.target.tally

@@ -104,7 +104,9 @@ class Directory:
 
     def folders(self) -> list[str]:
         with self._at("") as root:
-            return sorted(path.name for path in root.iterdir() if path.is_dir())
+            # A link such as `latest` is no second backup: pruning one of the two names would delete both.
+            paths = sorted(filter(Path.is_dir, root.iterdir()), key=lambda path: (not path.is_symlink(), path.name))
+            return sorted({path.resolve(): path.name for path in paths}.values())
 
     def objects(self, folder: str) -> list[Stored]:
         found = []

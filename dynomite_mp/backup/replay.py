@@ -293,7 +293,8 @@ class Replay:
             self._target.tally.failed.add(f"the source ran {name.decode().upper()}; with --merge nothing is flushed")
         elif name != b"function":
             databases = [n for n in range(self._target.databases) if name == b"flushall" or n == self._database]
-            self._loader.clear(databases, lambda *key: self._source.owns(key[1]) and self._copied.get(key, 0) < end)
+            owns = self._source.owns
+            self._loader.follow_flush(databases, lambda *key: owns(key[1]) and self._copied.get(key, 0) < end)
         elif options.selects_all:
             if words[1].lower() in (b"delete", b"flush"):
                 self._target.call(*words)  # the library may be gone already

@@ -130,6 +130,17 @@ def test_a_killed_restore_resumes(source, empty):
     assert content(empty) == expected
 
 
+def test_a_resumed_replace_reports_the_keys_that_clients_have_changed(source, empty, monkeypatch):
+    _, _, location = source
+    with monkeypatch.context() as patch:
+        patch.setattr(RedisTarget, "load_libraries", mock.Mock(side_effect=[None, OSError(5, "Input/output error")]))
+        fails("restore", location, "--replace", *at(empty))
+    keys = empty.call("KEYS", "*")
+    assert [empty.call("SET", key, "changed") for key in keys] == [b"OK"] * len(keys)
+    result = tool("restore", location, "--replace", *at(empty))
+    assert result["resumed"] and result["different"] and not result["ok"], result
+
+
 def test_a_restore_does_not_resume_after_its_keys_were_flushed(source, empty, monkeypatch):
     _, expected, location = source
     with monkeypatch.context() as patch:

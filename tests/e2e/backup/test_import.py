@@ -208,6 +208,48 @@ def test_lost_history_deletes_keys_only_with_replace(source, empty, while_follow
     assert_equal(link, empty)
 
 
+def test_a_resumed_import_follows_a_flush_only_with_replace(source, empty, while_following):
+    store, link = source
+
+    def interrupt():
+        raise OSError(5, "Input/output error")
+
+    while_following(interrupt)
+    arguments = "import", url_of(store), "--until-idle", 0, *at(empty)
+    fails(*arguments)
+    empty.call("SET", "own", 1), link.call("FLUSHALL")
+    assert "the source was flushed" in fails(*arguments)
+    assert empty.call("MGET", "own", "text") == [b"1", b"value"]
+    assert "because the source was flushed" in succeeds(*arguments, "--replace")["notes"][-1]
+    assert empty.call("DBSIZE") == 0
+
+
+def test_an_import_does_not_end_at_a_replica_that_has_lost_its_primary(source, empty, while_following):
+    store, link = source
+    with kit.server() as replica, kit.connect(replica) as follower:
+
+        def is_connected():
+            return b"master_link_status:up" in follower.call("INFO", "replication")
+
+        def disconnect():
+            kit.run(link, [("ACL", "SETUSER", "default", "-psync", "-sync"), ("CLIENT", "KILL", "TYPE", "replica")])
+            wait_for(lambda: not is_connected(), 30, "the replica to notice")
+
+        follower.call("REPLICAOF", store.host, store.port)
+        wait_for(is_connected, 30, "the replica")
+        while_following(disconnect)
+        assert "not connected to its primary" in fails("import", url_of(replica), "--until-idle", 0, *at(empty))
+
+
+@pytest.mark.parametrize("selection", [(), ("--database", 0), ("--match", "o*")])
+def test_an_empty_source_replaces_no_keys(empty, selection):
+    empty.call("SET", "own", 1)
+    with kit.server() as store:
+        arguments = "import", url_of(store), "--replace", "--until-idle", 0, *selection, *at(empty)
+        assert "would only delete" in fails(*arguments)
+    assert empty.call("GET", "own") == b"1"
+
+
 @pytest.mark.parametrize("rights", [(), ("-psync", "-sync")], ids=["psync", "scans"])
 def test_a_source_that_restarts_with_few_keys_does_not_replace_the_imported_ones(empty, tmp_path, rights):
     options = "--dir", str(tmp_path), "--user", "default", "on", "nopass", "~*", "&*", "+@all", *rights

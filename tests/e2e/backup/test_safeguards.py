@@ -217,6 +217,13 @@ def test_prune_keeps_the_predecessor_of_a_damaged_backup(backups, damaged):
     assert result["deleted"] == [] and result["notes"][0].startswith("new ")
 
 
+@pytest.mark.parametrize("link", ["latest", "z"])
+def test_prune_takes_a_link_for_no_second_backup(backups, link):
+    (backups / link).symlink_to("new")
+    assert succeeds("backup", "prune", backups, "--keep", 1)["deleted"] == ["old"]
+    assert succeeds("backup", "verify", backups, "new")["keys"] == 2
+
+
 def test_prune_keeps_the_last_backup_from_before_a_flushall(world, backups):
     assert world.other.call("FLUSHALL") == b"OK"
     try:
