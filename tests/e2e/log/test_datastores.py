@@ -222,6 +222,7 @@ def test_racks_with_different_disk_engines_survive_a_kill_and_sync_from_each_oth
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(400)  # comparing the racks reads 270 MB each time
 def test_values_of_many_megabytes_are_replicated_and_synced():
     with log_stage(max_value_bytes=40 << 20, **PATIENT) as stage:
         _, other, node = leader_first(stage.cluster)

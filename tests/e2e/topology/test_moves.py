@@ -120,7 +120,7 @@ def test_an_aborted_change_leaves_nothing_behind_and_bad_orders_are_refused(node
 @pytest.mark.slow
 def test_writes_that_span_moving_and_staying_keys_reach_the_new_owner(nodes):
     first, second = started(nodes, {"dc1": {"r1": 1, "r2": 1}})
-    fill(first, 300)
+    fill(first, 3000)  # the copy lasts for seconds
     (new,) = start_waiting(nodes, first, [("dc1", "r1")])
     rng = random.Random(1)
     with first.connect(30) as client:
