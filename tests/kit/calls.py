@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Sequence
+from unittest import mock
 
 import uvloop
 
@@ -11,6 +12,7 @@ from dynomite_mp.ipc.segment import Fabric
 from dynomite_mp.ipc.wiring import expand
 from dynomite_mp.membership import topology
 from dynomite_mp.workers.calls.peer_calls import CallWays, PeerCalls
+from dynomite_mp.workers.links.security import SECURITY
 from tests.kit.nodes import PEER_PORT, Node
 
 SIZES = {"io_ring_bytes": 65536, "replication_ring_bytes": 65536, "lane_overflow_bytes": 0}
@@ -39,5 +41,6 @@ def with_calls(nodes: Sequence[Node], body: Callable[[PeerCalls], Awaitable[None
             loop.remove_reader(calls.path.fd)
             fabric.close()
 
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+    placement = mock.patch.object(SECURITY, "placement", ("redis", "murmur", ""))  # nodes compare it when they meet
+    with placement, asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(main())

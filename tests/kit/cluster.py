@@ -24,7 +24,9 @@ from typing import Any
 import hiredis
 
 from dynomite_mp.enums import Role
+from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.metrics import health
 from tests.kit.c_node import CNode
 from tests.kit.load.replies import uncounted
 from tests.kit.nodes import CLIENT_PORT, STATS_PORT, AddressBlock, Node, Nodes, Resp, wait_for
@@ -78,6 +80,12 @@ def is_in_sync(node: Node) -> bool:
     """Tell whether the node sees an elected leader for every shard, and every other replica following it."""
     rows = node.status()["replicas"]
     return bool(rows) and all(row["role"] in ("leader", "follower") for row in rows)
+
+
+def is_current(node: Node) -> bool:
+    """As `is_in_sync`, while clients write: on a busy machine, a healthy follower often drops out for a moment."""
+    rows = [ReplicaRow(**row) for row in node.status()["replicas"]]
+    return any(row.role == "leader" for row in rows) and all(map(health.is_current, rows))
 
 
 def leads(node: Node) -> bool:

@@ -59,7 +59,11 @@ def test_what_clients_of_redis_cluster_ask(cluster):
     ranges = [(one[0], one[1], [owner[2] for owner in one[2:]]) for one in first.call("CLUSTER", "SLOTS")]
     assert ranges == [(0, 0, ids[::2]), (1, 8192, ids[1:]), (8193, 16383, ids[::2])]
     assert [shard[1] for shard in second.call("CLUSTER", "SHARDS")] == [[0, 0, 8193, 16383], [1, 8192]]
-    assert re.search(rb"(?m)^%b \S+ myself,master - .* 0-0 1-8192 8193-16383$" % ids[2], other.call("CLUSTER", "NODES"))
+    with other.connect(30) as client:
+        assert re.search(rb"(?m)^%b \S+ myself,slave %b " % (ids[2], ids[0]), client.call("CLUSTER", "NODES"))
+        assert client.call("CLIENT", "SETNAME", "rack=r2") == b"OK"
+        listed = client.call("CLUSTER", "NODES")
+    assert re.search(rb"(?m)^%b \S+ myself,master - .* 0-0 1-8192 8193-16383$" % ids[2], listed)
     assert b"cluster_size:2" in first.call("CLUSTER", "INFO") and b"cluster_enabled:1" in first.call("INFO")
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import document, get
-from tests.kit.cluster import is_in_sync
+from tests.kit.cluster import Cluster, is_in_sync
 from tests.kit.nodes import PEER_PORT, STORE_PORT, wait_for
 
 LEVELS = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
@@ -37,8 +37,10 @@ def wait_for_finding(node, text):
 
 def test_a_node_without_the_hash_tag_serves_no_keys_and_says_why(nodes):
     *right, wrong = made = nodes.cluster({"dc1": {"r1": 2, "r2": 1, "r3": 1}}, hash_tag='"{}"', **LEVELS)
-    del wrong.conf["hash_tag"]
     start(made)
+    Cluster(made).wait_leading()  # a new shard elects its first leader only with all replicas
+    del wrong.conf["hash_tag"]
+    wrong.restart()
     wrong.logged("hash_tag is '{}' there, and '' here", 30)
     keys = [f"{{user{n}}}:name" for n in range(20)]
     assert all("another hash, hash_tag or data_store" in str(wrong.call("SET", key, 1)) for key in keys)

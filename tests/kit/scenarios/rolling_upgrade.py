@@ -16,7 +16,7 @@ from typing import Any
 
 import hiredis
 
-from tests.kit.cluster import Cluster, is_in_sync
+from tests.kit.cluster import Cluster, is_current
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import Node, Resp, wait_for
 from tests.kit.releases import is_ready
@@ -226,7 +226,7 @@ def upgrade(
             wait_for(lambda node=node: is_ready(node), 60, f"{node} to catch up")
             if writes and node is not cluster.nodes[-1]:
                 problems += every_write.problems(cluster, node, writes)
-        wait_for(lambda: all(map(is_in_sync, cluster.nodes)), 60, "the switch to the log")
+        wait_for(lambda: all(map(is_current, cluster.nodes)), 60, "the switch to the log")
         ledger.wait_for_more(rounds)
     if problems:
         return ledger, problems
