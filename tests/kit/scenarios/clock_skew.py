@@ -29,7 +29,7 @@ class Outcome:
 
 def alternate(first: Node, second: Node, rounds: int) -> Outcome:
     outcome = Outcome()
-    with Resp(first.host) as a, Resp(second.host) as b:
+    with first.connect(30) as a, second.connect(30) as b:  # longer than the timeout of WAIT
         for number, (here, there) in zip(range(rounds), itertools.cycle(((a, b), (b, a))), strict=False):
             key, value = f"clock:{number // WRITES_A_KEY}", f"{number}"
             if text(here.call("SET", key, value)) != "OK":
