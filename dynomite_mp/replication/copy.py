@@ -142,7 +142,7 @@ class Copier:
         has_cursors = self._source and self._around.peers.is_current(self._source)  # version 1 does not check them
         is_same = (leader, outline.epoch) == (self._leader, self._outline.epoch)
         self._leader, self._outline, self._moved_ms = leader, outline, self._around.now_ms
-        if self._source and not (is_same or (has_cursors and (self.goal is Goal.SYNC or self._source == leader))):
+        if not (is_same or (has_cursors and (self.goal is Goal.SYNC or self._source == leader))):
             self._leave_source()
 
     def _leave_source(self) -> None:
