@@ -121,7 +121,8 @@ test: $(TEST_TOOLS) $(OLDEST_REDIS_PY)/.installed ## all tests but the slow ones
 
 .PHONY: slow
 slow: $(TEST_TOOLS) ## the slow end-to-end tests, except the upgrades; ARGS go to pytest
-	$(PYTEST) -q -n 4 --dist worksteal -m slow --ignore tests/e2e/upgrades tests/e2e $(ARGS)
+	$(PYTEST) -q -n 4 --dist worksteal -m "slow and not alone" --ignore tests/e2e/upgrades tests/e2e $(ARGS)
+	$(if $(ARGS),,$(PYTEST) -q -m alone tests/e2e/log)
 
 .PHONY: releases
 releases: $(TEST_TOOLS) ## build the earlier releases from the git history, into a cache outside the tree

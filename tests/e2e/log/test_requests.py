@@ -92,17 +92,18 @@ def test_a_script_of_one_second_is_answered_and_causes_no_election():
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_a_transaction_of_100000_writes_is_answered_and_is_atomic_in_every_rack():
     count = 100_000
     with log_stage() as stage, ThreadPoolExecutor(1) as pool:
         cluster = stage.cluster
         _, first, second = leader_first(cluster)
-        with first.connect(60) as client:
+        with first.connect(60) as client, second.connect(60) as bystander:
             many(client, [(b"MULTI",), *[(b"INCR", b"n")] * count])
             executed = pool.submit(client.call, "EXEC")
             while not executed.done():
                 assert {stored(node, "GET", "n") for node in cluster.nodes} <= {None, b"%d" % count}
-                assert isinstance(reply := second.call("INCR", "other"), int), reply
+                assert isinstance(reply := bystander.call("INCR", "other"), int), reply
             assert executed.result() == list(range(1, count + 1))
         cluster.wait_equal()
 

@@ -153,7 +153,7 @@ def test_a_replica_with_room_leads_when_only_the_leaders_datastore_is_full():
         leader, other, _ = leader_first(stage.cluster)
         with fault(stage, "full", leader), at_level(other, "DC_QUORUM") as client:
             assert [client.call("RPUSH", "list", "a") for _ in range(5)] == [1, 2, 3, 4, 5]
-            assert stage.cluster.leader_of(b"list") is not leader
+            wait_for(lambda: stage.cluster.leader_of(b"list") is not leader, 30, "the status to name the new leader")
             stage.cluster.wait_equal()
 
 
