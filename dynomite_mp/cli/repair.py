@@ -28,7 +28,7 @@ TIMEOUT_S = 10.0
 @click.option("--stop", is_flag=True, help="End the comparison that is under way.")
 @click.option("--json", "as_json", is_flag=True, help="Print the outcome as JSON.")
 def repair(conf: str | None, stop: bool, as_json: bool) -> None:
-    """Compare a node's keys with all their replicas and mend what differs.
+    """Compare a node's keys with all their replicas and repair those that differ.
 
     Every key that the node owns is compared, in all racks of all datacenters. To cover a whole cluster run it on each
     node of one rack. The exit code is 0 if all replicas are equal afterwards.
