@@ -1,4 +1,4 @@
-"""`dynomite-mp recover`: shows why shards are stuck, and passes on what the operator decides."""
+"""`dynomite-mp recover`: shows why shards or a topology change are stuck, and passes on what the operator decides."""
 
 import json
 import time
@@ -39,7 +39,7 @@ def recover(
     conf: str | None, lost: tuple[str, ...], elect: str | None, accept_loss: bool, restored: bool, as_json: bool,
     wait_s: float, yes: bool,
 ) -> None:  # fmt: skip
-    """Show which shards are stuck, what they wait for, and what each choice would give up. Then make a choice."""
+    """Show stuck shards and topology changes, what they wait for, and what each choice gives up. Then choose."""
     if sum(map(bool, (lost, elect, accept_loss, restored))) > 1:
         raise click.UsageError("give only one of --lost, --elect, --accept-loss and --restored")
     config = load(conf)
@@ -89,15 +89,21 @@ def _mark_restored(config: "Config") -> None:
     click.echo("start the node; it counts in no clean election until it has caught up")
 
 
+def _wait_text(stuck: Document) -> str:
+    lines = [stuck["reason"], *([f"  waits for {', '.join(stuck['waits_for'])}"] if stuck["waits_for"] else [])]
+    for choice in stuck["choices"]:
+        lines.append(f"  recover {choice['option']} {','.join(choice['nodes'])}: gives up {choice['gives_up']}")
+    return "\n".join(lines)
+
+
 def state_text(state: Document) -> str:
     """Shards that are stuck in the same way are shown together."""
-    shards: dict[tuple[str, ...], list[str]] = {}
+    shards: dict[str, list[str]] = {}
     for one in state["stuck"]:
-        lines = [one["reason"], *([f"  waits for {', '.join(one['waits_for'])}"] if one["waits_for"] else [])]
-        for choice in one["choices"]:
-            lines.append(f"  recover {choice['option']} {','.join(choice['nodes'])}: gives up {choice['gives_up']}")
-        shards.setdefault(tuple(lines), []).append(f"{one['datacenter']}/{one['shard']}")
-    found = [f"{', '.join(names)}: " + "\n".join(lines) for lines, names in shards.items()] or ["no shard is stuck"]
+        shards.setdefault(_wait_text(one), []).append(f"{one['datacenter']}/{one['shard']}")
+    found = [f"topology change: {_wait_text(state['change'])}"] if state.get("change") else []
+    found += [f"{', '.join(names)}: {text}" for text, names in shards.items()]
+    found = found or ["no shard is stuck"]
     if state["declared_lost"]:
         found.append(f"declared lost: {', '.join(state['declared_lost'])}")
     if state["lost_writes"]:

@@ -1,15 +1,21 @@
 """The document of /recover: what is stuck and why, and what each order of `dynomite-mp recover` would give up."""
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from dynomite_mp.ipc.bulletin import DECLARED, LOSS, UNDECIDED, WAITING, RecoveryRow
 from dynomite_mp.metrics.survey import Survey
 
 OPTIONS: Final = {WAITING: "--lost", UNDECIDED: "--elect"}
+BEFORE_SWITCH: Final = "the change, unless its switch may have been decided, and the writes that only those nodes have"
+AFTER_SWITCH: Final = "the former owners' copies of the moved keys, and the writes that only those nodes have"
 
 
-def recovery_document(survey: Survey) -> dict[str, Any]:
-    """A shard's replicas may disagree across a partition. It is stuck only if none of them has a working leader."""
+def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, Any]:
+    """A shard's replicas may disagree across a partition. It is stuck only if none of them has a working leader.
+
+    `topology` is the document of /topology, or empty.
+    """
     rows: dict[tuple[str, str], dict[RecoveryRow, None]] = {}
     for name, report in survey.reports.items():
         for row in report.recoveries:
@@ -29,17 +35,32 @@ def recovery_document(survey: Survey) -> dict[str, Any]:
                 stuck[-1] |= {"waits_for": absent, "choices": []}
     lost = {survey.address(one) for own in rows.values() for row in own if row.state == DECLARED for one in row.nodes}
     losses = [f"{dc}/{shard}" for (dc, shard), own in rows.items() if any(row.state == LOSS for row in own)]
-    return {"stuck": stuck, "declared_lost": sorted(lost), "lost_writes": sorted(losses)}
+    return {"stuck": stuck, "declared_lost": sorted(lost), "lost_writes": sorted(losses), "change": _change(topology)}
+
+
+def _change(topology: Mapping[str, Any]) -> dict[str, Any] | None:
+    if not (absent := topology.get("unreachable")):
+        return None
+    gives_up = AFTER_SWITCH if topology["state"] == "cleaning" else BEFORE_SWITCH
+    choices = [{"option": "--lost", "nodes": absent, "gives_up": gives_up}]
+    return {"reason": f"it cannot finish {topology['state']}", "waits_for": absent, "choices": choices}
+
+
+def joining_nodes(topology: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
+    """Return the words that name each node which a change is adding, by its address."""
+    addresses = (row["address"] for row in topology.get("nodes", ()) if row["action"] == "joins")
+    return {address: (address, address.rpartition(":")[0].strip("[]")) for address in addresses}
 
 
 def _choice(survey: Survey, row: RecoveryRow) -> dict[str, Any]:
     return {"option": OPTIONS[row.state], "nodes": list(map(survey.address, row.nodes)), "gives_up": row.gives_up}
 
 
-def objection_to(survey: Survey, verb: str, names: list[str]) -> str:
+def objection_to(survey: Survey, verb: str, names: list[str], topology: Mapping[str, Any]) -> str:
     """Return why an order about these nodes is refused, or nothing."""
     if verb == "lost":
-        running = ", ".join(survey.address(name) for name in names if name in survey.reports)
+        answering = {*survey.reports, *joining_nodes(topology).keys() - set(topology.get("unreachable", ()))}
+        running = ", ".join(survey.address(name) for name in names if name in answering)
         return f"{running} answers, so it is not lost; stop it first" if running else ""
     rows = (row for report in survey.reports.values() for row in report.recoveries)
     offered = {one for row in rows if row.state == UNDECIDED for one in row.nodes}

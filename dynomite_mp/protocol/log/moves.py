@@ -69,6 +69,14 @@ class Promise(NamedTuple):
     map: Sequence[Any] | None
 
 
+class Abstention(NamedTuple):
+    """A Promise that counts in no majority, because its sender is joining, or has got the map on a new disk."""
+
+    promised: Epoch
+    accepted: Epoch
+    map: Sequence[Any] | None
+
+
 class Accept(NamedTuple):
     epoch: Epoch
     map: Sequence[Any]
@@ -124,7 +132,7 @@ class Facts(NamedTuple):
     """The addresses of the nodes that have asked it to be added."""
 
 
-MESSAGES: Final[tuple[Any, ...]] = (Report, Decided, Prepare, Promise, Accept, Pull, Pulled, Survey, Facts)
+MESSAGES: Final[tuple[Any, ...]] = (Report, Decided, Prepare, Promise, Accept, Pull, Pulled, Survey, Facts, Abstention)
 INDEX: Final = {kind: index for index, kind in enumerate(MESSAGES)}
 
 

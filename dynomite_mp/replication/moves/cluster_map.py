@@ -11,7 +11,7 @@ A cluster without replicas runs no log, and a copy needs one. So its first chang
 nodes, which starts the log.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple, Self
 
@@ -84,6 +84,9 @@ class ClusterMap(NamedTuple):
     is_paused: bool = False
     pauses: int = 0
     """Those of this change that have ended without a switch."""
+    dead: tuple[str, ...] = ()
+    """The nodes that `recover --lost` has named to end a change. The deletion of old keys does not wait for them.
+    Unlike `lost`, they stay members, so that a new machine can take their place."""
 
     @classmethod
     def of_topology(cls, topology: Topology) -> Self:
@@ -94,7 +97,8 @@ class ClusterMap(NamedTuple):
     def from_plain(cls, plain: Sequence[Any]) -> Self:
         """Takes the fields as msgpack or JSON gives them."""
         cluster, version, generation, nodes, target, lost, *rest = plain[: len(cls._fields)]
-        return cls(cluster, version, generation, nodes_of(nodes), nodes_of(target), tuple(lost), *rest)
+        found = cls(cluster, version, generation, nodes_of(nodes), nodes_of(target), tuple(lost), *rest)
+        return found._replace(dead=tuple(found.dead))
 
     @property
     def layout(self) -> Layout:
@@ -140,6 +144,10 @@ class ClusterMap(NamedTuple):
 
     def aborted(self) -> "ClusterMap":
         return ClusterMap(self.cluster, self.version + 1, self.generation, self.nodes, rate=self.rate)
+
+    def recovered(self, dead: Iterable[str]) -> "ClusterMap":
+        """Aborts the change if it has not switched."""
+        return self.aborted()._replace(dead=tuple(sorted({*dead, *self.lost})))
 
     def switched(self) -> "ClusterMap":
         if self.layout.has_log:

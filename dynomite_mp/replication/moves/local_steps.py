@@ -7,7 +7,8 @@
 
 Invariants:
 - from its report "prepared" until it knows the next map, a node changes no key. That also holds after a restart;
-- it deletes keys that it has served only after every member has reported that its new replicas are in sync.
+- it deletes keys that it has served only after every member has reported that its new replicas are in sync,
+  apart from members that the operator has declared lost.
 """
 
 import logging
@@ -96,6 +97,12 @@ class LocalSteps:
             self._intake, self._failures, self._trouble, self._next_ms = None, 0, "", 0.0
             self._job, self._is_connected = None, False
             self._host.connect(False)
+
+    def declare_lost(self, cluster_map: ClusterMap) -> None:
+        """The elections of this node's replicas stop waiting for the nodes that the map calls dead."""
+        members = [member for one, member in cluster_map.layout.members.items() if one in cluster_map.dead]
+        for replica in self._replicas:
+            replica.decide(members)
 
     def on_datastore(self, is_connected: bool) -> None:
         if self._intake is not None:
@@ -219,7 +226,8 @@ class LocalSteps:
     def _clean(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
         stored = self._store.stored
         if stored.awaits_others:
-            if all((report := reports.get(one)) and report.is_serving for one in cluster_map.voters):
+            living = (one for one in cluster_map.voters if one not in cluster_map.dead)
+            if all((report := reports.get(one)) and report.is_serving for one in living):
                 self._store.save(replace(stored, awaits_others=False))
             return None
         return self._clean_page(cluster_map) if self._is_free else None

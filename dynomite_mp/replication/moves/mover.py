@@ -11,7 +11,7 @@ allow it. The driver has no state of its own, so any other voter can take over, 
 import logging
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -19,6 +19,7 @@ from dynomite_mp.datastore.interface import Job
 from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.log.moves import (
+    Abstention,
     Accept,
     Decided,
     Envelope,
@@ -72,6 +73,7 @@ class Mover:
         self._sent: Report | None = None
         self._proposal: Proposal | None = None
         self._ordered: ClusterMap | None = None
+        self._dead: Collection[str] = ()  # until a map has them
         self._now_ms = self._since_ms = host.monotonic_us() / 1000
         self._reported_ms = self._proposed_ms = self._propose_ms = -math.inf
         self._highest = 0  # of the epochs of proposals
@@ -143,6 +145,13 @@ class Mover:
         return one == self.id or self._now_ms < self._heard_ms.get(one, -math.inf) + self._patience_ms
 
     @property
+    def unreachable(self) -> list[str]:
+        """The ids of the participants that have missed their reports, and are not declared lost."""
+        since_ms = self._now_ms - self._patience_ms - self._report_ms
+        others = (one for one in self.map.participants if one not in (self.id, *self.map.dead))
+        return [one for one in others if max(self._heard_ms.get(one, -math.inf), self._since_ms) < since_ms]
+
+    @property
     def _patience_ms(self) -> float:
         has_remote = len({node.dc for node in (*self.map.nodes, *self.map.target)}) > 1
         return self._limits.silence_ms * (REMOTE_SILENCES if has_remote else PAUSE_SILENCES)
@@ -181,13 +190,18 @@ class Mover:
 
     def order(self, wanted: ClusterMap | None) -> None:
         """It proposes this map until its version is decided, in whichever way. None ends that."""
-        self._ordered = wanted
+        self._ordered, self._dead = wanted, ()
+
+    def declare_lost(self, dead: Collection[str]) -> None:
+        """Ends the change without these nodes. A switch that they may have decided is completed, and any other change
+        is aborted. `order(None)` withdraws this."""
+        self._dead, self._proposal, self._propose_ms = dead, None, -math.inf
 
     def on_frame(self, frame: bytes) -> None:
         self._now_ms = self._host.monotonic_us() / 1000
         envelope, message = opened(frame)
         kind, own = type(message), self.map
-        if kind not in (Report, Decided, Prepare, Promise, Accept, Pull, Pulled):
+        if kind not in (Report, Decided, Prepare, Promise, Abstention, Accept, Pull, Pulled):
             self.on_other(envelope, message)
             return
         if envelope.cluster and own.cluster and envelope.cluster != own.cluster:
@@ -204,7 +218,7 @@ class Mover:
         elif kind is Report:
             self._learn(own, envelope.target)
             self._on_report(envelope, message)
-        elif envelope.sender in own.layout.nodes and (reply := self._on_vote(envelope.sender, message)):
+        elif envelope.sender in own.ids.values() and (reply := self._on_vote(envelope.sender, message)):
             self.answer(envelope, reply)
 
     def _on_report(self, envelope: Envelope, report: Report) -> None:
@@ -219,15 +233,18 @@ class Mover:
         if report.wants_answer:
             self.answer(envelope, self._report())
 
-    def _on_vote(self, sender: str, message: Prepare | Accept | Promise) -> Promise | None:
-        if isinstance(message, Promise):
+    def _on_vote(self, sender: str, message: Prepare | Accept | Promise | Abstention) -> Promise | Abstention | None:
+        if isinstance(message, Promise | Abstention):
             if self._proposal is not None:
                 self._proposal.on_promise(sender, message)
             return None
-        store = self.store
-        if not self.is_member or store.stored.abstains or not store.save(accepting(store.stored, message)):
+        after = accepting(self.store.stored, message)
+        vote = after.promised, after.accepted, after.proposal
+        if not self.is_member:  # a joining node only confirms that it knows no later map
+            return Abstention(*vote) if self.id in self.map.participants else None
+        if not self.store.save(after):
             return None
-        return Promise(store.stored.promised, store.stored.accepted, store.stored.proposal)
+        return Abstention(*vote) if after.abstains else Promise(*vote)
 
     def _serve(self, envelope: Envelope, pull: Pull) -> None:
         node = self._host.log
@@ -267,6 +284,7 @@ class Mover:
             return
         log.info("cluster map %d: %s", after.version, described(after))
         self.reports, self._sent, self._proposal, self._ordered = {}, None, None, None
+        self._dead = () if set(after.dead).issuperset(self._dead) else self._dead
         self._own.clear()
         self._unmapped.clear()
         for node in (one for name, one in before.participants.items() if name not in after.participants and name != me):
@@ -279,6 +297,8 @@ class Mover:
             not before.version
         ):
             self._host.follow()
+        if after.dead and me == stored.id:  # for a new disk, the operator's decision may be long out of date
+            self.steps.declare_lost(after)
 
     # ---- acting
 
@@ -333,7 +353,7 @@ class Mover:
         elif proposal is None and now_ms >= self._propose_ms and (wanted := self._wanted()) is not None:
             self._highest = max(self._highest, self.store.stored.promised[0]) + 1
             epoch = self._highest, f"{self.id} {self._host.nonce()}"  # a restarted proposer has another one
-            self._proposal, self._proposed_ms = Proposal(self.map, wanted, epoch, self._send_to_voters), now_ms
+            self._proposal, self._proposed_ms = Proposal(self.map, wanted, epoch, self._send_to_all), now_ms
             self._proposal.send()
         while self._own:
             if reply := self._on_vote(self.id, self._own.popleft()):
@@ -345,12 +365,14 @@ class Mover:
                     self._send_to(node, Decided(decided))
             self._learn(decided, self.id)
 
-    def _send_to_voters(self, message: Prepare | Accept) -> None:
-        for one in self.map.voters:
-            self._send_to(self.map.layout.nodes[one], message)
+    def _send_to_all(self, message: Prepare | Accept) -> None:
+        for node in self.map.participants.values():
+            self._send_to(node, message)
 
     def _wanted(self) -> ClusterMap | None:
         current = self.map
+        if self._dead and self.is_member:
+            return current.recovered(self._dead)
         if self._ordered is not None or not current.target or not self.is_member:
             return self._ordered
         is_driver = next(filter(self.hears, current.voters)) == self.id

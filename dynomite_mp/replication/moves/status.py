@@ -35,15 +35,23 @@ def status_of(mover: Mover) -> dict[str, Any]:
         "version": current.version, "generation": current.generation, "state": state_of(mover),
         "is_member": mover.is_member, "failed_switches": current.pauses,
         "nodes": sorted(rows, key=lambda row: (row["datacenter"], row["rack"], row["action"] == "joins")),
-        "others": outsiders, "alerts": alerts_of(mover),
+        "others": outsiders, "alerts": alerts_of(mover), "unreachable": _unreachable(mover),
     }  # fmt: skip
+
+
+def _unreachable(mover: Mover) -> list[str]:
+    """The addresses of the nodes that keep a change from ending, because they do not answer."""
+    absent = mover.unreachable if state_of(mover) != "stable" else ()
+    return sorted(mover.map.participants[one].address for one in absent)
 
 
 def _waits_for(mover: Mover, one: str) -> str:
     current, report = mover.map, mover.reports.get(one)
     if one in current.lost or not current.version:
         return ""
-    if report is None or (current.target and not mover.hears(one)):
+    if report is None and one in current.dead:
+        return "it is declared lost"
+    if report is None or (not mover.hears(one) if current.target else one in mover.unreachable):
         return "" if mover.is_map_fresh else "it does not answer"
     if report.is_cleaning:
         return report.waits_for or ("it is deleting keys" if report.is_serving else "its replicas are not in sync")
@@ -61,4 +69,6 @@ def alerts_of(mover: Mover) -> list[str]:
         return ["this node has been removed from the cluster and serves no keys; stop it"]
     if not mover.is_member and mover.id not in mover.map.participants:
         return ["this node is not a member of the cluster and serves no keys; add it with dynomite-mp topology apply"]
+    if absent := _unreachable(mover):
+        return [f"the topology change waits for {', '.join(absent)}; see dynomite-mp recover"]
     return ["the topology is changing; see dynomite-mp topology status"] if mover.map.target else []

@@ -26,7 +26,7 @@ from dynomite_mp.metrics import health
 from dynomite_mp.metrics.describe import ClusterDocument
 from dynomite_mp.metrics.node import NodeMetrics
 from dynomite_mp.metrics.overview import health_document, hotspots_document
-from dynomite_mp.metrics.recovery import objection_to, recovery_document
+from dynomite_mp.metrics.recovery import joining_nodes, objection_to, recovery_document
 from dynomite_mp.metrics.report import NodeReport
 from dynomite_mp.workers.admin import console
 from dynomite_mp.workers.admin.backup_service import BackupService
@@ -297,7 +297,12 @@ class RestService:
 
     async def recovery(self, words: Words) -> Answer:
         assert self._watch is not None
-        return Answer.json(recovery_document(await self._watch.survey.get()))
+        return Answer.json(recovery_document(await self._watch.survey.get(), await self._topology_status()))
+
+    async def _topology_status(self) -> dict[str, Any]:
+        """Empty if this node takes no part in topology changes, or if its io worker does not answer."""
+        status, body = await self.ask_topology("status", "") if self.ask_topology is not None else (409, "")
+        return json.loads(body) if status == 200 else {}
 
     async def check_recovery(self, words: Words) -> Answer:
         return await self.recover(words, is_dry_run=True)
@@ -307,17 +312,25 @@ class RestService:
         verb, survey, names = words["verb"], await self._watch.survey.get(), []
         if verb not in (("lost", "elect") if "nodes" in words else ("accept-loss",)):
             return Answer.text("recover takes lost/NODES, elect/NODE or accept-loss\n", 400)
-        if not survey.has_log:
+        topology = await self._topology_status() if verb == "lost" else {}
+        is_changing = topology.get("state", "stable") != "stable"
+        if not (survey.has_log or is_changing):
             return Answer.text("this node has no replication log; see `replication:`\n", 409)
+        nodes = {name: (node.name, node.host, node.address) for name, node in survey.nodes.items()}
+        nodes_and_joining = joining_nodes(topology) | nodes
         for word in words["nodes"].split(",") if "nodes" in words else ():
-            found = [name for name, node in survey.nodes.items() if word in (node.name, node.host, node.address)]
+            found = [name for name, own in nodes_and_joining.items() if word in own]
             if len(found) != 1:
-                known = ", ".join(node.address for node in survey.nodes.values())
+                known = ", ".join(map(survey.address, nodes_and_joining))
                 return Answer.text(f"{word} does not name one node; known are {known}\n", 400)
             names += found
-        if names and (objection := objection_to(survey, verb, names)):
+        if names and (objection := objection_to(survey, verb, names, topology)):
             return Answer.text(f"{objection}\n", 409)
         done = Answer.json({"nodes": list(map(survey.address, names))})
+        if is_changing and not is_dry_run:  # the map tells the replicas, because a switch renames them
+            assert self.ask_topology is not None
+            status, body = await self.ask_topology("lost", ",".join(map(survey.address, names)))
+            return done if status == 200 else Answer.text(f"{body}\n", status)
         return done if is_dry_run else await self._set("recover", json.dumps([verb, names]), done)
 
     async def force_election(self, words: Words) -> Answer:

@@ -42,6 +42,7 @@ ELECTION_SILENCES: Final = 4  # as long as a coordinator holds requests for a le
 STARTING: Final = "this node is starting"
 STOPPING: Final = "this node is stopping"
 OUTSIDE: Final = "this node is no member of the cluster"
+UNDECIDED: Final = "this node cannot learn the outcome of a topology change"
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +104,7 @@ class Sources:
     members: Callable[[], list[Member]]
     has_datastore: Callable[[], bool]
     is_member: Callable[[], bool]
+    is_undecided: Callable[[], bool]
     has_older_nodes: Callable[[], bool]
 
 
@@ -228,6 +230,8 @@ class ServiceWatch:
     def _judge(self, me: str, views: Sequence[ShardView]) -> tuple[str, tuple[str, ...]]:
         if self._is_stopping or not self._sources.is_member():
             return STOPPING if self._is_stopping else OUTSIDE, ()
+        if self._sources.is_undecided():
+            return UNDECIDED, ()
         if self.state in (NodeState.STANDBY, NodeState.WRITES_ONLY):
             return f"this node is {self.state.name}", ()
         obstacle = serving.obstacle_of(views)

@@ -156,6 +156,7 @@ class IoWorker(Worker):
             members=self._sessions.members,
             has_datastore=lambda: not self._links or any(link.is_up for link in self._links),
             is_member=lambda: self._moves.serves_keys,
+            is_undecided=lambda: self._moves.is_undecided,
             has_older_nodes=lambda: any(not link.is_ours for link in self._mesh.links if link.is_up),
         )
         self._watch = ServiceWatch(sources, self._broadcasts, context.port.slab, is_first=context.index == 0)

@@ -1,6 +1,8 @@
 """Runs changes of the topology in the simulator. The seed picks the change, the fault, its victim and the state.
 
 make accept TOPIC=moves_seeds ARGS="--first 17 --seeds 1"
+
+With `--losses`, a cluster of two racks or two datacenters loses a machine for good. 96 seeds cover all cases.
 """
 
 import argparse
@@ -8,8 +10,10 @@ import logging
 import traceback
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 
 from tests.kit.one_node import Findings
+from tests.sim.log.move_losses import Loss, loss_of
 from tests.sim.log.move_runs import Run, plan_of
 
 TOPIC = "moves"
@@ -17,10 +21,10 @@ TITLE = "a simulated change ends or is aborted, and keeps every write, whichever
 SHOWN = 3
 
 
-def outcome_of(seed: int) -> tuple[bool, list[str]]:
+def outcome_of(seed: int, *, is_loss: bool) -> tuple[bool, list[str]]:
     """Return whether the victim has reached its state, and what went wrong."""
     logging.disable(logging.CRITICAL)
-    run = Run(plan_of(seed), seed)
+    run = Loss(*loss_of(seed), seed) if is_loss else Run(plan_of(seed), seed)
     try:
         run.go()
     except Exception:  # an invariant of the product, or a change that does not end
@@ -34,14 +38,16 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--short", action="store_const", dest="seeds", const=24)
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--jobs", type=int, default=2)
+    parser.add_argument("--losses", action="store_true")
     options = parser.parse_args(list(argv))
     seeds, failed, struck = range(options.first, options.first + options.seeds), [], 0
     with ProcessPoolExecutor(options.jobs) as pool:
-        for seed, (has_struck, problems) in zip(seeds, pool.map(outcome_of, seeds), strict=True):
+        outcomes = pool.map(partial(outcome_of, is_loss=options.losses), seeds)
+        for seed, (has_struck, problems) in zip(seeds, outcomes, strict=True):
             struck += has_struck
             if problems:
                 failed.append(seed)
-                print(f"seed {seed}: {plan_of(seed)}", *problems, sep="\n", flush=True)
+                print(f"seed {seed}: {(loss_of if options.losses else plan_of)(seed)}", *problems, sep="\n", flush=True)
     findings = Findings()
     findings.check(not failed, f"{len(failed)} of {len(seeds)} seeds fail {failed or ''}; {struck} had their fault")
     return findings.code

@@ -1,4 +1,4 @@
-"""The operator's orders about the topology: plan, apply, status and abort. They come from the admin process.
+"""The operator's orders about the topology: plan, apply, status, abort and lost. They come from the admin process.
 
     order --> Survey to every node --> Facts --> replication.moves.review --> the Mover proposes the next map
 """
@@ -24,7 +24,7 @@ from dynomite_mp.workers.io.path.request_path import RequestPath
 SURVEY_S, AGREE_S = 3.0, 4.0
 AGAIN_S, POLL_S = 0.5, 0.01
 SETTINGS: Final = ("hash", "hash_tag", "data_store", "databases", "owns_empty_tags")
-NO_MAJORITY: Final = "most nodes have not agreed in time", "see dynomite-mp topology status, and try again"
+NO_MAJORITY: Final = "most nodes have not agreed in time", "try again; if nodes are dead, run dynomite-mp recover"
 
 
 class Orders:
@@ -68,6 +68,8 @@ class Orders:
         async with self._lock:
             if verb == "abort":
                 return await self._abort()
+            if verb == "lost":
+                return await self._declare_lost(text.split(","))
             plan, wanted = await self._plan(Changes.parse(text))
             if verb == "apply" and wanted is not None:
                 await self._agree(wanted)
@@ -85,6 +87,21 @@ class Orders:
             raise TopologyError("the change has switched meanwhile", "undo it with another change")
         return status_of(self._mover)
 
+    async def _declare_lost(self, addresses: Collection[str]) -> dict[str, Any]:
+        """The admin process has checked that these nodes do not answer."""
+        mover, end_s = self._mover, self._loop.time() + SURVEY_S + AGREE_S
+        dead = {one for address, one in mover.map.ids.items() if address in addresses}
+        mover.declare_lost(dead)
+        self._service.wake()
+        version = mover.map.version
+        while mover.is_member and (mover.map.version == version or not dead.issubset(mover.map.dead)):
+            if self._loop.time() > end_s:
+                mover.order(None)
+                raise TopologyError("the other nodes have not agreed in time", "name every dead node, and try again")
+            await asyncio.sleep(POLL_S)
+        mover.order(None)
+        return status_of(mover)
+
     async def _agree(self, wanted: ClusterMap) -> None:
         end_s = self._loop.time() + AGREE_S
         if self._mover.map.version < wanted.version:
@@ -99,7 +116,10 @@ class Orders:
     async def _plan(self, changes: Changes) -> tuple[dict[str, Any], ClusterMap | None]:
         current, config = self._mover.map, self._context.config
         if current.target:
-            raise TopologyError("another change is under way", "wait for it, or run dynomite-mp topology abort")
+            raise TopologyError(
+                "another change is under way",
+                "wait for it, or run dynomite-mp topology abort. If a node is dead, run dynomite-mp recover",
+            )
         members = [node.address for node in current.nodes]
         lost = {node.address for node in selected(current.nodes, changes.lost)}
         facts = await self._survey(members, lost)

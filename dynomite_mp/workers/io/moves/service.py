@@ -90,6 +90,11 @@ class MoveService:
         self.refuses, self._refusal = refuses, code
         self._set_gate()
 
+    @property
+    def is_undecided(self) -> bool:
+        """Whether it refuses requests because a pause has lasted too long."""
+        return self._gate == UNDECIDED
+
     def on_link(self, link: PeerLink) -> None:
         if link.is_up and link.index == 0:
             self._note(lambda: self.mover.on_link(link.node.address))

@@ -77,6 +77,10 @@ class WorkerMoves:
         refuses = self._keeper.service.refuses if self._keeper is not None else self._placement.objection
         return self._views.is_member and not refuses
 
+    @property
+    def is_undecided(self) -> bool:
+        return self._keeper is not None and self._keeper.service.is_undecided
+
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
         links = list(links)
         if self._keeper is not None:

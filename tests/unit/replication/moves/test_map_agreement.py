@@ -2,10 +2,12 @@
 
 from random import Random
 
-from dynomite_mp.protocol.log.moves import Promise
+import pytest
+
+from dynomite_mp.protocol.log.moves import Abstention, Promise
 from dynomite_mp.replication.moves.agreement import Proposal, accepting
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.replication.moves.ports import Stored
+from dynomite_mp.replication.moves.ports import NO_EPOCH, Stored
 
 NAMES = ("a", "b", "c")
 CURRENT = ClusterMap(1, 1, 0, tuple(MapNode(name, "dc1", name, name, 1, (0,)) for name in NAMES))
@@ -37,3 +39,31 @@ def test_all_proposals_that_succeed_decide_the_same_map():
     outcomes = [decided(seed) for seed in range(200)]
     assert all(len(set(maps)) <= 1 for maps in outcomes)
     assert sum(len(maps) > 1 for maps in outcomes) > 50
+
+
+@pytest.mark.parametrize(
+    ("promising", "abstaining", "dead", "is_decided"),
+    [
+        ("ab", "", "", True),
+        ("a", "bj", "", False),  # b's former disk and c may have decided
+        ("a", "b", "c", False),  # and have told the joining node
+        ("a", "bj", "c", True),
+        ("a", "", "bc", False),
+        ("a", "", "bcj", True),
+        ("a", "bcj", "", True),
+    ],
+)
+def test_without_a_majority_every_node_that_may_know_a_decision_must_answer(promising, abstaining, dead, is_decided):
+    paused, epoch = CURRENT.begun((*CURRENT.nodes, MapNode("j", "dc1", "j", "j", 1, (0,))), (), 0, 1).paused(), (1, "a")
+    proposal = Proposal(paused, paused.recovered(dead), epoch, lambda _message: None)
+    for accepted in (NO_EPOCH, epoch):
+        for name in promising + abstaining:
+            proposal.on_promise(name, (Promise if name in promising else Abstention)(epoch, accepted, None))
+    assert proposal.is_decided == is_decided
+
+
+def test_a_switch_that_a_lost_node_may_have_decided_is_completed():
+    paused, epoch = CURRENT.begun(CURRENT.nodes[:2], (), 0, 1).paused(), (2, "a")
+    proposal = Proposal(paused, paused.recovered("bc"), epoch, lambda _message: None)
+    proposal.on_promise("a", Promise(epoch, (1, "b"), paused.switched()))
+    assert proposal.map == paused.switched()

@@ -4,6 +4,7 @@ import pytest
 
 from dynomite_mp.replication.moves.transfer import Transfer
 from tests.sim.log import runs
+from tests.sim.log.move_losses import Loss
 from tests.sim.log.move_runs import FAULTS, Plan, Run
 from tests.sim.log.moves import MoveHost, MovingWorld, described
 
@@ -22,6 +23,22 @@ def test_a_change_keeps_every_write(name):
     assert run.problems == []
     assert run.has_struck == bool(run.plan.fault)
     assert run.plan.fault or not run.world.counts["log_unclean_elections"]
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        ("two racks", "driver", "paused", "recover"),
+        ("two racks", "driver", "paused", "new machine"),
+        ("two racks", "new owner", "switched", "recover"),
+        ("two datacenters", "driver", "accepted", "recover"),
+    ],
+    ids=", ".join,
+)
+def test_a_change_ends_without_a_machine_that_its_majority_needs(case):
+    run = Loss(*case, 1).go()
+    assert run.has_struck
+    assert run.problems == []
 
 
 def test_a_new_machine_that_has_missed_the_switch_deletes_the_position_of_its_former_shard():

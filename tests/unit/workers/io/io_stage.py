@@ -196,7 +196,7 @@ class Stage:
         address = DatastoreAddress(Address("", 0, str(self.store.path)), managed=False)
         calls = PeerCalls(self._loop, self.slab, CallWays("", None, lambda _here, _there: False, 1000))
         broadcasts = Broadcasts(self.path, lambda *_: False, Relay(calls, [], lambda *_: None, 1))
-        sources = Sources(defaults, lambda: None, list, lambda: True, lambda: True, lambda: False)
+        sources = Sources(defaults, lambda: None, list, lambda: True, lambda: True, lambda: False, lambda: False)
         watch = ServiceWatch(sources, broadcasts, self.slab, is_first=True)
         self.dispatcher = Dispatcher(self.path, self.sessions, broadcasts, defaults(), address, watch)
         for group in (0, 1):
