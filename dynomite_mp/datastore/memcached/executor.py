@@ -204,7 +204,11 @@ def _writes_of(step: Step, reply: bytes, probed: bytes, now_ms: int) -> tuple[li
         effect = effect_of_probe(words, reply, probed, now_ms) or deletion(key)
         if name not in INCREMENTS:
             return [(kind, 0, (key,), effect, b"", 0)], ()
-        return [_increment(step, kind, effect)], ()
+        made, item = _increment(step, kind, effect), item_in(probed, now_ms // 1000)
+        if item and made[4] and any(flag.startswith(b"T") for flag in flags_in(words)):
+            touch = request(b"mc:mg.led", key, line_of(b"mg", key, b"T%d" % item.expiry))
+            return [made, (kind, 0, (key,), touch, HIT, 0)], ()
+        return [made], ()
     is_missing = reply.startswith(MISSES) or (reply.startswith(NOT_STORED) and not is_add)
     effect = effect_of(words, reply)
     if not effect or name != b"mc:mg.led":
@@ -214,13 +218,16 @@ def _writes_of(step: Step, reply: bytes, probed: bytes, now_ms: int) -> tuple[li
 
 
 def _increment(step: Step, kind: int, effect: bytes) -> Write:
-    """Return the write of incr, decr or ma. A merge repeats the increment, so that must never create an item."""
+    """Return the write of incr, decr or ma. A merge repeats the increment, so that must never create an item.
+
+    It sets no deadline either, because memcached ignores the T of an ma while another client reads the item.
+    """
     name, key, line = step.words
     flags = {flag[:1]: flag[1:] for flag in flags_in(step.words)}
     if b"N" in flags and words_in(effect)[-1].rstrip() == (flags.get(b"J", b"").lstrip(b"0") or b"0"):
         return CREATE, 0, (key,), effect, b"", 0
     if flags:
-        kept = [letter + value for letter, value in flags.items() if letter in b"DMTb"]
+        kept = [letter + value for letter, value in flags.items() if letter in b"DMb"]
         line = b" ".join((*line.split(b" ", 2)[:2], *kept)) + b"\r\n"
     return kind, 0, (key,), effect, b"" if b"C" in flags else request(name, key, line), 0
 

@@ -53,6 +53,16 @@ def test_every_deadline_holds_in_every_memcached(cluster):
             assert client.call(b"add lock 0 60 1\r\n2") == b"NOT_STORED\r\n"
 
 
+def test_an_increment_sets_its_deadline_in_a_datacenter_that_has_to_allocate_another_item(cluster):
+    """memcached ignores the T of an ma if the item is being read, or if the number gets longer."""
+    with Text(cluster.nodes[0].host) as client:
+        store_everywhere(cluster, client, b"hits")
+        with store_of(cluster.nodes[2]) as store:
+            assert store.set(b"hits", b"9") == b"STORED\r\n"
+        assert client.call(b"ma hits T700") == b"HD\r\n"
+        wait_everywhere(cluster, b"mg hits t", lambda reply: reply.startswith((b"HD t6", b"HD t70")))
+
+
 def test_a_follower_gets_an_item_that_it_has_evicted_when_an_add_is_refused(cluster):
     leader = cluster.leader_of(b"filled", datacenter="dc1")
     follower = next(node for node in cluster.nodes[:2] if node is not leader)
