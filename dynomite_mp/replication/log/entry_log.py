@@ -46,7 +46,7 @@ class EntryLog:
         stored = unsealed(disk.load("terms"))
         self.terms: Terms = [(term, first) for term, first in stored or () if first <= self.last]
         newest = self.read(self.last, 0)
-        self.was_damaged = self._records.was_damaged
+        self.was_damaged = self._records.was_damaged or bool(stored and not self.last)
         if self.last and (not self.terms or (newest and entry_of(newest[0]).term != self.term)):
             self.was_damaged = True
             self._find_terms()

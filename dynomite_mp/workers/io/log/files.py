@@ -7,11 +7,13 @@
     SHARD/changes              see changed_keys
     SHARD/spare                disk space for the entries of the transaction during which the disk fills up
     SHARD/entries-N, outbox-N  segments; N is the number of the first record
+    SHARD/newest               the N of the newest segment of entries, so that its loss is noticed
 
 A record is its length and its CRC-32, four bytes each and little-endian, and then its bytes. Appending is one write to
 the page cache, which outlives the process. The replication process syncs the segments (workers.replication.file_sync).
 """
 
+import contextlib
 import ctypes
 import errno
 import logging
@@ -109,6 +111,7 @@ class SegmentFiles:
 
     def __init__(self, directory: Path, name: str, *, spare: SpareSpace | None = None) -> None:
         self._directory = directory
+        self._note = directory / "newest" if name == "entries" else None
         self._spare = spare
         self._name = name
         self._fd = -1
@@ -120,6 +123,10 @@ class SegmentFiles:
         self.was_damaged = bool(newest.size_bytes != (newest.index() or [0])[-1] or newest.damaged)
         if self.was_damaged:
             log.warning("%s is torn or damaged; its intact records are kept", newest.path)
+        noted = unsealed(_content_of(self._note)) if self._note else None
+        if noted and (not paths or noted[0] > newest.first):
+            log.warning("%s lacks its newest segment of entries", directory)
+            self.was_damaged = True
         self._reopen()
 
     @property
@@ -140,6 +147,12 @@ class SegmentFiles:
         self.close()
         self._fd = os.open(newest.path, os.O_RDWR | os.O_CLOEXEC | os.O_CREAT, 0o600)
         os.ftruncate(self._fd, newest.size_bytes)
+        self._note_newest()
+
+    def _note_newest(self) -> None:
+        if self._note is not None:
+            with contextlib.suppress(OSError):  # a full disk is reported when an entry is appended
+                self._note.write_bytes(sealed((self._segments[-1].first,)))
 
     def _drop(self, start: int, end: int) -> None:
         """Old segments go oldest first and new ones newest first, so that a kill leaves no gap."""
@@ -218,6 +231,7 @@ class SegmentFiles:
         old, path = self._segments[0].path, self._directory / f"{self._name}-{last + 1:020d}"
         old.rename(path)
         self._segments, self.last = [Segment(last + 1, path, 0, array("Q"))], last
+        self._note_newest()
 
     def trim(self, keep_from: int, least_bytes: int, most_bytes: int) -> None:
         size_bytes, count = sum(segment.size_bytes for segment in self._segments), 0

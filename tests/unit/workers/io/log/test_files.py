@@ -110,6 +110,14 @@ def test_damage_in_an_old_segment_costs_the_records_up_to_it(reopen, tmp_path, c
     assert_goes_on(records, reopen, first, 10)
 
 
+@pytest.mark.parametrize("first", [-1, 0], ids=["the newest", "all"])
+def test_missing_segments_at_the_end_are_noticed(reopen, tmp_path, first):
+    assert not reopen().was_damaged
+    for path in segments(tmp_path)[first:]:
+        path.unlink()
+    assert reopen().was_damaged and not reopen().was_damaged
+
+
 def test_a_missing_segment_costs_the_records_up_to_its_end(reopen, tmp_path):
     segments(tmp_path)[1].unlink()
     records = reopen()
