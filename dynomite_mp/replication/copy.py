@@ -142,7 +142,7 @@ class Copier:
         has_cursors = self._source and self._around.peers.is_current(self._source)  # version 1 does not check them
         is_same = (leader, outline.epoch) == (self._leader, self._outline.epoch)
         self._leader, self._outline, self._moved_ms = leader, outline, self._around.now_ms
-        if not (is_same or (has_cursors and (self.goal is Goal.SYNC or self._source == leader))):
+        if self._source and not (is_same or (has_cursors and (self.goal is Goal.SYNC or self._source == leader))):
             self._leave_source()
 
     def _leave_source(self) -> None:
@@ -328,11 +328,13 @@ class Source:
             self.fetches[member] = fetch
 
     def next_job(self) -> Job[None] | None:
-        """The caller's datastore must be the result of its log."""
+        """The caller's datastore must be the result of its log. If keys may have expired early there, it answers only
+        reloads, which its successor needs in order to catch up."""
         if self._around.clock_error_us():
             return None
         for member, fetch in self.fetches.items():
-            if fetch.after <= self._copy.log.last and not (self._copy.expired_ms and fetch.cursor is not None):
+            is_reload = fetch.cursor is None and fetch.which == Keys.ALL and not fetch.only_missing
+            if fetch.after <= self._copy.log.last and (is_reload or not self._copy.expired_ms):
                 return self._answer(member, self.fetches.pop(member))
         return None
 
@@ -362,6 +364,8 @@ class Source:
         if fetch.only_missing:
             keys = yield from datastore.missing(keys)
         writes = yield from datastore.values(keys, fetch.is_portable, self._around.wall_ms())
+        if self._copy.expired_ms:  # the other followers may still have these keys, so the log restates them
+            self._copy.mark_dirty(keys, self._copy.log.last + 1)
         return writes + (yield from datastore.functions()) if FUNCTIONS in fetch.keys else writes
 
     def _page(self, member: str, fetch: Fetch) -> Job[tuple[Cursor | None, list[bytes]] | None]:

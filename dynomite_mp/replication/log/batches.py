@@ -5,6 +5,7 @@
 Invariant: a write is executed only if its number is above the highest of its origin in the log.
 """
 
+import logging
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -31,6 +32,8 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, Overwrites, StoredReplies
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.surroundings import Surroundings
+
+log = logging.getLogger("dynomite_mp.io")
 
 WORKS_MOST: Final = 1024
 KEYS_MOST: Final = 4096
@@ -221,6 +224,11 @@ class Batches:
         if since + 1 < self._copy.log.first:  # the log had no room for all that it has missed
             changes = self._copy.log.changes.get(work.keys).items()
             losing |= {key for key, one in changes if one.seq > since and one.timestamp > timestamp}
+            is_old = timestamp < batch.started_us - self._around.limits.timeout_ms * 1000
+            if is_old and since < self._copy.log.known_after:  # it must not undo a write that nothing records
+                self._around.host.count("log_incomplete_merges")
+                log.error("old writes from an outbox are dropped, since later ones may exist: %.200r", work.keys)
+                losing = set(work.keys)
         if losing:
             work = self._executor.prepare_writes([write for write in writes if write[2][0] not in losing])
         timestamp = min(timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
@@ -229,7 +237,8 @@ class Batches:
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         number, kind, _, _, (source, *payload), since, _ = request
-        merge = self._merges[source][0] if source in self._merges else Merge(self._copy, source, since)
+        first_us = payload[0][0][2] if kind == MERGE else 0
+        merge = self._merges[source][0] if source in self._merges else Merge(self._copy, source, since, first_us)
         if source not in self._merges and not merge.is_complete:
             self._around.host.count("log_incomplete_merges")
         self._merges[source] = merge, 0

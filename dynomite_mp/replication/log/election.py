@@ -13,11 +13,11 @@ copy. That includes the first election: two new disks look like a first start.
 An old leader is fenced by the epoch: replicas that have voted refuse its entries, so it can commit nothing more.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
 
 from dynomite_mp.protocol.log.entries import START
-from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Status
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Status, known
 from dynomite_mp.replication.log.shards import Shard
 
 
@@ -55,6 +55,38 @@ def verdict(
 def awaited(shard: Shard, voters: Mapping[str, Status], decision: Decision) -> list[str]:
     """Return the replicas that are not declared lost, and have not yet said what their datastores hold."""
     return [one for one in shard.members if one not in decision.lost and not (one in voters and voters[one].is_open)]
+
+
+def may_join(shard: Shard, member: str, heard: Mapping[str, Status], decision: Decision) -> bool:
+    """Whether a replica that is not a member has heard enough of the others to become one.
+
+    On a new disk it may have voted before, and any majority that it was part of has one of these others. If it was
+    declared lost, they must have ended that decision.
+    """
+    present = {one: status for one, status in heard.items() if one == member or one not in decision.lost}
+    if any(member in own.lost for own in decisions_in(present)):
+        return False
+    are_all = all(one in present or one in decision.lost for one in shard.members)
+    return are_all or len(present) - 1 > len(shard.members) - shard.majority
+
+
+def decisions_in(statuses: Mapping[str, Status]) -> list[Decision]:
+    return [known(Decision, status.decision) for status in statuses.values() if status.decision]
+
+
+def current_decision(
+    decisions: Sequence[Decision], heard: Mapping[str, Status], is_current: Callable[[str], bool]
+) -> Decision:
+    """Return the newest decision without the parts that have ended, here or at a replica with the same serial number.
+
+    It ends for a lost member that is joining anew. A node of protocol version 1 never says so.
+    """
+    newest = max(decisions)
+    back = {one for one, status in heard.items() if status.is_open and not (status.is_member and is_current(one))}
+    rivals = [decision.lost for decision in decisions if decision.serial == newest.serial]
+    lost = tuple(one for one in newest.lost if one not in back and all(one in rival for rival in rivals))
+    leader = "" if any(status.term > 0 for status in heard.values()) else newest.leader
+    return newest if (lost, leader) == newest[1:] else Decision(newest.serial + 1, lost, leader)
 
 
 def is_new(status: Status) -> bool:

@@ -132,10 +132,15 @@ class KeyHistory:
 
 
 class Merge:
-    """The leader's side of one hand-over: what its log has since the two logs diverged, by key."""
+    """The leader's side of one hand-over: what its log has since the two logs diverged, by key.
 
-    def __init__(self, copy: LocalCopy, source: int, since: int) -> None:
+    `first_us` is the time of the other side's first write. If that side began empty, earlier writes are not concurrent
+    with its own. Otherwise its nearly empty values could win against all that the leader has.
+    """
+
+    def __init__(self, copy: LocalCopy, source: int, since: int, first_us: int = 0) -> None:
         self._copy = copy
+        self._concurrent_us = 0 if since else first_us
         self._source = source
         self.scan = Scan(since, since)
         self._keys: dict[bytes, KeyHistory] = {}
@@ -164,6 +169,8 @@ class Merge:
                 keys = {write[2][0] for write in writes}
                 for own, last in entry.origins.items():
                     self._restated.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
+            if timestamp < self._concurrent_us and source != self._source:
+                continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 for key in write[2] if write[0] < PUBLISHED else ():
                     history = self._keys.get(key) or self._keys.setdefault(key, KeyHistory())

@@ -12,7 +12,7 @@ leader is a leader without an epoch and without followers, all of whose replies 
 import logging
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Job
@@ -43,35 +43,18 @@ from dynomite_mp.replication.log.bulk import ENTRIES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.outboxes import OutboxHistory
+from dynomite_mp.replication.log.progress import Progress
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.log.surroundings import Surroundings
 
 log = logging.getLogger("dynomite_mp.io")
 
 LATE_MS: Final = 8
-WINDOW_BYTES: Final = 8 << 20  # sent to a follower and not yet applied
 RESTATED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
 RETRIED_ENTRIES: Final = 10_000
 OVERTAKING_MOST: Final = 4096
 FORGET_MS: Final = 1000
 STUCK_SHARE: Final = 0.2  # of a request's timeout; well before the leader is replaced
-
-
-@dataclass(slots=True)
-class Progress:
-    """What the leader knows of one follower."""
-
-    next: int = 0
-    """The next entry to send; 0 until the follower has said where it resumes."""
-    clean: int = 0
-    applied: int = 0
-    round: int = 0
-    in_flight: deque[tuple[int, int]] = field(default_factory=deque)
-    """The last entry and the size of each Append that it has not applied."""
-    in_flight_bytes: int = 0
-    current_ms: float = 0.0
-    """When it last had every entry whose replies were given."""
-    rejoin_ms: float = 0.0
 
 
 @dataclass(slots=True)
@@ -287,7 +270,7 @@ class Leader:
             self._waiting[level].append(unanswered)
             batch.messages = []
         for member, progress in self._followers.items():
-            if packed and progress.next == copy.log.last and progress.in_flight_bytes < WINDOW_BYTES:
+            if packed and progress.next == copy.log.last and progress.has_room:
                 self._send(member, progress, packed)
             elif progress.next and not packed:
                 self._send(member, progress, [])
@@ -369,12 +352,9 @@ class Leader:
         if not self._first or ack.applied > self._copy.log.last:
             return
         if ack.resume or not progress.next:
-            progress.next, progress.in_flight_bytes = ack.resume or ack.applied + 1, 0
-            progress.in_flight.clear()
+            progress.resume_at(ack.resume or ack.applied + 1)
             self._around.bulk.cancel(member, (self._shard.name, ENTRIES))
-        progress.clean, progress.applied, progress.round = ack.clean, ack.applied, max(progress.round, ack.round)
-        while progress.in_flight and progress.in_flight[0][0] <= ack.applied:
-            progress.in_flight_bytes -= progress.in_flight.popleft()[1]
+        progress.note_ack(ack)
         if progress.next <= self._copy.log.last:
             self._catch_up(member, progress)
         if ack.resume and progress.next:
@@ -386,7 +366,7 @@ class Leader:
         self._advance()
 
     def _catch_up(self, member: str, progress: Progress) -> None:
-        while progress.next <= self._copy.log.last and progress.in_flight_bytes < WINDOW_BYTES:
+        while progress.next <= self._copy.log.last and progress.has_room:
             if not (packed := self._copy.log.read(progress.next)):
                 self.on_follow(member)  # the outline shows it that it needs a full sync
                 progress.next = 0
@@ -397,10 +377,7 @@ class Leader:
         append = Append(self.term, progress.next - 1, packed, self._round, self._copy.commit, self._keep_from())
         self._around.send(member, self._shard.name, append)
         if packed:
-            size_bytes = sum(map(len, packed))
-            progress.next += len(packed)
-            progress.in_flight.append((progress.next - 1, size_bytes))
-            progress.in_flight_bytes += size_bytes
+            progress.note_sent(packed)
 
     def _keep_from(self) -> int:
         first = min(self._copy.commit + 1, self._outboxes.keep_from)
@@ -413,6 +390,8 @@ class Leader:
     def tick(self) -> None:
         if self._around.now_ms >= self._beat_ms + self._around.heartbeat_ms:
             self._beat_ms = self._around.now_ms
+            if len(self.in_sync) <= len(self._followers):
+                self._round += 1  # followers acknowledge a new round, and a dropped one rejoins with its Ack
             for member, progress in self._followers.items():
                 if progress.next:  # a follower that has lost an Append sees the gap
                     self._send(member, progress, [])

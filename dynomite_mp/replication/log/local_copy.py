@@ -98,6 +98,8 @@ class Ballot:
     decision: Decision = Decision()  # noqa: RUF009  # it is immutable
     has_lost_writes: bool = False
     """It was elected without writes that were known to be committed, and no operator has taken note of that."""
+    clock_ms: int = 0
+    """The highest reading around a jump of the machine's clock, until the Record has it."""
 
     def stored(self) -> bytes:
         return sealed((FORMAT, *astuple(self)))
@@ -238,6 +240,13 @@ class LocalCopy:
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
         yield from self.datastore.save(self.record(self.log.term, self.log.last, (), self.origins), remove)
 
+    def save_clock(self) -> Job[None]:
+        """Move what the ballot says about the clock into the record."""
+        noted_ms = self.ballot.clock_ms
+        yield from self.save()
+        if noted_ms == self.ballot.clock_ms:
+            self.promise(clock_ms=0)
+
     def origins_with(self, deltas: Iterable[dict[int, int]]) -> dict[int, int]:
         origins = dict(self.origins)
         for delta in deltas:
@@ -262,7 +271,7 @@ class LocalCopy:
             self.contents, self.dirty, self.origins = Contents(record.contents), record.dirty, record.origins
             self._remains, self._ahead = Remains(record.remains), record.ahead
             self.promise(log_id=record.log_id or self.ballot.log_id, epoch=max(record.term, self.ballot.epoch))
-            if record.clock_ms > latest_ms:  # it is not known how long the clock went on from there
+            if max(record.clock_ms, self.ballot.clock_ms) > latest_ms:  # it may have run on for long
                 self.note_early_expiry(UNLIMITED)
             elif record.expired_ms:
                 self.note_early_expiry(record.expired_ms)
@@ -276,7 +285,7 @@ class LocalCopy:
         self.commit = min(self.commit, self.log.last)
         self.may_be_outdated |= bool(self.remains)
         if self.contents is not Contents.UNKNOWN:
-            yield from self.save()
+            yield from self.save_clock()
 
     def _open_without_record(self, *, may_be_own: bool) -> Job[None]:
         has_keys = yield from self.has_keys()

@@ -96,6 +96,11 @@ class Peers:
         peer.standing = heartbeat.boot, peer.hears, peer.hears_directly, _standing(peer.statuses)
         return peer.standing != before or self.routes.get(member) != member
 
+    def note_own_jump(self, by_us: int) -> None:
+        """The next heartbeats must bound the new time. Otherwise a peer could take its own wrong clock for right."""
+        for peer in self.all.values():
+            peer.echo_us = None if peer.echo_us is None else peer.echo_us + by_us
+
     def refresh(self, now_ms: float) -> bool:
         """Finds the routes anew. Returns whether there is news for the other nodes."""
         before = self.hears, self.hears_directly
@@ -134,10 +139,18 @@ class Peers:
 
     def clock_error_us(self, own_offset_us: int) -> int:
         """By how much this node's clock is ahead of most others, or behind if negative; 0: it is within the limit.
-        Of two nodes that disagree, neither is known to be wrong."""
-        errors = sorted(self.skews_us(own_offset_us).values())
-        if len(errors) < 2:
+
+        A clock is right if no reachable node disagrees. If only two nodes know each other's clocks, the later one
+        counts as wrong while the other node can lead, because a datastore whose clock is ahead deletes keys.
+        """
+        skews = self.skews_us(own_offset_us)
+        if not any(skew for member, skew in skews.items() if member in self.routes):
             return 0
+        if len(skews) == 1:
+            ((member, skew),) = skews.items()
+            is_fit = any(status.can_lead for status in self.all[member].statuses.values())
+            return max(skew, 0) if is_fit else 0
+        errors = sorted(skews.values())
         lower, upper = errors[(len(errors) - 1) // 2], errors[len(errors) // 2]
         return max(lower, 0) or min(upper, 0)
 

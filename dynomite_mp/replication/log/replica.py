@@ -25,7 +25,17 @@ from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Status, Vote, VoteRequest, known
 from dynomite_mp.replication.copy import Copier, Goal, Source
 from dynomite_mp.replication.log.diagnosis import Diagnosis, diagnose
-from dynomite_mp.replication.log.election import Verdict, awaited, best, is_new, preference, verdict
+from dynomite_mp.replication.log.election import (
+    Verdict,
+    awaited,
+    best,
+    current_decision,
+    decisions_in,
+    is_new,
+    may_join,
+    preference,
+    verdict,
+)
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -72,7 +82,7 @@ class Replica:
         self._votes: dict[str, Status] | None = None
         self._campaign_ends_ms = self._leave_ms = self._can_lead_ms = 0.0
         self._clock_error_us = 0
-        self._stored_jumps = 0  # of the clock, when `_check` last stored its reading
+        self._noted_jumps = 0  # of the clock
         self._has_foreign_log = False
         self._touched: set[bytes] = set()
         self._chores: deque[Job[None]] = deque()
@@ -151,7 +161,8 @@ class Replica:
         statuses = self.statuses()
         if statuses.pop(self._around.me).term:
             return False
-        return any(one.term for one in statuses.values()) or not any(one.can_lead for one in statuses.values())
+        is_led = any(one.term < 0 or 0 < one.term >= self.copy.ballot.epoch for one in statuses.values())
+        return is_led or not any(one.can_lead for one in statuses.values())
 
     # ---- the datastore connection
 
@@ -253,9 +264,8 @@ class Replica:
         """Notices that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""
         if self.copy.contents is not Contents.UNKNOWN:
             yield from self.copy.datastore.check()
-            jumps, self._stored_jumps = self._stored_jumps, self._around.clock_jumps
-            if self._clock_error_us or jumps != self._stored_jumps:
-                yield from self.copy.save()
+            if self._clock_error_us or self.copy.ballot.clock_ms:
+                yield from self.copy.save_clock()
         elif not (yield from self.copy.has_keys()):
             self._is_open = False
             self._set_role(None)
@@ -320,7 +330,7 @@ class Replica:
             self._on_decide(message)
         elif kind is messages.Touch:
             self._touch(message.keys)
-        elif sender not in self.shard.members:
+        elif sender not in self.shard.members or sender in self.copy.ballot.decision.lost:
             return
         elif kind is messages.Replies:
             if isinstance(role, Follower):
@@ -358,12 +368,14 @@ class Replica:
             self._enter(request.epoch, sender, is_member=True, remembers=ballot.remembers or self._is_founding())
             if request.position == START and self.copy.contents is Contents.UNKNOWN:
                 self.copy.promise(is_founder=True)
-            self._may_stand_ms = self._around.now_ms + self._around.limits.silence_ms / 2
             self._around.send(sender, self.shard.name, Vote(request.epoch, self.status()))
 
     def _enter(self, epoch: int, voted_for: str, **changes: Any) -> None:
-        """From now on it ignores all earlier epochs."""
+        """From now on it ignores all earlier epochs. Another replica's epoch has a candidate, which gets time to win.
+        Otherwise two replicas could depose each other in turn."""
         if epoch > self.copy.ballot.epoch:
+            if voted_for != self._around.me:
+                self._yields_ms = self._around.now_ms + self._around.limits.silence_ms / 2
             if not (isinstance(self.role, Leader) and self.role.term < 0):
                 self._set_role(None)
             self._votes = None
@@ -382,10 +394,10 @@ class Replica:
 
     def decide(self, lost: Collection[str] = (), leader: str = "") -> None:
         """Declare members lost for good, or name the winner of the next unclean election."""
-        statuses = self.statuses()
-        self._guarded(self._update_decision, statuses)
-        before = self.copy.ballot.decision
-        members = [one for one in self.shard.members if one != self._around.me and (one in lost or one in before.lost)]
+        self._guarded(self._update_decision)
+        before, statuses = self.copy.ballot.decision, self.statuses()
+        absent = set(awaited(self.shard, statuses, Decision())) - {self._around.me}
+        members = [one for one in self.shard.members if (one in lost and one in absent) or one in before.lost]
         decision = Decision(before.serial + 1, tuple(members), leader if leader in statuses else before.leader)
         if decision[1:] != before[1:]:
             self._guarded(partial(self.copy.promise, decision=decision))
@@ -402,22 +414,31 @@ class Replica:
     def accept_loss(self) -> None:
         self._guarded(partial(self.copy.promise, has_lost_writes=False))
 
-    def _update_decision(self, statuses: dict[str, Status]) -> None:
-        """A decision ends for a member before that one can count in a majority. Otherwise this replica could later be
-        elected without it, and would undo what that majority has committed."""
-        if decisions := [known(Decision, status.decision) for status in statuses.values() if status.decision]:
-            newest = max(decisions)
-            lost = tuple(one for one in newest.lost if not (one in statuses and statuses[one].is_open))
-            leader = "" if any(status.term > 0 for status in statuses.values()) else newest.leader
-            decision = newest if (lost, leader) == newest[1:] else Decision(newest.serial + 1, lost, leader)
-            if decision != self.copy.ballot.decision:
-                self.copy.promise(decision=decision)
-                self._around.has_news = True
+    def _update_decision(self) -> None:
+        """A decision ends at the other replicas before a lost member counts in a majority again. Otherwise one of
+        them could later be elected without it, and would undo what that majority has committed. So such a member
+        joins anew, like one on a new disk, and no replica takes over a decision until it joins."""
+        heard, me, copy = self._heard(), self._around.me, self.copy
+        if not (decisions := decisions_in(heard)):
+            return
+        if me in max(decisions).lost and copy.ballot.is_member:
+            self._set_role(None)
+            copy.promise(is_member=False, remembers=False, decision=Decision())
+            self._votes, heard[me], self._around.has_news = None, self.status(), True
+        decision = current_decision(decisions, heard, self._around.peers.is_current)
+        may_take = copy.ballot.is_member or set(decision.lost) <= set(copy.ballot.decision.lost)
+        if decision != copy.ballot.decision and (may_take or may_join(self.shard, me, heard, decision)):
+            copy.promise(decision=decision)
+            self._around.has_news = True
 
     # ---- its role
 
     def statuses(self) -> dict[str, Status]:
-        """Of the replicas of this log that are reachable, this one included."""
+        """Of the replicas of this log that are reachable and not declared lost, and of this one."""
+        heard, lost = self._heard(), self.copy.ballot.decision.lost
+        return {one: own for one, own in heard.items() if one not in lost or one == self._around.me} if lost else heard
+
+    def _heard(self) -> dict[str, Status]:
         found = {
             member: self._around.peers.status_of(member, self.shard.name)
             for member in self.shard.members
@@ -443,8 +464,8 @@ class Replica:
         self._watch_clock()
         self._meet_other_log()
         self._set_can_lead()
+        self._update_decision()
         statuses = self.statuses()
-        self._update_decision(statuses)
         self._follow_epochs(statuses)
         me, role, epoch = self._around.me, self.role, self.copy.ballot.epoch
         elected = next((one for one, status in statuses.items() if one != me and 0 < epoch == status.term), "")
@@ -476,6 +497,7 @@ class Replica:
         """A datastore expires keys by its machine's clock. So after that clock was set back, keys with deadlines up to
         its highest reading may be missing, until they are reloaded or that time has come."""
         copy, now_ms, error_us = self.copy, self._around.wall_ms(), self._around.clock_error_us()
+        is_news = self._noted_jumps != self._around.clock_jumps or (error_us and not self._clock_error_us)
         if bool(error_us) != bool(self._clock_error_us):
             self._clock_error_us = error_us
             (log.error if error_us else log.info)("shard %s: %s", self.shard.name, self.trouble or "the clock is right")
@@ -486,6 +508,9 @@ class Replica:
             copy.expired_ms, self._around.has_news = 0, True
         if error_us or copy.expired_ms:
             self._set_readable(False)
+        if is_news:  # the node may stop before its datastore takes another record
+            self._noted_jumps = self._around.clock_jumps
+            copy.promise(clock_ms=max(copy.ballot.clock_ms, now_ms, self._around.stepped_back_from_ms))
 
     def _meet_other_log(self) -> None:
         """A majority has started another log for this shard. Only an empty replica can join it."""
@@ -510,9 +535,7 @@ class Replica:
         ballot, shard = self.copy.ballot, self.shard
         highest = max(status.epoch for status in statuses.values())
         if not ballot.is_member:
-            # On a new disk it may have voted before. Any majority that it was part of has one of these others.
-            are_all = all(one in statuses or one in ballot.decision.lost for one in shard.members)
-            if len(statuses) - 1 > len(shard.members) - shard.majority or are_all:
+            if may_join(shard, self._around.me, statuses, ballot.decision):
                 self._enter(highest, "?" if highest else "", is_member=True)
         elif highest > ballot.epoch:
             self._enter(highest, "")
@@ -522,7 +545,7 @@ class Replica:
     def _follow(self, leader: str, status: Status) -> None:
         role = self.role
         self._set_leader(leader)
-        self._votes = None
+        self._votes, self._yields_ms = None, 0.0
         if not self._is_open or self.is_resting:
             self._set_role(None)
         elif not (isinstance(role, Follower) and role.leader == leader):

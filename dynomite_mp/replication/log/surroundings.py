@@ -49,6 +49,7 @@ class Surroundings:
         if abs(offset_us - self._offset_us) > self.limits.skew_ms * 1000:
             self.clock_jumps += 1
             self.has_news = True
+            self.peers.note_own_jump(offset_us - self._offset_us)
             if offset_us < self._offset_us:
                 self.stepped_back_from_ms = max(self.stepped_back_from_ms, (now_us + self._offset_us) // 1000)
         self._offset_us = offset_us

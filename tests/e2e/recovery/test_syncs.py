@@ -57,7 +57,7 @@ def test_clocks_that_are_ahead_in_turn_during_a_sync_cost_no_key():
         for node in others:
             set_clock(node, 120)
             wait_for(lambda node=node: not stored(node, "KEYS", "session*"), 30, "the datastore's clock to be ahead")
-            wait_for(lambda node=node: "clock" in str(node.status()["problems"]), 30)
+            wait_for(lambda node=node: "ahead of the others" in node.log(), 30, "the node to notice its clock")
             set_clock(node, 0)
         stage.cluster.wait_leading()
         stage.cluster.wait_equal(timeout_s=60)

@@ -48,12 +48,13 @@ byte elections, writes, faults, orders;
 
 /* Only the properties read these. */
 int committed;      /* without the entries that an unclean election has given up */
-byte declared;      /* the members that the operator has declared lost, until `ordered` hears them again */
+byte declared;      /* the members that the operator has declared lost, until `ordered` counts them again */
 byte ordered;       /* the replica that took the order */
 byte fence;         /* the highest epoch that was won without such members */
 bit has_forgotten;  /* some replica has lost a part of its files */
 
 hidden byte i, j, present, highest, newest, outcome, covered, clean_winners, are_new, are_all, is_best, is_first, known;
+hidden byte joining, listed, may_join;
 hidden int logged, held, furthest, own, theirs;
 
 #define me replica[self]
@@ -104,33 +105,69 @@ inline enter(one, which) {
     one.epoch = which
 }
 
+/* Sets `may_join` as election.may_join does. */
+inline find_joining(who, excused) {
+    may_join = COUNT(present & ~excused) - 1 > RACKS - MAJORITY || (present | excused) == ALL;
+    for (i : 0 .. RACKS - 1) {
+        may_join = may_join && !(i != who && HAS(present & ~excused, i) && HAS(replica[i].lost, who) && LOST_JOINS_ANEW)
+    }
+    skip
+}
+
 /* Sets `present` to the replicas whose statuses replica `who` now has, itself included. */
 inline hear(who, set) {
     present = 0;
-    highest = 0;
     newest = 0;
-    known = 0;
+    joining = 0;
     for (i : 0 .. RACKS - 1) {
         if
         :: i == who || (HAS(set, i) && !IS_OTHER_LOG(replica[who], replica[i])) ->
             present = present | 1 << i;
-            highest = MAX(highest, replica[i].epoch);
             newest = MAX(newest, replica[i].serial * 8 + replica[i].lost);
-            known = MAX(known, replica[i].log_id)
+            joining = joining | (!replica[i].is_member || !LOST_JOINS_ANEW) << i
         :: else
         fi
     }
-    replica[who].lost = newest & ALL & ~(DECISION_ENDS -> present : 1 << who);
-    replica[who].serial = newest / 8 + (replica[who].lost != (newest & ALL));
-    declared = (who == ordered -> declared & ~present : declared);
-    ordered = (declared -> ordered : 0);
+    listed = ALL;
+    for (i : 0 .. RACKS - 1) {
+        listed = listed & (HAS(present, i) && replica[i].serial == newest / 8 -> replica[i].lost : ALL)
+    }
     if
-    :: replica[who].is_member || COUNT(present) - 1 > RACKS - MAJORITY || (present | replica[who].lost) == ALL ->
+    :: HAS(newest, who) && replica[who].is_member && LOST_JOINS_ANEW ->
+        replica[who].is_member = false;
+        replica[who].remembers = false;
+        replica[who].is_leader = false;
+        replica[who].serial = 0;
+        replica[who].lost = 0
+    :: else
+    fi;
+    listed = listed & ~((DECISION_ENDS -> joining : 0) | 1 << who);
+    find_joining(who, listed);
+    if
+    :: replica[who].is_member || !(listed & ~replica[who].lost) || may_join || !LOST_JOINS_ANEW ->
+        replica[who].lost = listed;
+        replica[who].serial = newest / 8 + (listed != (newest & ALL))
+    :: else
+    fi;
+    present = present & ~(DECISION_ENDS -> replica[who].lost : 0);
+    highest = 0;
+    known = 0;
+    for (i : 0 .. RACKS - 1) {
+        highest = MAX(highest, HAS(present, i) * replica[i].epoch);
+        known = MAX(known, HAS(present, i) * replica[i].log_id)
+    }
+    find_joining(who, replica[who].lost);
+    if
+    :: replica[who].is_member || may_join ->
         enter(replica[who], highest);
         replica[who].is_member = true;
         replica[who].log_id = known
     :: else
-    fi
+    fi;
+    for (i : 0 .. RACKS - 1) {
+        declared = declared & ~((replica[i].is_member && replica[ordered].serial && !HAS(replica[ordered].lost, i)) << i)
+    }
+    ordered = (declared -> ordered : 0)
 }
 
 inline listen() {
@@ -191,7 +228,7 @@ inline collect_votes(set) {
         is_first = (ONLY_FIRST_ENDS_DOUBT -> outcome == FIRST : !POSITION(me)) && IS_NEW(replica[i]);
         if
         :: HAS(set, i) && (replica[i].is_member || is_first) && replica[i].epoch < highest &&
-           !IS_OTHER_LOG(me, replica[i]) ->
+           !IS_OTHER_LOG(me, replica[i]) && !HAS(me.lost, i) && !HAS(replica[i].lost, self) ->
             present = present | 1 << i;
             enter(replica[i], highest);
             replica[i].is_member = true;
@@ -258,7 +295,7 @@ inline follow(other) {
         replica[other].is_leader && !IS_OTHER_LOG(me, replica[other]) ->
         hear(self, 1 << other);
         if
-        :: me.epoch == replica[other].epoch && (me.is_member || !MEMBER_TO_FOLLOW) ->
+        :: HAS(present, other) && me.epoch == replica[other].epoch && (me.is_member || !MEMBER_TO_FOLLOW) ->
             printf("%d takes an entry from %d, the leader of epoch %d\n", self, other, me.epoch);
             theirs = replica[other].log;
             me.log = (me.has_no_position -> theirs : (me.log & theirs) | LOWEST(theirs & ~me.log));

@@ -74,6 +74,7 @@ SCENARIOS: Final[dict[str, AnyBounds]] = {
     "two-racks-machine-loss": Bounds(racks=2, epochs=4, campaigns=True, quorum_requests=1, machine_losses=1),
     "forgetting-two-elections": RecoveryBounds(writes=0, **ALL_LOSSES),
     "declared-lost": RecoveryBounds(writes=0, orders=1, faults=0),
+    "declared-lost-new-disk": RecoveryBounds(elections=1, orders=1, faults=1, loses_disks=True),
     "forgetting": RecoveryBounds(elections=1, **ALL_LOSSES),
     "older-copy": RecoveryBounds(faults=1, restores_copies=True),
     "founding": RecoveryBounds(starts_new=True, writes=0, **ALL_LOSSES),
@@ -128,6 +129,7 @@ RULES: Final = {
     "BEST_LEADS": Rule("forgetting", "The highest verified position wins an unclean election."),
     "KEEP_NEWER_KEYS": Rule("forgetting", "No replica wins while keys without a position may be newer."),
     "DECISION_ENDS": Rule("declared-lost", "A decision ends for a member that is reachable again."),
+    "LOST_JOINS_ANEW": Rule("declared-lost-new-disk", "A lost member counts only when all have ended the decision."),
     "SKIP_EPOCHS": Rule("declared-lost", "An election without lost members skips the epochs that those may use."),
     # Founding
     "FOUND_BY_ALL": Rule("founding", "A first election waits for all replicas."),
@@ -138,5 +140,4 @@ RULES: Final = {
 # The protocol does lose a write in these; README.md says when. The runs keep those statements true.
 LIMITS: Final[dict[str, AnyBounds]] = {
     "skipped-early-write": Bounds(racks=2, dc_one_requests=1, sends=1, skipped_writes=1),
-    "declared-lost-new-disk": RecoveryBounds(elections=1, orders=1, faults=1, loses_disks=True),
 }

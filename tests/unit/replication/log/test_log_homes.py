@@ -6,6 +6,7 @@ from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Outcome
 from tests.sim.log.datacenters import datacenter_of, remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, ask, partition, send, started
+from tests.sim.log.scripts import timed
 
 RULE = "prefix job"
 LIMITS = Limits(homes=((RULE, "dc1"),))
@@ -80,9 +81,9 @@ def test_a_client_elsewhere_reads_its_own_write_and_all_before_it_locally():
         ask(near, "HSET", f"job:{number}", "data", number)
         ask(near, "LPUSH", "jobs", number)
         assert ask(remote, "RPOP", "jobs") == b"%d" % number
-        before_us = world.now_us
-        assert (ask(remote, "HGET", f"job:{number}", "data"), ask(remote, "LLEN", "jobs")) == (b"%d" % number, 0)
-        assert world.now_us - before_us < world.delay_us
+        data, first_s = timed(remote, "HGET", f"job:{number}", "data")
+        length, second_s = timed(remote, "LLEN", "jobs")
+        assert (data, length) == (b"%d" % number, 0) and (first_s + second_s) * 1e6 < world.delay_us
 
 
 def test_writes_are_refused_while_the_home_is_lost_until_it_is_moved_by_force():

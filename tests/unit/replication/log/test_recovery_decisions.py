@@ -1,0 +1,157 @@
+"""Elections and merges when the replicas know little: lost members, two clocks, old outboxes and empty disks."""
+
+import pytest
+
+from tests.sim.log.runs import FAULTS, ask, differences, partition, settle, started
+from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.unit.replication.log.test_recovery import QUORUM, SHORT_LOG, count_of, replace_disk, write
+
+HOUR_US = 3_600_000_000
+
+
+@pytest.fixture
+def world():
+    world = started()
+    write(leader_first(world)[0], 20, "PX", 600_000, prefix="session")
+    yield world
+    settle(world)
+    assert differences(world) == []
+
+
+def expire_by_own_clock(machine):
+    machine.store.execute([b"SCAN", b"0"], machine.wall_us() // 1000)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_stopping_leader_is_followed_by_one_election(seed):
+    world = started(seed)
+    leader, *others = leader_first(world)
+    leader.leave()
+    world.run(1)
+    assert world.counts["log_elections"] == 2 and any(replica_of(one).status().term for one in others)
+
+
+def test_a_dropped_follower_of_an_idle_shard_rejoins_within_a_few_heartbeats(world):
+    leader, follower, _ = leader_first(world)
+    follower.pause(True)
+    ask(leader, "INCR", "n", **QUORUM)
+    follower.pause(False)
+    assert follower.member not in replica_of(leader).role.in_sync
+    assert world.run(0.3, lambda: follower.member in replica_of(leader).role.in_sync)
+
+
+def test_a_lost_member_counts_only_when_no_replica_has_that_decision_any_more(world):
+    a, b, c = leader_first(world)
+    c.kill()
+    world.run(1)
+    replica_of(a).decide([c.member])
+    world.run(0.5)
+    b.kill()
+    c.start()
+    world.run(3)
+    assert "nothing was executed" in ask(a, "INCR", "n", **QUORUM).text and b.member in replica_of(c).trouble
+    b.start()
+    settle(world)
+    assert not any(replica_of(one).copy.ballot.decision.lost for one in (a, b, c))
+
+
+def test_of_two_replicas_the_one_whose_clock_is_ahead_does_not_lead(world):
+    a, b, c = leader_first(world)
+    c.kill()
+    a.kill()
+    a.clock_offset_us = HOUR_US
+    expire_by_own_clock(a)
+    a.start()
+    world.run(3)
+    assert ask(b, "SET", "session1", "again", "NX", **QUORUM) is None and "clock" in replica_of(a).trouble
+    a.clock_offset_us = 0
+    c.start()
+    settle(world)
+    assert count_of(a, b"session") == 20
+
+
+def test_a_lone_survivor_goes_on_when_its_clock_is_corrected(world):
+    survivor, *others = leader_first(world)
+    ends = [FAULTS["kill"](world, one) for one in others]
+    world.run(1)
+    for machine in (survivor, *others):
+        machine.clock_offset_us = 5_000_000
+    world.run(1)
+    assert ask(survivor, "INCR", "n") == 1
+    for end in ends:
+        end()
+
+
+def test_a_clock_step_just_before_a_stop_costs_no_key(world):
+    _, victim, _ = leader_first(world)
+    replica_of(victim).is_resting = True  # so it stores no record
+    victim.clock_offset_us = HOUR_US
+    world.run(0.3)
+    expire_by_own_clock(victim)
+    victim.kill()
+    victim.clock_offset_us = 0
+    victim.start()
+    settle(world)
+    assert count_of(victim, b"session") == 20
+
+
+def test_a_follower_compares_no_keys_with_a_leader_whose_clock_was_ahead(world):
+    a, b, c = leader_first(world)
+    for machine in (a, b):
+        machine.clock_offset_us = HOUR_US
+        world.run(0.15)
+        expire_by_own_clock(machine)
+        machine.clock_offset_us = 0
+    settle(world)
+    assert [count_of(one, b"session") for one in (a, b, c)] == [20] * 3
+
+
+def test_a_replica_without_its_entries_and_its_datastore_counts_in_no_clean_election(world):
+    a, b, c = leader_first(world)
+    c.kill()
+    ask(a, "INCR", "n", **QUORUM)
+    a.kill()
+    FAULTS["store_empty"](world, b)()
+    b.kill()
+    (disk,) = b.disks.values()
+    disk.logs["entries"].reset(0)
+    b.start()
+    c.start()
+    world.run(3)
+    a.start()
+    settle(world)
+    assert stored(c, "n") == b"1"
+
+
+def test_an_outbox_undoes_no_write_that_the_leader_has_no_record_of():
+    world = started(limits=SHORT_LOG)
+    first, second, victim = leader_first(world)
+    world.run(1)
+    victim.node.outboxes.is_delaying = True
+    assert ask(victim, "SET", "k", "old") == b"OK"
+    victim.kill()
+    ask(first, "SET", "k", "new", **QUORUM)
+    world.run(6)
+    for machine in (second, first):  # a sync takes the log and the table
+        FAULTS["store_empty"](world, machine)()
+        for one in (first, second):
+            replica_of(one).decide([victim.member])
+        world.run(3)
+    victim.start()
+    settle(world)
+    assert stored(first, "k") == b"new" and world.counts["log_incomplete_merges"]
+
+
+def test_writes_at_replicas_that_began_empty_are_added_to_the_survivors_values(world):
+    survivor, *others = leader_first(world)
+    ask(survivor, "APPEND", "text", "old", **QUORUM)
+    for machine in others:
+        replace_disk(machine)
+    heal = partition(world, [survivor.member])
+    for machine in others:
+        machine.start()
+    world.run(2)
+    assert ask(others[0], "APPEND", "text", "new") == 3
+    heal()
+    settle(world)
+    assert stored(survivor, "text") == b"oldnew"
