@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp.backup import scratch_server, values
-from dynomite_mp.backup.change_log import SEGMENT, ChangeLog, span_of
+from dynomite_mp.backup.change_log import CURRENT_UNTIL, SEGMENT, ChangeLog, span_of
 from dynomite_mp.backup.identity import Identity
 from dynomite_mp.backup.location import Location, LocationError, Missing, Stored
 from dynomite_mp.backup.manifest import (
@@ -41,7 +41,7 @@ class Listed:
 def _own_objects(location: Location, name: str) -> list[Stored]:
     """Return what a backup has written to its folder, but for the manifest. Nothing else there is ever deleted."""
     inner = ((one, one.path.partition("/")[2]) for one in location.objects(name))
-    return [one for one, path in inner if FILE_NAME.match(path) or SEGMENT.match(path)]
+    return [one for one, path in inner if any(kind.match(path) for kind in (FILE_NAME, SEGMENT, CURRENT_UNTIL))]
 
 
 def list_backups(location: Location) -> list[Listed]:
@@ -75,7 +75,7 @@ def _clusters(manifests: Sequence[Manifest]) -> dict[str, tuple[str, int]]:
     return found
 
 
-def choose(location: Location, name: str | None, at_ms: int | None = None) -> Manifest:
+def choose(location: Location, name: str | None, at_ms: int | None = None, *, allows_stale: bool = False) -> Manifest:
     """Return the named backup, or else the newest. With a time, its change log must cover that time."""
     if name is not None:
         manifests = [read_manifest(location, name)]
@@ -97,6 +97,14 @@ def choose(location: Location, name: str | None, at_ms: int | None = None) -> Ma
                 return manifest
             spans.append(f"{time_text(span[0])} to {time_text(span[1])}")
     hint = f"choose a time from {', or '.join(spans[:3])}" if spans else "only `backup create --follow` records one"
+    for manifest in reversed(manifests):
+        if (span := span_of(location, manifest, allows_stale=True)) and span[0] <= at_ms <= span[1]:
+            if allows_stale:
+                return manifest
+            raise BackupError(
+                f"at {time_text(at_ms)}, the nodes that {manifest.name} recorded may have been missing keys",
+                f"{hint}, or give --allow-stale" if spans else "name an earlier time, or give --allow-stale",
+            )
     raise BackupError(f"no change log covers {time_text(at_ms)}", hint)
 
 
@@ -123,11 +131,7 @@ def verify(location: Location, manifest: Manifest, progress: Progress, *, is_dee
             progress.advance(len(batch))
         if counts != Counter(file.keys):
             raise BackupError(f"{name} has other keys than the manifest says: {dict(counts)} instead of {file.keys}")
-        log = ChangeLog(location, manifest, file)
-        for segment in log.segments:
-            log.read(segment)
-        if log.gap:
-            raise BackupError(f"the change log is incomplete: {log.gap}", "later times cannot be restored")
+        ChangeLog(location, manifest, file).check()
 
 
 def replayed(
@@ -169,6 +173,8 @@ def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progr
             continue
         try:
             check_files(location, manifest, progress)
+            for file in manifest.files if manifest.follow_interval_s else ():
+                ChangeLog(location, manifest, file).check()
             if has_successors:
                 progress.note(
                     f"{manifest.name} is kept, because it has {manifest.keys:,} keys and the newer backups have at most"
@@ -179,7 +185,7 @@ def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progr
         except BackupError as error:
             if isinstance(error, LocationError) and not isinstance(error, Missing):
                 raise
-            progress.note(f"{manifest.name} cannot be restored, and does not count as kept: {error.detail}")
+            progress.note(f"{manifest.name} cannot be restored completely, and does not count as kept: {error.detail}")
 
 
 def prune(

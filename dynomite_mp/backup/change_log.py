@@ -1,10 +1,14 @@
 """The change log of a backup: each source's replication stream, stored in segments, for point-in-time restore.
 
     NAME/changes/FILE/START-END-FIRST-LAST.gz     a line of JSON with the marks, then the stream from START to END
+    NAME/changes/FILE/current-until-TIME          empty; after this time, the source may have been missing keys
 
 A mark is a time and the datastore's replication offset, read just before that time. So a restore that stops at a mark
 has no write from after it, and never half of a transaction. All marks come from this machine's clock. FIRST and LAST
 are the times of a segment's first and last mark, or 0 if it has none.
+
+A source that is partitioned, or whose keys have moved, goes on giving marks until the next check finds that out. So a
+failed check ends the span at the last check that passed.
 """
 
 import contextlib
@@ -21,7 +25,7 @@ from dynomite_mp.backup.cluster import Access, Cluster, Member
 from dynomite_mp.backup.connection import Unavailable
 from dynomite_mp.backup.create import CreateOptions, Creation, doubts, has_other_tokens, objections, record_time
 from dynomite_mp.backup.location import Location
-from dynomite_mp.backup.manifest import BackupFile, Manifest, joined, parsed
+from dynomite_mp.backup.manifest import LAST_MS, BackupFile, Manifest, joined, parsed
 from dynomite_mp.backup.progress import Progress, now_ms, time_text
 from dynomite_mp.backup.rdb_file import compressed, decompressed
 from dynomite_mp.backup.replica import RECONNECT_S, Replica
@@ -35,6 +39,7 @@ RECONNECTS: Final = 5  # then another rack is a better source
 LAST_MARK_S: Final = 5.0
 WATCH_S: Final = 5.0
 SEGMENT: Final = re.compile(r"changes/(\d+)/(\d{1,19})-(\d{1,19})-(\d{1,14})-(\d{1,14})\.gz")
+CURRENT_UNTIL: Final = re.compile(r"changes/\d+/current-until-(\d{1,14})")
 
 Mark = tuple[int, int]
 """Unix time in ms, and offset."""
@@ -58,7 +63,9 @@ class ChangeLog:
 
     def __init__(self, location: Location, manifest: Manifest, file: BackupFile) -> None:
         self._location, self._file = location, file
-        stored = (one.path for one in location.objects(_folder(manifest, file)))
+        stored = [one.path for one in location.objects(_folder(manifest, file))]
+        ends = (CURRENT_UNTIL.fullmatch(path.partition("/")[2]) for path in stored)
+        self.current_until_ms = min((int(end[1]) for end in ends if end), default=LAST_MS)
         matches = ((SEGMENT.fullmatch(path.partition("/")[2]), path) for path in stored)
         self.segments: list[Segment] = []
         self.gap = ""
@@ -87,6 +94,13 @@ class ChangeLog:
         except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
             raise BackupError(f"{name} is damaged or belongs to another backup") from None
 
+    def check(self) -> None:
+        """Raise BackupError if a segment is damaged or missing."""
+        for segment in self.segments:
+            self.read(segment)
+        if self.gap:
+            raise BackupError(f"the change log is incomplete: {self.gap}", "later times cannot be restored")
+
     def mark_at(self, unix_ms: int) -> Mark:
         """Return the last mark that is not after this time, which must be within the span."""
         segment = max((one for one in self.segments if 0 < one.first_ms <= unix_ms), key=lambda one: one.first_ms)
@@ -98,14 +112,17 @@ class ChangeLog:
                 yield self.read(segment)[1][: offset - segment.start]
 
 
-def span_of(location: Location, manifest: Manifest) -> tuple[int, int] | None:
+def span_of(location: Location, manifest: Manifest, *, allows_stale: bool = False) -> tuple[int, int] | None:
     """Return the first and the last time that can be restored."""
     if not manifest.follow_interval_s:
         return None
-    logs = [[one for one in ChangeLog(location, manifest, file).segments if one.first_ms] for file in manifest.files]
-    if not all(logs):
+    logs = [ChangeLog(location, manifest, file) for file in manifest.files]
+    marked = [[one for one in log.segments if one.first_ms] for log in logs]
+    if not all(marked):
         return None
-    first_ms, last_ms = max(log[0].first_ms for log in logs), min(log[-1].last_ms for log in logs)
+    first_ms, last_ms = max(one[0].first_ms for one in marked), min(one[-1].last_ms for one in marked)
+    if not allows_stale:
+        last_ms = min(last_ms, *(log.current_until_ms for log in logs))
     return (first_ms, last_ms) if first_ms <= last_ms else None
 
 
@@ -190,6 +207,7 @@ class ContinuousBackup:
         self._cluster = Cluster(access)
         self._location, self._options, self._progress = location, options, progress
         self._recorders: list[_Recorder] = []
+        self._current_ms = 0  # when the last check began that the sources have passed
 
     def run(self, stopping: threading.Event, base_interval_s: float) -> None:
         try:
@@ -198,6 +216,8 @@ class ContinuousBackup:
                 self._progress.note(f"taking a new backup after {self.manifests[-1].name}, because {reason}")
                 while not (stopping.is_set() or self._has_new_base()):
                     stopping.wait(WATCH_S)
+                    self._check_if_recording()
+            self._check_if_recording()
         finally:
             self._stop_recorders()
         if error := next((recorder.error for recorder in self._recorders if recorder.error), None):
@@ -215,15 +235,18 @@ class ContinuousBackup:
     def _take_base(self, options: CreateOptions) -> None:
         creation = Creation(self._cluster, self._location, options, self._progress)
         manifest = creation.run()
-        self.manifests.append(manifest)
         recorders = [
             _Recorder(self._cluster, self._location, manifest, file, *creation.replicas[file.name])
             for file in manifest.files
         ]
         for recorder in recorders:
             recorder.start()
-        self._stop_recorders()  # only now, so that the spans of the two backups meet
-        self._recorders = recorders
+        try:
+            self._check_if_recording()
+        finally:
+            self._stop_recorders()  # only now, so that the spans of the two backups meet
+            self._recorders, self._current_ms = recorders, manifest.started_ms
+            self.manifests.append(manifest)
         record_time(self._cluster, manifest.started_ms, self._progress)
 
     def _stop_recorders(self) -> None:
@@ -245,8 +268,9 @@ class ContinuousBackup:
             if now_ms() > manifest.started_ms + base_interval_s * 1000:
                 return f"that one is of {time_text(manifest.started_ms)}"
             reason = next((str(one.error) for one in self._recorders if not one.is_alive()), "")
-            if not reason and time.monotonic() >= checked_s + WATCH_S:
-                checked_s, reason = time.monotonic(), self._objection(manifest)
+            if reason or time.monotonic() >= checked_s + WATCH_S:
+                checked_s, objection = time.monotonic(), self._check()
+                reason = reason or objection
                 if stored_ms and not reason:
                     record_time(self._cluster, stored_ms, self._progress)
             if reason:
@@ -254,10 +278,28 @@ class ContinuousBackup:
                 return reason
         return ""
 
-    def _objection(self, manifest: Manifest) -> str:
-        reports = self._cluster.reports()
-        if any(isinstance(report, dict) and has_other_tokens(manifest, report) for report in reports.values()):
+    def _check_if_recording(self) -> None:
+        if any(recorder.is_alive() for recorder in self._recorders) and self._check():
+            self._stop_recorders()
+
+    def _check(self) -> str:
+        """Return why the change log cannot go on, or "". End its span if the last marks may be missing keys."""
+        manifest, began_ms, reports = self.manifests[-1], now_ms(), self._cluster.reports()
+        answered = {member: report for member, report in reports.items() if isinstance(report, dict)}
+        if any(has_other_tokens(manifest, report) for report in answered.values()):
+            self._end_span(manifest)
             return "the topology has changed"
         sources = [recorder.member for recorder in self._recorders]
-        stale = {} if self._options.allows_stale else doubts(self._cluster, sources) | objections(reports)
-        return next((f"{member.address} is stale: {stale[member]}" for member in sources if member in stale), "")
+        found = {} if self._options.allows_stale else doubts(self._cluster, sources) | objections(reports)
+        if not (stale := [member for member in sources if member in found]):
+            self._current_ms = began_ms
+            return ""
+        if not answered.keys().isdisjoint(stale):  # a node that is gone has given no more marks
+            self._end_span(manifest)
+        return f"{stale[0].address} is stale: {found[stale[0]]}"
+
+    def _end_span(self, manifest: Manifest) -> None:
+        try:
+            self._location.write(f"{_folder(manifest, manifest.files[0])}/current-until-{self._current_ms}", [b""])
+        except BackupError as error:
+            self._progress.note(f"{manifest.name} may be stale after {time_text(self._current_ms)}: {error}")

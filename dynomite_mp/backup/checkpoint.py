@@ -67,7 +67,9 @@ class Checkpoint:
 
     def __exit__(self, kind: type[BaseException] | None, *_error: object) -> None:
         """Keep the checkpoint only if the transfer was interrupted after it had begun to write."""
-        is_kept = kind is not None and self.has_begun
+        self.close(is_kept=kind is not None and self.has_begun)
+
+    def close(self, *, is_kept: bool) -> None:
         self._tables.close()
         if not is_kept:
             shutil.rmtree(self.directory)

@@ -128,6 +128,11 @@ class Cluster:
         with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
             return dict(zip(self.members, pool.map(ask, self.members), strict=True))
 
+    def evictions(self) -> dict[Member, int]:
+        """Return how many keys each datastore has evicted, or nothing if the contact node's never evicts."""
+        reports = self.reports() if self.settings.get("evicted_keys") is not None else {}
+        return {member: one.get("evicted_keys") or 0 for member, one in reports.items() if isinstance(one, dict)}
+
     def doubt(self, member: Member) -> str:
         """Return why the node may be missing acknowledged writes, or "". Raise BackupError if it does not say."""
         return doubt_in(admin_document(self._access, self._admin(member), "GET", "/health/cluster"))

@@ -78,17 +78,17 @@ class Importer:
         try:
             sizes = [source.ask(RedisServer.sizes) for source in self._sources]
             self._loader.check_databases(database for one in sizes for database in one)
+            identity = str(self._endpoint.destination.address), *(source.name for source in self._sources)
             if self._options.writes:
-                self._import()
+                self._import(identity)
             elif not self._options.verifies:
-                return self._loader.count(self._scanned(), self._libraries())
-            return self._loader.outcome(self._verify() if self._options.verifies else None)
+                return self._loader.count(identity, self._scanned(), self._libraries())
+            return self._loader.outcome(self._verify() if self._loader.needs_comparison() else None)
         finally:
             for source in self._sources:
                 source.server.connection.close()
 
-    def _import(self) -> None:
-        identity = str(self._endpoint.destination.address), *(source.name for source in self._sources)
+    def _import(self, identity: tuple[str, ...]) -> None:
         with self._loader.checkpoint(*identity) as checkpoint:
             for attempt in range(1, FULL_SYNCS + 1):
                 try:

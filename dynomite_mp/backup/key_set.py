@@ -23,6 +23,9 @@ class KeySet:
     def update(self, keys: Iterable[bytes]) -> None:
         self._table.executemany("INSERT OR IGNORE INTO keys VALUES (?)", ((key,) for key in keys))
 
+    def __contains__(self, key: bytes) -> bool:
+        return self._table.execute("SELECT 1 FROM keys WHERE name = ?", (key,)).fetchone() is not None
+
     def __iter__(self) -> Iterator[bytes]:
         """Yield the keys in the order in which they were added."""
         return (key for (key,) in self._table.execute("SELECT name FROM keys ORDER BY rowid"))

@@ -20,6 +20,7 @@ from typing import Final
 from dynomite_mp.backup import values
 from dynomite_mp.backup.checkpoint import Checkpoint, default_work_dir
 from dynomite_mp.backup.compare import Comparison
+from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.progress import Problems, Progress, now_ms
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
 from dynomite_mp.backup.rehearsal import Rehearsal
@@ -117,16 +118,26 @@ class Loader:
         self._confirm = confirm
         self.target, self.options, self.progress = target, options, progress
         self.is_resumed = False
+        self._evictions = target.cluster.evictions() if options.writes else {}
 
-    def checkpoint(self, *source: object) -> Checkpoint:
-        """Open the checkpoint of this transfer. Refuse a cluster that has keys, unless that transfer wrote them."""
+    def _open_checkpoint(self, source: tuple[object, ...]) -> Checkpoint:
         options = self.options
         identity = (*source, options.pattern, options.merges)
-        checkpoint = Checkpoint(options.work_dir, self.target.cluster.identity, options.database, identity)
+        return Checkpoint(options.work_dir, self.target.cluster.identity, options.database, identity)
+
+    def _resumes(self, checkpoint: Checkpoint) -> bool:
+        """Return whether an interrupted run goes on. Refuse a cluster that has keys, unless that run wrote them."""
+        found = self.first_key()
+        if self.options.restarts or found is None or not checkpoint.has_begun or self._was_flushed(checkpoint):
+            self.refuse_keys(found)
+            return False
+        return True
+
+    def checkpoint(self, *source: object) -> Checkpoint:
+        """Open the checkpoint of this transfer. It is empty unless the transfer resumes."""
+        checkpoint = self._open_checkpoint(source)
         try:
-            found = self.first_key()
-            if options.restarts or found is None or not checkpoint.has_begun or self._was_flushed(checkpoint):
-                self.refuse_keys(found)
+            if not self._resumes(checkpoint):
                 checkpoint.reset()
         except BaseException as error:
             checkpoint.__exit__(type(error))
@@ -226,18 +237,21 @@ class Loader:
 
         return batches(), (code for reader in readers for code in reader.libraries)
 
+    def _check_and_confirm(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> None:
+        tally, step = self._rehearse(batches, libraries)
+        if tally.failed.count:
+            raise BackupError(
+                f"nothing was changed, because {tally.failed.count:,} keys cannot be written, such as"
+                f" {tally.failed.first[0]}",
+                "--dry-run lists them, and --match or --database can leave them out",
+            )
+        if step:
+            self._confirm(step)
+
     def prepare_cluster(self, checkpoint: Checkpoint, batches: Iterable[Batch], libraries: Iterable[bytes]) -> None:
         """Delete the keys that are to be replaced. An earlier transfer cannot resume once its keys are gone."""
         if self.first_key():
-            tally, step = self._rehearse(batches, libraries)
-            if tally.failed.count:
-                raise BackupError(
-                    f"nothing was changed, because {tally.failed.count:,} keys cannot be written, such as"
-                    f" {tally.failed.first[0]}",
-                    "--dry-run lists them, and --match or --database can leave them out",
-                )
-            if step:
-                self._confirm(step)
+            self._check_and_confirm(batches, libraries)
         if self.options.replaces or not (self.options.merges or self.options.pattern):
             checkpoint.discard_others()
         if self.options.replaces:
@@ -296,9 +310,48 @@ class Loader:
                 yield len(batch), self.options.selected(part.adapt(batch))
             skipped = max(skipped - len(whole), 0)
 
-    def count(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> Outcome:
-        """Make the checks of a real run, and return what it would write."""
-        self.refuse_keys(self.first_key())
+    def _resume(self, parts: Sequence[Part], checkpoint: Checkpoint) -> None:
+        """Go on after an interruption. With --replace or --merge, the result is that of an uninterrupted run."""
+        if not (self.options.replaces or self.options.merges):
+            self._confirm(f"write the remaining keys over those of {self.target.cluster}")
+            self.load(parts, checkpoint)
+            return
+        self._check_and_confirm(*self._contents(parts))
+        self.load(parts, checkpoint)
+        if not self.target.tally.failed.count:
+            self._undo_changes(parts)
+
+    def _undo_changes(self, parts: Sequence[Part]) -> None:
+        """Write the keys again that clients have changed. With --replace, delete those that they have added."""
+        comparison, written = Comparison(self.target, self.progress), self.target.tally.written
+        self.progress.begin("looking for changed keys", sum(part.keys.total() for part in parts))
+        with KeySet() as names:
+            for size, batch in itertools.chain.from_iterable(self._batches(part, RdbReader()) for part in parts):
+                alive = without_expired(batch, Tally())
+                names.update(b"%d %b" % (entry.database, entry.key) for entry in alive)
+                self.target.write([[entry for entry, _ in comparison.differing(alive)]])
+                self.progress.advance(size)
+            self.target.tally.written = written
+            if self.options.replaces:
+                self.progress.begin("deleting the keys that the source does not have")
+                self.clear(range(self.target.databases), lambda *name: b"%d %b" % name not in names)
+
+    def needs_comparison(self) -> bool:
+        """Return whether to compare at the end. A datastore that evicts acknowledges keys that it does not keep."""
+        now = self.target.cluster.evictions() if self._evictions else {}
+        if full := [member.address for member, count in now.items() if count > self._evictions.get(member, count)]:
+            self.progress.note(f"the datastore of {full[0]} is full and has evicted keys, so the result is compared")
+        return self.options.verifies or bool(full)
+
+    def count(self, source: tuple[object, ...], batches: Iterable[Batch], libraries: Iterable[bytes]) -> Outcome:
+        """Make the checks of a real run, and return what the cluster would have of the source."""
+        checkpoint = self._open_checkpoint(source)
+        try:
+            self.is_resumed = self._resumes(checkpoint)
+        finally:
+            checkpoint.close(is_kept=checkpoint.has_begun)
+        if self.is_resumed:
+            self.progress.note("a real run would resume where the same command was interrupted")
         self.target.tally, step = self._rehearse(batches, libraries)
         if step:
             self.progress.note(f"a real run would {step}")
@@ -319,16 +372,12 @@ class Loader:
         if self.options.writes:
             with self.checkpoint(*source) as checkpoint:
                 parts = make_parts()
-                if self.is_resumed:
-                    self._confirm(f"write the remaining keys over those of {self.target.cluster}")
-                self.load(parts, checkpoint)
+                (self._resume if self.is_resumed else self.load)(parts, checkpoint)
         elif self.options.verifies:
             parts = make_parts()
         else:
-            return self.count(*self._contents(make_parts()))
-        # Clients may have changed the keys that the interrupted run wrote, and --replace promises the source's values.
-        must_compare = self.options.verifies or (self.is_resumed and self.options.replaces)
-        return self.outcome(self.compare(parts) if must_compare else None)
+            return self.count(source, *self._contents(make_parts()))
+        return self.outcome(self.compare(parts) if self.needs_comparison() else None)
 
     def outcome(self, comparison: Comparison | None = None) -> Outcome:
         tally = self.target.tally

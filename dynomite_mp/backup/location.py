@@ -5,6 +5,7 @@ Invariant: an object exists either completely and durably, or not at all.
 
 import contextlib
 import os
+import re
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -15,6 +16,7 @@ from dynomite_mp.errors import BackupError
 
 PART_BYTES: Final = 16 << 20  # S3 allows 10,000 parts in an object
 UNFINISHED: Final = ".unfinished"
+REMOTE: Final = re.compile(r"[^/]*:/|s3:")  # s3:/bucket, or host:/path as for scp
 CREDENTIAL_VARIABLES: Final = (
     "AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
     "AWS_CONTAINER_CREDENTIALS_FULL_URI",
@@ -58,10 +60,14 @@ class Location(Protocol):
 
 def open_location(url: str, part_bytes: int = PART_BYTES) -> Location:
     scheme, is_url, rest = url.partition("://")
+    if not url or (not is_url and REMOTE.match(url)):  # as a directory, it would keep backups on this machine
+        raise BackupError(f"{url!r} is not a location", "name a directory, such as ./NAME, or s3://BUCKET/PREFIX")
     if not is_url or scheme == "file":
         return Directory(Path(rest or url))
     if scheme != "s3":
         raise BackupError(f"{scheme}:// is not a kind of location", "name a directory, or s3://BUCKET/PREFIX")
+    if "#" in rest or "?" in rest:  # the library would drop what follows
+        raise BackupError(f"{url} has a # or a ?", "write them as %23 and %3F")
     return Bucket(url, part_bytes)
 
 

@@ -24,6 +24,7 @@ from dynomite_mp.protocol.redis.snapshot import RdbEntry
 PAST_MS: Final = 1_000_000_000_000
 PROBES_PER_NODE: Final = 64
 KEY_OVERHEAD_BYTES: Final = 16  # less than any server needs, so that no transfer that fits is refused
+LARGE_BYTES: Final = 1 << 16
 MIB: Final = 1 << 20
 OTHER_USER: Final = "name another user with --user and --password-file"
 
@@ -36,6 +37,7 @@ class Rehearsal:
         self._target = target
         self._scratch = f":dynomite-mp:{secrets.token_hex(8)}".encode()
         self._refusals: dict[tuple[int, int, int], str] = {}  # by the type, version and size class of a payload
+        self._largest_tried = 0
         self._size_bytes = 0
         count = PROBES_PER_NODE * len(target.cluster.neighbours())
         self._undeletable = self._tried([RdbEntry(0, b"%b:%d" % (self._scratch, n), b"") for n in range(count)])
@@ -84,7 +86,10 @@ class Rehearsal:
         if why := self._target.objection(entry):
             return why
         kind = entry.dump[0], version_of(entry.dump), len(entry.dump).bit_length()
-        if kind not in self._refusals:
+        # A limit on the size, such as memcached's, may lie within a size class.
+        is_largest = len(entry.dump) + len(entry.key) > max(self._largest_tried, LARGE_BYTES)
+        if kind not in self._refusals or (is_largest and not self._refusals[kind]):
+            self._largest_tried = max(self._largest_tried, len(entry.dump) + len(entry.key))
             name = entry.key + self._scratch if self._has_key_patterns else self._scratch
             # A scratch name that is not allowed, or memory that is full now, says nothing about the value.
             cannot_try = self._unwritable(entry.database, [name], or_full=True)

@@ -85,4 +85,6 @@ def restore(backup: Backup, loader: Loader, *, shifts_expiry: bool = False) -> O
             parts = stack.enter_context(backup.parts(loader.options.work_dir, loader.progress))
             return [replace(part, adapt=shifted) for part in parts] if shifts_expiry else parts
 
-        return loader.run((*(file.sha256 for file in manifest.files), backup.at_ms), make_parts)
+        # A run with --shift-expiry cannot resume one without it, which has left out the expired keys.
+        source = *(file.sha256 for file in manifest.files), backup.at_ms, *["shifted"] * shifts_expiry
+        return loader.run(source, make_parts)

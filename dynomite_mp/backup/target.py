@@ -15,8 +15,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.backup import values
-from dynomite_mp.backup.cluster import Cluster
+from dynomite_mp.backup.cluster import Cluster, Member
 from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_error
+from dynomite_mp.backup.create import doubts
 from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.progress import Problems, Progress, now_ms
 from dynomite_mp.backup.rdb_file import Batch, version_of
@@ -401,10 +402,17 @@ class MemcachedTarget(Target):
     def keys(self, database: int, pattern: bytes | None) -> Iterator[bytes]:
         """The client port cannot list keys, so the datastores of one rack do."""
         with KeySet() as keys:
-            for member in (one for one in self.cluster.neighbours() if one.rack == self._member.rack):
+            for member in self._current_rack():
                 with self.cluster.open_datastore(member) as connection:
                     keys.update(filter(patterns.compiled(pattern or b"*").fullmatch, Memcached(connection).keys(0)))
             yield from keys
+
+    def _current_rack(self) -> list[Member]:
+        """Return a rack that has all acknowledged writes. If none can show that, return the one that is written to."""
+        members = self.cluster.neighbours()
+        names = dict.fromkeys(member.rack for member in (self._member, *members))
+        racks = [[member for member in members if member.rack == name] for name in names]
+        return next((rack for rack in racks if len(racks) == 1 or not doubts(self.cluster, rack)), racks[0])
 
     def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
         return self._retrying(lambda: self._server.fetch(database, keys))

@@ -57,7 +57,10 @@ writing_options = together(
     click.option("--consistency", type=click.Choice(LEVELS, case_sensitive=False), default="DC_QUORUM",
                  show_default=True, help="Consistency level of the writes."),
 )  # fmt: skip
-at_option = click.option("--at", type=Moment(), help="The state at this time, from a backup taken with --follow.")
+at_option = together(
+    click.option("--at", type=Moment(), help="The state at this time, from a backup taken with --follow."),
+    click.option("--allow-stale", is_flag=True, help="Accept a time at which the recorded nodes may have been stale."),
+)
 
 
 def refuse_together(options: Options, *names: str) -> None:
@@ -128,7 +131,8 @@ def restore_command(location: str, name: str | None, **options: Any) -> None:
     refuse_together(options, "shift_expiry", "at", "verify_only")
     with Run(options) as run, loader_of(options, run) as loader:
         place = open_location(location)
-        backup = Backup(place, catalog.choose(place, name, options["at"]), options["at"], options["server"])
+        manifest = catalog.choose(place, name, options["at"], allows_stale=options["allow_stale"])
+        backup = Backup(place, manifest, options["at"], options["server"])
         outcome = restore(backup, loader, shifts_expiry=options["shift_expiry"])
         verb = "" if options["verify_only"] else "would restore" if options["dry_run"] else "restored"
         what = f"{backup.manifest.name} at {time_text(options['at'])}" if options["at"] else backup.manifest.name
@@ -194,12 +198,14 @@ def export_command(arguments: tuple[str, ...], **options: Any) -> None:
             raise BackupError(f"the directory {path.parent} does not exist")
         if origin:
             place = open_location(origin[0])
-            manifest = catalog.choose(place, origin[1] if origin[1:] else None, options["at"])
+            name = origin[1] if origin[1:] else None
+            manifest = catalog.choose(place, name, options["at"], allows_stale=options["allow_stale"])
         else:
             place = Directory(
                 Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=".export-", dir=path.parent)))
             )
-            manifest = Creation(Cluster(access_of(options)), place, CreateOptions(), run.progress).run()
+            chosen = CreateOptions(allows_stale=options["allow_stale"])
+            manifest = Creation(Cluster(access_of(options)), place, chosen, run.progress).run()
         backup = Backup(place, manifest, options["at"], options["server"])
         outcome = export(backup, path, load_options(options), run.progress, is_native=options["native"])
         report(run, outcome, f"{path}: exported", file=str(path))

@@ -131,6 +131,7 @@ class BackupService:
             "seeds": config.seed_addresses,
             "datastore_ids": usage.ids if usage else (),
             "memory_limit_bytes": usage.max_bytes if usage and not usage.evicts else 0,
+            "evicted_keys": usage.evicted_keys if usage and usage.evicts else None,
             "data_store": "redis" if config.data_store is DataStore.REDIS else "memcache",
             "databases": config.databases if config.data_store is DataStore.REDIS else 1,
             "hash": config.hash,

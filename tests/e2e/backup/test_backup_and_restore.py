@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import os
 import re
 import shutil
 from unittest import mock
@@ -125,20 +126,27 @@ def test_a_killed_restore_resumes(source, empty):
     _, expected, location = source
     with Command("restore", location, "--rate", 150, *at(empty)) as restore:
         restore.wait_for("writing", lambda status: status["done"] > 100 and status["remaining_s"] is not None)
+    for other in ("--restart", "--shift-expiry"):
+        assert "already has keys" in fails("restore", location, "--dry-run", other, *at(empty))
+    assert succeeds("restore", location, "--dry-run", *at(empty))["resumed"]
     result = succeeds("restore", location, *at(empty))
     assert result["resumed"] and result["written"] >= len(expected)
     assert content(empty) == expected
 
 
-def test_a_resumed_replace_reports_the_keys_that_clients_have_changed(source, empty, monkeypatch):
-    _, _, location = source
+@pytest.mark.parametrize("how", ["--replace", "--merge"])
+def test_a_resumed_restore_undoes_what_clients_have_changed(source, empty, monkeypatch, how):
+    _, expected, location = source
     with monkeypatch.context() as patch:
         patch.setattr(RedisTarget, "load_libraries", mock.Mock(side_effect=[None, OSError(5, "Input/output error")]))
-        fails("restore", location, "--replace", *at(empty))
+        fails("restore", location, how, *at(empty))
     keys = empty.call("KEYS", "*")
     assert [empty.call("SET", key, "changed") for key in keys] == [b"OK"] * len(keys)
-    result = tool("restore", location, "--replace", *at(empty))
-    assert result["resumed"] and result["different"] and not result["ok"], result
+    empty.call("SET", "extra", 1)
+    result = succeeds("restore", location, how, *at(empty))
+    assert result["resumed"] and any("keys of the cluster" in note for note in result["notes"])
+    assert empty.call("DEL", "extra") == (how == "--merge")
+    assert content(empty) == expected
 
 
 def test_a_restore_does_not_resume_after_its_keys_were_flushed(source, empty, monkeypatch):
@@ -253,6 +261,22 @@ def test_memcached_keeps_flags_and_expiries(nodes, source, tmp_path):
         client.call(b"flush_all")
     result = tool(*selected)
     assert (result["ok"], result["written"], result["failed"]) == (False, 1, 1) and "'list'" in result["failed_keys"][0]
+
+
+@pytest.mark.skipif(not shutil.which("memcached"), reason="memcached is not installed")
+def test_a_restore_fails_if_memcached_cannot_keep_the_keys(nodes, empty, tmp_path):
+    node = nodes.start(data_store="memcache", memcached_memory_bytes=16 << 20)
+    with empty.connect(30) as link:
+        kit.run(link, [("SET", f"many{n}", b"x" * 60_000) for n in range(400)])
+        kit.run(link, [("SET", f"large{n}", os.urandom(600_000)) for n in range(3)])
+        kit.run(link, [("SET", "large", os.urandom((1 << 20) - 30))])  # its item has a header too
+    succeeds("backup", "create", tmp_path / "b", *at(empty))
+    with Text(node.host) as client:
+        client.set(b"large", b"own")
+        assert "nothing was changed" in fails("restore", tmp_path / "b", "--match", "large*", "--replace", *at(node))
+        assert client.get([b"large"]) == {b"large": b"own"}
+    result = tool("restore", tmp_path / "b", "--match", "many*", *at(node))
+    assert not result["ok"] and result["different"] and "has evicted keys" in result["notes"][-1]
 
 
 def test_a_flushall_is_undone_to_the_moment_before(empty, tmp_path):

@@ -17,7 +17,7 @@ from click.testing import CliRunner
 from dynomite_mp.backup.cluster import Access, Cluster
 from dynomite_mp.backup.create import CreateOptions, Creation
 from dynomite_mp.backup.location import Directory
-from dynomite_mp.backup.progress import Progress
+from dynomite_mp.backup.progress import Progress, now_ms, time_text
 from dynomite_mp.cli import commands
 from dynomite_mp.cli.console import load
 from dynomite_mp.errors import BackupError
@@ -28,7 +28,7 @@ from tests.kit.admin_port import get
 from tests.kit.cluster import LAYOUTS, contents, lead_first, running_cluster
 from tests.kit.faults import both_ways, running_stage
 from tests.kit.nodes import CLIENT_PORT, PRODUCT, REPO, STATS_PORT, conf_text, wait_for
-from tests.kit.transfers import at, fails, succeeds, url_of
+from tests.kit.transfers import Command, at, fails, succeeds, url_of
 
 KEYS = 300
 LEVELS = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
@@ -298,9 +298,18 @@ def test_a_partitioned_node_is_no_source_of_a_backup(tmp_path):
         leader = stage.cluster.leader_of(b"key")
         victim, third = (node for node in stage.cluster.nodes if node is not leader)
         leader.call("SET", "key", 1)
-        stage.cuts.cut(both_ways([victim], [leader, third]))
-        with leader.connect(30) as link:
-            kit.run(link, [("SET", n, n) for n in range(KEYS)])
+        stage.cluster.wait_equal()
+        recorded, rack = tmp_path / "recorded", ("--rack", victim.conf["rack"])
+        with Command("backup", "create", recorded, "--follow", "--interval", 0.1, *rack, *at(victim)) as recording:
+            recording.wait_for("recording changes")
+            stage.cuts.cut(both_ways([victim], [leader, third]))
+            with leader.connect(30) as link:
+                kit.run(link, [("SET", n, n) for n in range(KEYS)])
+            moment = time_text(now_ms())
+            recording.stop()
+        # On a slow machine, the recording may have ended before that moment.
+        refusal = fails("restore", recorded, "--at", moment, "--replace", *at(leader))
+        assert "may have been missing keys" in refusal or "no change log covers" in refusal
         assert succeeds("backup", "create", tmp_path, *at(victim))["keys"] == KEYS + 1
         for node in (leader, third):
             node.destroy()

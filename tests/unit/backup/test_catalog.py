@@ -3,6 +3,7 @@
 import dataclasses
 import hashlib
 import itertools
+import json
 import os
 
 import pytest
@@ -175,6 +176,33 @@ def test_a_damaged_length_does_not_pull_an_endless_file_into_memory(monkeypatch,
         list(read_batches("dump.rdb", itertools.chain([header_of(9) + record], itertools.repeat(bytes(1 << 16)))))
 
 
-def test_an_unknown_kind_of_location_is_refused():
-    with pytest.raises(BackupError, match="ftp:// is not a kind of location"):
-        open_location("ftp://127.0.0.1/backups")
+@pytest.mark.parametrize("url", ["ftp://127.0.0.1/backups", "s3:/bucket", "s3:bucket", "user@host:/backups", ""])
+def test_an_unknown_kind_of_location_is_refused(url):
+    with pytest.raises(BackupError, match=r"is not a (kind of )?location"):
+        open_location(url)
+
+
+def add_segment(location, name, start, first_ms, last_ms):
+    head = json.dumps({"file": FILE, "start": start, "marks": [[first_ms, start], [last_ms, start]]}).encode()
+    location.write(f"{name}/changes/0/{start}-{start + 1}-{first_ms}-{last_ms}.gz", compressed([head + b"\nx"]))
+
+
+@pytest.mark.parametrize("damage", ["none", "content", "gap"])
+def test_a_backup_with_a_damaged_change_log_does_not_count_as_kept(location, damage):
+    add_backup(location, "a", 1), add_backup(location, "b", 2, follow_interval_s=1)
+    add_segment(location, "b", 0, 10, 20), add_segment(location, "b", 2 if damage == "gap" else 1, 30, 40)
+    if damage == "content":
+        location.write("b/changes/0/0-1-10-20.gz", [b"damaged"])
+    assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["a"] * (damage == "none")
+
+
+def test_a_time_at_which_the_source_may_have_been_stale_needs_allow_stale(location, monkeypatch):
+    manifest = add_backup(location, "a", 1, follow_interval_s=1)
+    add_segment(location, "a", 0, 10, 40)
+    location.write("a/changes/0/current-until-20", [b""])
+    assert catalog.choose(location, None, 20) == catalog.choose(location, None, 30, allows_stale=True) == manifest
+    with pytest.raises(BackupError, match="may have been missing keys"):
+        catalog.choose(location, None, 30)
+    add_backup(location, "b", 2)
+    monkeypatch.setattr(catalog, "now_ms", lambda: now_ms() + 60_000)
+    assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["a"] and not location.objects("a")
