@@ -12,6 +12,7 @@ import os
 import ssl
 import time
 from dataclasses import dataclass, field, replace
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -139,6 +140,33 @@ def check_renewal(old: Credentials, new: Credentials) -> None:
                 f"{after.expiries[0].setting}: the certificate does not lead to a CA in {after.expiries[-1].setting}",
                 "append its intermediate certificates to its file, or first add its CA to the CA file of every node",
             )
+
+
+def check_names(old: Credentials, new: Credentials, config: Config) -> None:
+    """Raise ConfigError if the clients' certificate drops the node's own address, or all of its names.
+
+    Such a certificate is probably another node's. Some names may go, as when a cluster shrinks.
+    """
+    if old.server is None or new.server is None or old.server.chain == new.server.chain:
+        return
+    shared = {(config.peer_tls_name or "").lower()}
+    before, after = _names_in(old.server.chain) - shared, _names_in(new.server.chain)
+    lost = {name for name in before if not any(fnmatch(name, one) or fnmatch(one, name) for one in after)}
+    own = {address.host.lower() for address in (config.tls_listen, config.stats_listen) if address}
+    if missed := lost if lost == before else lost & own:
+        raise ConfigError(
+            f"{new.server.expiries[0].setting}: the new certificate does not name {min(missed)}, as the old one does",
+            "issue one with that name; if no client uses the name any more, restart the node",
+        )
+
+
+def _names_in(chain: bytes) -> set[str]:
+    """Return the DNS names and addresses of the first certificate."""
+    from cryptography import x509
+
+    extensions = (extension.value for extension in x509.load_pem_x509_certificate(chain).extensions)
+    names = (name for one in extensions if isinstance(one, x509.SubjectAlternativeName) for name in one)
+    return {str(name.value).lower() for name in names if isinstance(name, x509.DNSName | x509.IPAddress)}
 
 
 def trusting(ca_file: str | Path | None) -> ssl.SSLContext:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp import log
-from dynomite_mp.config.credentials import FILE_LIMIT_BYTES, Credentials, check_renewal, read_credentials
+from dynomite_mp.config.credentials import FILE_LIMIT_BYTES, Credentials, check_names, check_renewal, read_credentials
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS
 from dynomite_mp.errors import ConfigError
@@ -25,9 +25,16 @@ logger = logging.getLogger(__name__)
 
 
 class CredentialWatch:
-    """Keeps the credentials current. `announce()` tells the workers that the file `fd` has new ones."""
+    """Keeps the credentials current. `announce()` tells the workers that the file `fd` has new ones.
 
-    def __init__(self, credentials: Credentials, announce: Callable[[], None], now_ms: int) -> None:
+    `try_out(old, new, config)` raises ConfigError if others would refuse the new ones.
+    """
+
+    def __init__(
+        self, credentials: Credentials, announce: Callable[[], None], now_ms: int,
+        try_out: Callable[[Credentials, Credentials, Config], None] = lambda *_arguments: None,
+    ) -> None:  # fmt: skip
+        self._try_out = try_out
         self.credentials = credentials
         self.fd = credential_memory.create()
         self._announce = announce
@@ -47,6 +54,8 @@ class CredentialWatch:
         try:
             new = replace(read_credentials(config), failed_reloads=old.failed_reloads)
             check_renewal(old, new)
+            check_names(old, new, config)
+            self._try_out(old, new, config)
             self._seen = digests
         except ConfigError as problem:
             self._seen = None  # so that putting the old files back ends the error

@@ -29,11 +29,14 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from dynomite_mp import __version__, log
+from dynomite_mp.config.credentials import Credentials
 from dynomite_mp.config.process_title import process_title, set_title
+from dynomite_mp.config.reading import Config
 from dynomite_mp.datastore.probe import StoreProbe
 from dynomite_mp.enums import ExitCode, ProcessState, Role
 from dynomite_mp.ipc.proxies import Proxies, receivers
 from dynomite_mp.ipc.segment import SegmentError
+from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.node import reload_result
 from dynomite_mp.node.reload_result import ReloadResult
@@ -79,9 +82,10 @@ class Supervisor:
         self._wakeup_fd = catch_signals()
         self.fabric, spill = make_memory(parts)
         self.port = self.fabric.port(Role.SUPERVISOR)
+        self._slab = Slab.open(parts.paths.slab_name)
         self.proxies = Proxies(self.port, spill)
         self._receivers = receivers(self, self.port, spill)
-        self._credentials = CredentialWatch(parts.credentials, self._announce_credentials, now_ms())
+        self._credentials = CredentialWatch(parts.credentials, self._announce_credentials, now_ms(), self._try_out)
         self._spawner = Spawner(parts, self.fabric, self._credentials)
         self._probe = StoreProbe()
         self.children = {
@@ -369,6 +373,12 @@ class Supervisor:
         except OSError as error:
             logger.warning("reload: the result cannot be written to runtime_dir: %s", error.strerror)
         return not verdict.failed, "; ".join(verdict.lines)
+
+    def _try_out(self, old: Credentials, new: Credentials, config: Config) -> None:
+        from dynomite_mp.supervisor.credential_trial import try_credentials  # late, so that the datastore starts first
+
+        if new != old:
+            try_credentials(old, new, config, self._slab)
 
     def _announce_credentials(self) -> None:
         for role in WORKERS:

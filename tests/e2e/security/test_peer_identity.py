@@ -4,14 +4,17 @@ import contextlib
 import ssl
 
 import pytest
+from click.testing import CliRunner
 
+from dynomite_mp.cli import commands
 from dynomite_mp.protocol.dnode.frames import encode_frame
 from dynomite_mp.protocol.dnode.header import DNODE_ENCRYPTED, DNODE_REQ
 from dynomite_mp.protocol.redis.requests import request
+from tests.kit.admin_port import get
 from tests.kit.certificates import PEER_NAME, Authority
 from tests.kit.cluster import Cluster, figures
-from tests.kit.nodes import PEER_PORT, Resp, wait_for
-from tests.kit.tls import client_of, is_settled, issue, load_on, reload, secure, switch_over
+from tests.kit.nodes import PEER_PORT, Resp, conf_text, wait_for
+from tests.kit.tls import TlsStore, client_of, is_settled, issue, load_on, reload, secure, switch_over
 
 OLD_KEY, NEW_KEY = "o" * 32, "n" * 32
 
@@ -61,7 +64,7 @@ def test_only_a_certificate_of_a_node_opens_the_peer_port(nodes, tmp_path):
     assert node.start().call("SET", "k", "v") == b"OK"
     reports(stranger, "its certificate is not from a trusted CA")
     reports(node, "it does not trust the CA of this node")
-    reload(stranger, **ca.settings("stranger", "other.example"), peer_tls_name="other.example")
+    reload(stranger, **ca.settings("stranger", stranger.host, "other.example"), peer_tls_name="other.example")
     reports(stranger, "its certificate has the wrong name")
     for pair, reason in (
         (ca.issue("client", "client.example"), "the certificate does not carry peer_tls_name"),
@@ -127,6 +130,49 @@ def test_a_cluster_switches_to_tls_and_rotates_its_key_without_losing_a_link(nod
         counts = figures(node)
         assert counts["tls_handshakes"] and not counts["peer_eof"] + counts["peer_err"]
     first, second = cluster.nodes
+    assert get(first, f"/peer/down/{second.host}")[0] == 200
+    wait_for(lambda: not first.status()["peers"][0]["connected"], 20, "the end of its own links")
     reload(first, cluster_key="x" * 32)  # a node that has only a removed key loses its open links
     reports(second, "cluster_key differs")
-    wait_for(lambda: not first.status()["peers"][0]["connected"], 20, "the end of the old links")
+    wait_for(lambda: not second.status()["peers"][0]["connected"], 20, "the end of the old links")
+
+
+def refusal_of_reload(node, **conf):
+    """Reload with these settings, expect a refusal, and put the old file back."""
+    node.conf_path.write_text(conf_text(node.conf | conf))
+    result = CliRunner().invoke(commands, ["reload", "--conf", str(node.conf_path)], catch_exceptions=False)
+    node.write_conf()
+    assert result.exit_code == 3, result.stdout
+    return result.stderr
+
+
+def test_a_reload_that_would_end_a_link_is_refused(nodes, tmp_path):
+    ca, other = Authority(tmp_path), Authority(tmp_path, "other")
+    cluster = Cluster(nodes.cluster({"dc": {"r1": 2}}, cluster_name="shop", datastore_persistence="none"))
+    node, peer = cluster.nodes
+    for one in cluster.nodes:
+        secure(one, ca)
+    with TlsStore(node, ca):
+        node.conf["datastore_persistence"] = None
+        cluster.start()
+        wait_for(lambda: node.status()["peers"] and node.status()["peers"][0]["connected"], 20, "the link")
+        foreign = {f"peer_{key}": path for key, path in other.settings("foreign", PEER_NAME).items()}
+        for conf, reason in (
+            ({"cluster_name": "shpo"}, "cluster_name differs: 'shpo' and 'shop'"),
+            ({"cluster_key": ["new", "for gossip"]}, "cluster_key differs"),
+            ({"peer_tls": "accept"}, "one node has peer_tls: require"),
+            (foreign, "its certificate is not from a trusted CA"),
+            (other.settings("store", node.host, PEER_NAME), "TLS to the datastore"),
+            (ca.settings("peer", peer.host, PEER_NAME), f"does not name {node.host}"),
+        ):
+            assert reason in refusal_of_reload(node, **conf)
+        assert node.call("SET", cluster.key_of(peer), 1) == peer.call("SET", cluster.key_of(node), 1) == b"OK"
+        assert not figures(node)["peer_eof"]
+
+
+def test_tls_is_not_required_while_a_node_connects_in_plain_text(nodes):
+    cluster = Cluster(nodes.cluster({"dc": {"r1": 2}}, peer_tls="accept", cluster_key=OLD_KEY))
+    cluster.start()
+    node = cluster.nodes[0]
+    wait_for(lambda: node.status()["plain_links"], 20, "the links")
+    assert "still in plain text" in refusal_of_reload(node, peer_tls="require")

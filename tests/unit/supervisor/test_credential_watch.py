@@ -82,3 +82,26 @@ def test_a_renewed_chain_that_others_would_refuse_is_not_used(tmp_path, reason, 
         assert not watch.read(config)
     finally:
         os.close(watch.fd)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "lost"),
+    [
+        (["a.example", PEER_NAME], ["b.example", PEER_NAME], "a.example"),
+        (["shop.example", "127.0.0.1"], ["shop.example", "127.0.0.2"], "127.0.0.1"),
+        (["a.example", "b.example"], ["a.example"], ""),
+        (["a.example"], ["*.example"], ""),
+    ],
+)
+def test_a_certificate_of_another_node_is_not_used(tmp_path, before, after, lost):
+    ca = Authority(tmp_path)
+    peers = {"peer_tls": "require", "peer_tls_name": PEER_NAME} if PEER_NAME in before else {}
+    ports = {"tls_listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101"}
+    config = build({**ports, **peers, **ca.settings("node", *before)})
+    watch = CredentialWatch(read_credentials(config), lambda: None, now_ms=0)
+    try:
+        ca.issue("node", *after)
+        error = watch.read(config)
+        assert f"does not name {lost}" in error if lost else not error
+    finally:
+        os.close(watch.fd)
