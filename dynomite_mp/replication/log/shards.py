@@ -6,14 +6,18 @@ node is replaced. A member is a node, named by its rack, its lowest token and it
 Each generation of the cluster map (replication.moves) has logs of its own, so both names include the generation.
 """
 
+import functools
+import re
 import zlib
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from dynomite_mp.membership.continuum import continuum_of
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Datacenter, Node, Topology
+
+TOKEN_PART: Final = re.compile(r"/([0-9]+)(?:\.[0-9]+)?@")  # of a member's name
 
 
 class Shard(NamedTuple):
@@ -29,15 +33,23 @@ class Shard(NamedTuple):
 
 
 def member_of(node: Node) -> str:
-    return f"{node.rack}/{min(node.tokens)}{_suffix(node)}@{node.dc}"
+    rack = TOKEN_PART.sub(lambda part: part[0].replace("@", "$"), node.rack)  # no name has a $
+    return f"{rack}/{min(node.tokens)}{_suffix(node)}@{node.dc}"
 
 
 def _suffix(node: Node) -> str:
     return f".{node.generation}" if node.generation else ""
 
 
+@functools.lru_cache(maxsize=4096)
+def place_in(member: str) -> tuple[str, str, str]:
+    """Return the datacenter, the rack and the lowest token. Both names may contain / and @."""
+    found = TOKEN_PART.search(member)
+    return (member[found.end() :], member[: found.start()].replace("$", "@"), found[1]) if found else ("", member, "")
+
+
 def datacenter_of(member: str) -> str:
-    return member.partition("/")[2].partition("@")[2]
+    return place_in(member)[0]
 
 
 def has_replicas(topology: Topology) -> bool:

@@ -273,6 +273,7 @@ class Mover:
         if (after, me) == (before, stored.id):
             return
         kept = Stored(after, me, held=stored.held, has_leftovers=stored.has_leftovers, hashing=stored.hashing)
+        kept = replace(kept, data_store=stored.data_store)
         kept = replace(kept, awaits_others=stored.awaits_others, abstains=after.is_paused and me != stored.id)
         if before.is_paused and after.generation == before.next_generation:
             kept = replace(kept, held=union(stored.held, before.layout.ranges_of(me)), awaits_others=True)

@@ -42,6 +42,8 @@ class Stored:
     """Without a map: the nodes by which its keys are stored. See pinning.py."""
     hashing: str = ""
     """The settings by which its keys got their tokens."""
+    data_store: str = ""
+    """The kind of datastore that has its keys. Earlier releases do not store it."""
 
     def encode(self) -> bytes:
         return json.dumps({"format": FORMAT, **asdict(self)}).encode()
@@ -58,7 +60,7 @@ class Stored:
             return cls(
                 current, fields["id"], promised, accepted, proposal, fields["abstains"],
                 union((first, last) for first, last in fields["held"]), fields["has_leftovers"],
-                fields["awaits_others"], nodes_of(fields["pinned"]), fields["hashing"],
+                fields["awaits_others"], nodes_of(fields["pinned"]), fields["hashing"], fields.get("data_store", ""),
             )  # fmt: skip
         except (KeyError, TypeError, IndexError) as problem:
             raise ValueError(f"a field is missing or of a wrong type: {problem}") from None

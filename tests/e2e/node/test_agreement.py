@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from dynomite_mp.workers.io.moves.worker_moves import read_stored
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import document, get
 from tests.kit.cluster import Cluster, is_in_sync
@@ -52,6 +53,21 @@ def test_a_node_without_the_hash_tag_serves_no_keys_and_says_why(nodes):
     wrong.conf["hash_tag"] = '"{}"'
     wrong.restart()
     wait_for(lambda: wrong.call("MGET", *keys) == [b"2"] * len(keys), 30, "the keys at the corrected node")
+
+
+@pytest.mark.skipif(not shutil.which("memcached"), reason="memcached is not installed")
+def test_of_two_nodes_the_one_that_keeps_its_data_store_goes_on(nodes):
+    right, wrong = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}})
+    start(made)
+    wait_for(lambda: right.call("SET", "key", 1) == b"OK", 30, "a write")
+    for node in made:
+        wait_for(lambda node=node: read_stored(node.directory / "data").data_store, 30, "the record of the keys")
+    wrong.conf["data_store"] = "memcache"
+    wrong.restart()
+    wrong.logged("this node serves no keys", 30)
+    right.logged("data_store is 'memcache' there", 30)
+    wait_for(lambda: right.call("GET", "key") == b"1", 30, "a read")
+    assert "serves no keys" not in right.log()
 
 
 def test_health_names_the_settings_that_differ(nodes):

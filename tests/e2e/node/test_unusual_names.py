@@ -9,7 +9,7 @@ from tests.kit.admin_port import document, get
 from tests.kit.nodes import PEER_PORT, wait_for
 from tests.kit.transfers import at, succeeds
 
-RACK = "rack-{a}%s\"b\"'c'\\#é"
+RACK = "rack-{a}%s\"b\"'c'\\#é/x@y"
 DATACENTER = "{title}/../d?c"
 
 

@@ -7,6 +7,7 @@ from dynomite_mp.ipc.bulletin import DECLARED, LOSS, UNDECIDED, WAITING, LagRow,
 from dynomite_mp.protocol.log.messages import Contents, Status
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.log.shards import place_in
 
 WITHOUT_LOG: Final = "it is connected and sends no heartbeat; check that it has `replication: log` too"
 
@@ -37,9 +38,7 @@ def replica_rows(
 
 def node_id_of(member: str) -> str:
     """Return the id that metrics.report.node_id gives the member's node."""
-    rack, _, rest = member.partition("/")
-    token, _, datacenter = rest.partition("@")
-    return f"{datacenter}/{rack}/{token.partition('.')[0]}"
+    return "/".join(place_in(member))
 
 
 def recovery_rows(node: LogNode) -> tuple[RecoveryRow, ...]:

@@ -90,7 +90,8 @@ class WorkerMoves:
 
     def _has_keys(self) -> bool:
         stored = self._keeper.service.mover.store.stored if self._keeper else read_stored(self._context.data_dir)
-        return stored.hashing == hashing_of(self._context.config)
+        config = self._context.config
+        return stored.hashing == hashing_of(config) and stored.data_store in ("", config.data_store.name)
 
     def _follow_placement(self) -> None:
         is_outvoted = bool(self._placement.objection)
@@ -218,11 +219,14 @@ class MapKeeper:
         if not mover.is_member or self.service.refuses:
             return
         has_written = any(one.copy.origins for one in node.replicas.values()) if node is not None else False
-        has_written |= self._context.port.slab.get(WRITES) > self._writes
-        if store.stored.map is not None:
-            store.save(replace(store.stored, hashing=self._hashing))
-        elif store.stored.pinned or (has_written and self._knows_all_nodes):
-            store.save(replace(store.stored, pinned=mover.map.nodes, id=mover.id, hashing=self._hashing))
+        has_new_writes = self._context.port.slab.get(WRITES) > self._writes
+        # A start with the wrong data_store must not claim the keys, so only a write changes it.
+        data_store = ("" if has_new_writes else store.stored.data_store) or self._context.config.data_store.name
+        stored = replace(store.stored, hashing=self._hashing, data_store=data_store)
+        if stored.map is not None:
+            store.save(stored)
+        elif stored.pinned or ((has_written or has_new_writes) and self._knows_all_nodes):
+            store.save(replace(stored, pinned=mover.map.nodes, id=mover.id))
 
     async def _inspect(self, may_unpin: bool) -> None:
         writes = self._context.port.slab.get(WRITES)
