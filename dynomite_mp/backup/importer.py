@@ -83,7 +83,9 @@ class Importer:
                 self._import(identity)
             elif not self._options.verifies:
                 return self._loader.count(identity, self._scanned(), self._libraries())
-            return self._loader.outcome(self._verify() if self._loader.needs_comparison() else None)
+            # Clients may have moved to the cluster during an interruption, so their keys are reported, not deleted.
+            compares = self._loader.needs_comparison() or (self._loader.is_resumed and self._options.replaces)
+            return self._loader.outcome(self._verify() if compares else None)
         finally:
             for source in self._sources:
                 source.server.connection.close()
@@ -132,7 +134,7 @@ class Importer:
                     checked_file(spool.snapshot, self._progress, functools.partial(adapted, source))
                     for source, spool in pairs
                 ]
-                if not checkpoint.has_begun and self._loader.first_key():
+                if self._loader.first_key() and (self._options.replaces or not checkpoint.has_begun):
                     self._check_source_rights()
                 self._loader.load(parts, checkpoint)
                 checkpoint.save("is_loaded", True)

@@ -259,11 +259,19 @@ class Loader:
             self.clear(range(self.target.databases))
 
     def load(self, parts: Sequence[Part], checkpoint: Checkpoint) -> None:
-        """Write the parts, or what an earlier run has left of them."""
+        """Write the parts, or what an earlier run has left of them.
+
+        With --replace or --merge, the result is that of an uninterrupted run, whatever clients have written since.
+        """
         self.check_databases(number for part in parts for number in part.keys)
+        undoes_changes = checkpoint.has_begun and (self.options.replaces or self.options.merges)
         if not checkpoint.has_begun:
             self.prepare_cluster(checkpoint, *self._contents(parts))
             checkpoint.save("has_begun", True)
+        elif undoes_changes:
+            self._check_and_confirm(*self._contents(parts))
+        else:
+            self._confirm(f"write the remaining keys over those of {self.target.cluster}")
         first, skipped = checkpoint.get("position") or (0, 0)
         if first < len(parts) and not parts[first].is_repeatable:
             skipped = 0
@@ -273,6 +281,8 @@ class Loader:
             self._write(parts[number], number, skipped if number == first else 0, checkpoint)
             self.save_tally(checkpoint)
             checkpoint.save("position", (number + 1, 0))
+        if undoes_changes and not self.target.tally.failed.count:
+            self._undo_changes(parts)
         checkpoint.save("sample", None)  # the writes that an import follows may delete those keys
 
     def _write(self, part: Part, number: int, skipped: int, checkpoint: Checkpoint) -> None:
@@ -309,17 +319,6 @@ class Loader:
                     self.progress.note("the flags of memcached items are left out, because Redis has none")
                 yield len(batch), self.options.selected(part.adapt(batch))
             skipped = max(skipped - len(whole), 0)
-
-    def _resume(self, parts: Sequence[Part], checkpoint: Checkpoint) -> None:
-        """Go on after an interruption. With --replace or --merge, the result is that of an uninterrupted run."""
-        if not (self.options.replaces or self.options.merges):
-            self._confirm(f"write the remaining keys over those of {self.target.cluster}")
-            self.load(parts, checkpoint)
-            return
-        self._check_and_confirm(*self._contents(parts))
-        self.load(parts, checkpoint)
-        if not self.target.tally.failed.count:
-            self._undo_changes(parts)
 
     def _undo_changes(self, parts: Sequence[Part]) -> None:
         """Write the keys again that clients have changed. With --replace, delete those that they have added."""
@@ -372,7 +371,7 @@ class Loader:
         if self.options.writes:
             with self.checkpoint(*source) as checkpoint:
                 parts = make_parts()
-                (self._resume if self.is_resumed else self.load)(parts, checkpoint)
+                self.load(parts, checkpoint)
         elif self.options.verifies:
             parts = make_parts()
         else:

@@ -65,7 +65,7 @@ class Rehearsal:
             raise BackupError(f"the cluster refuses function libraries: {why}", OTHER_USER)
 
     def check_memory(self) -> None:
-        """Refuse keys that cannot fit into some rack whose datastores all have a limit and do not evict."""
+        """Refuse keys that cannot fit into some rack whose datastores all have a limit."""
         racks: dict[str, list[int]] = {}
         for member, report in self._target.cluster.reports().items():
             limit_bytes = report.get("memory_limit_bytes", 0) if isinstance(report, dict) else 0
@@ -75,7 +75,7 @@ class Rehearsal:
                 raise BackupError(
                     f"the keys need at least {self._size_bytes / MIB:.0f} MiB, but the datastores of {rack} have"
                     f" {sum(limits) / MIB:.0f} MiB",
-                    "raise datastore_maxmemory_bytes, or add nodes",
+                    "raise datastore_maxmemory_bytes or memcached_memory_bytes, or add nodes",
                 )
 
     def _objection(self, entry: RdbEntry) -> str:

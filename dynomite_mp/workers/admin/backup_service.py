@@ -121,6 +121,7 @@ class BackupService:
         stats_ports = {(row.host, row.port): row.stats_port or config.stats_listen.port for row in view.rows}
         ids = {node.address: node_id(node) for node in nodes}
         own = [row for row in figures.cluster.replicas if row.address == view.topology.local.address]
+        may_use_disk = config.data_store is not DataStore.REDIS and config.datastore is not None  # memcached's extstore
         return {
             "id": next(node_id(node) for node in nodes if node.is_local),
             "state": node_state(figures).name,
@@ -130,7 +131,7 @@ class BackupService:
             "cluster_names": config.cluster_names,
             "seeds": config.seed_addresses,
             "datastore_ids": usage.ids if usage else (),
-            "memory_limit_bytes": usage.max_bytes if usage and not usage.evicts else 0,
+            "memory_limit_bytes": usage.max_bytes if usage and not may_use_disk else 0,
             "evicted_keys": usage.evicted_keys if usage and usage.evicts else None,
             "data_store": "redis" if config.data_store is DataStore.REDIS else "memcache",
             "databases": config.databases if config.data_store is DataStore.REDIS else 1,

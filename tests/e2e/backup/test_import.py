@@ -224,6 +224,19 @@ def test_a_resumed_import_follows_a_flush_only_with_replace(source, empty, while
     assert empty.call("DBSIZE") == 0
 
 
+def test_a_resumed_replace_reports_the_keys_that_clients_have_written(source, empty, while_following):
+    def interrupt():
+        raise OSError(5, "Input/output error")
+
+    while_following(interrupt)
+    arguments = "import", url_of(source[0]), "--until-idle", 0, *at(empty)
+    fails(*arguments)
+    assert succeeds(*arguments, "--dry-run")["resumed"]
+    empty.call("MSET", "own", 1), empty.call("SET", "text", "changed")
+    assert fails(*arguments, "--replace") == "2 keys differ"
+    assert empty.call("GET", "own") == b"1"
+
+
 def test_an_import_does_not_end_at_a_replica_that_has_lost_its_primary(source, empty, while_following):
     store, link = source
     with kit.server() as replica, kit.connect(replica) as follower:

@@ -1,11 +1,15 @@
 """A backup reads every token from exactly one replica, and not from one that is missing writes."""
 
+from types import SimpleNamespace
+
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dynomite_mp.backup.cluster import Member
 from dynomite_mp.backup.create import STALE_MS, objections, plan
 from dynomite_mp.backup.manifest import covers_ring
+from dynomite_mp.backup.target import MemcachedTarget
 from dynomite_mp.errors import BackupError
 from tests.models import continuum_model
 
@@ -44,3 +48,11 @@ def test_a_node_that_may_be_missing_writes_is_no_source():
     reports[resuming] = {"state": "RESUMING", "backlog": []}
     reports[dead] = BackupError("it cannot be reached")
     assert objections(reports).keys() == {late, dirty, resuming, remote}
+
+
+@pytest.mark.parametrize(("stale", "listed"), [((), "r0"), (("r0",), "r1"), (("r0", "r1"), "r0")])
+def test_the_keys_of_memcached_are_listed_at_a_current_rack(stale, listed):
+    members = [member("r0", 0), member("r1", 0), member("r1", 9)]
+    cluster = SimpleNamespace(neighbours=lambda: members, doubt=lambda one: "it lags" * (one.rack in stale))
+    rack = MemcachedTarget._current_rack(SimpleNamespace(cluster=cluster, _member=members[0]))
+    assert rack == [one for one in members if one.rack == listed]
