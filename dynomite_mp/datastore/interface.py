@@ -209,8 +209,8 @@ class Datastore(Protocol):
         """Writes after which another datastore holds exactly what this one holds for these keys."""
 
     def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
-        """The same for a page of a move or a full sync, in the cheapest form. They are only applied, never merged,
-        and one write may have many keys."""
+        """The same for a move, a sync or a reload, in the cheapest form. They are only applied, never merged. One
+        write may have many keys, and a large value may be many writes."""
 
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         """The same values, as writes that leave existing keys alone."""

@@ -31,7 +31,7 @@ from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.log.messages import Fetch, Keys, Outline, Values, frame_of
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
-from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy
+from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy, in_parts
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.surroundings import Surroundings
 
@@ -104,6 +104,7 @@ class Copier:
         self._failures = 0
         self._asked: Asked | None = None
         self._arrived: deque[tuple[Asked, Values]] = deque()
+        self._parts: list[Values] = []  # of the answer that is arriving
         self._sent_ms = self._moved_ms = self._again_ms = 0.0
         self._page_keys = PAGE_KEYS_FIRST
         self._large: dict[bytes, None] = {}
@@ -130,7 +131,7 @@ class Copier:
 
     def _scan_anew(self, passes: Sequence[Pass]) -> None:
         self._passes, self._place, self._scan, self._asked = passes, (0, 0), self._around.host.nonce(), None
-        self._page_keys, self._large = PAGE_KEYS_FIRST, {}
+        self._page_keys, self._large, self._parts = PAGE_KEYS_FIRST, {}, []
         self._arrived.clear()
 
     def sync_all_keys(self) -> None:
@@ -248,7 +249,16 @@ class Copier:
         asked = self._asked
         if asked is None or (sender, values.number) != (self._source, asked.fetch.number):
             return
-        self._asked, self.progress = None, self.progress + 1
+        if not values.part:
+            self._parts = []
+        if values.part != len(self._parts) or (self._parts and self._parts[0].seq != values.seq):
+            return  # the start of this answer was lost, so it is asked for again
+        self._parts.append(values)
+        if values.has_more:
+            return
+        if values.part:
+            values = values._replace(writes=[write for part in self._parts for write in part.writes])
+        self._asked, self._parts, self.progress = None, [], self.progress + 1
         if values.is_void:
             if asked.fetch.which == Keys.CHANGED:
                 self._around.host.count("log_full_syncs")
@@ -350,20 +360,27 @@ class Source:
             values = values._replace(writes=writes, cursor=page[0])
         else:
             values = values._replace(is_void=True)
+        if jumps == around.clock_jumps:  # else the datastore may have taken keys for expired that are not
+            yield from self._send(member, values)
         self._reading, self._answered[member] = 0, fetch.number
-        if jumps != around.clock_jumps:  # the datastore may have taken keys for expired that are not
-            return
-        if around.peers.is_current(member):
-            frame = frame_of(around.me, [(self._name, values)])
-            around.bulk.add(member, (self._name, VALUES), frame, around.now_ms)
-        else:
+
+    def _send(self, member: str, values: Values) -> Job[None]:
+        around = self._around
+        if not around.peers.is_current(member):
             around.send(member, self._name, values)
+            return
+        parts = list(in_parts(values.writes)) or [()]
+        for number, writes in enumerate(parts):
+            if number:
+                yield from self._copy.datastore.pause()
+            part = values._replace(writes=writes, part=number, has_more=number + 1 < len(parts))
+            around.bulk.add(member, (self._name, VALUES), frame_of(around.me, [(self._name, part)]), around.now_ms)
 
     def _values(self, fetch: Fetch) -> Job[list[Write]]:
         datastore, keys = self._copy.datastore, [key for key in fetch.keys if not key.startswith(RESERVED)]
         if fetch.only_missing:
             keys = yield from datastore.missing(keys)
-        writes = yield from datastore.values(keys, fetch.is_portable, self._around.wall_ms())
+        writes = yield from datastore.page_values(keys, fetch.is_portable, self._around.wall_ms())
         if self._copy.expired_ms:  # the other followers may still have these keys, so the log restates them
             self._copy.mark_dirty(keys, self._copy.log.last + 1)
         return writes + (yield from datastore.functions()) if FUNCTIONS in fetch.keys else writes

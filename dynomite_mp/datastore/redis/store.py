@@ -19,6 +19,7 @@ from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
 from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.per_write import about_each, are_expected, split_name, steps_of, to_apply
+from dynomite_mp.datastore.redis.pieces import WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH, Watches
@@ -263,6 +264,9 @@ class RedisStore:
         return [(MODIFY, 0, (FUNCTIONS,), request(b"FUNCTION", b"LOAD", b"REPLACE", code), b"", 0) for code in codes]
 
     def values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        return self._dumps(keys, is_portable, now_ms, None)
+
+    def _dumps(self, keys: Iterable[bytes], is_portable: bool, now_ms: int, pieces: Pieces | None) -> Job[list[Write]]:
         names = [(name, *split_name(name)) for name in keys]
         words = (b"PEXPIRETIME" if self._has_expiretime else b"PTTL", b"DUMP", *([b"TYPE"] if is_portable else ()))
         steps = [(database, request(word, key)) for _, database, key in names for word in words]
@@ -283,24 +287,26 @@ class RedisStore:
                 continue
             elif is_portable:
                 commands = yield from self._portable(database, key, kind[0], dump, deadline)
+            elif pieces is not None and len(dump) > WHOLE_BYTES_MOST:
+                commands = yield from pieces.of_dump(key, dump, deadline)
             else:
                 commands = [request(b"RESTORE", key, deadline, text_of(dump), b"REPLACE", b"ABSTTL")]
-            writes.append((OVERWRITE, database, (name,), commands[0], b"", deadline))
-            writes += [(MODIFY, database, (name,), command, b"", 0) for command in commands[1:]]
+            writes += _as_writes(database, name, commands, deadline)
         return writes
 
     def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
         """Reads the strings of database 0 with MGET, because DUMP would compress and checksum each of them. The small
         ones without a deadline become MSETs, so that neither side takes a step of Python for each."""
-        left = list(keys)
+        left, pieces = list(keys), Pieces(self.pause)
         if not left or is_portable or not self._has_expiretime or NAME_MARK in b"".join(left):
-            return (yield from self.values(left, is_portable, now_ms))
+            return (yield from self._dumps(left, is_portable, now_ms, pieces))
         asked = request(b"MGET", *left)
         sizes, found = yield from self._transactions.one_by_one([(0, request(b"INFO", b"keyspace")), (0, asked)], 2)
         if is_error(found):
-            return (yield from self.values(left, is_portable, now_ms))
-        values, is_small = _parsed(found), len(found) < PAGE_BYTES
-        del found
+            return (yield from self._dumps(left, is_portable, now_ms, pieces))
+        if len(found) >= PAGE_BYTES:
+            return (yield from self._large_page(left, found, now_ms, pieces))
+        values = _parsed(found)
         names, ends = left, []
         if None in values:
             left = [name for name, value in zip(names, values, strict=True) if value is None]
@@ -310,18 +316,25 @@ class RedisStore:
             left = []
         if not NONE_EXPIRE.search(sizes):
             ends = yield from self._about_each(b"PEXPIRETIME", names)
-        elif not is_small:
-            yield from self.pause()
         writes: list[Write] = []
-        if not is_small or ends.count(PERSISTENT) < len(ends):
-            names, values = _take_single(writes, names, values, ends or [PERSISTENT] * len(names))
+        if ends.count(PERSISTENT) < len(ends):
+            names, values = _take_single(writes, names, values, ends)
         for at in range(0, len(names), MSET_KEYS):
             own = tuple(names[at : at + MSET_KEYS])
             pairs = chain.from_iterable(zip(own, values[at : at + MSET_KEYS], strict=True))
             writes.append((OVERWRITE, 0, own, request(b"MSET", *pairs), b"", 0))
-        if not is_small:
-            yield from self.pause()
-        return writes + (yield from self.values(left, is_portable, now_ms))
+        return writes + (yield from self._dumps(left, is_portable, now_ms, pieces))
+
+    def _large_page(self, names: list[bytes], found: bytes, now_ms: int, pieces: Pieces) -> Job[list[Write]]:
+        ends = yield from self._about_each(b"PEXPIRETIME", names)
+        writes, left = list[Write](), []
+        for name, value, end in zip(names, strings_in(found, found.index(b"\n") + 1), ends, strict=True):
+            deadline = 0 if end == PERSISTENT else int(end[1:])
+            if value is None or deadline < 0:  # it is no string, or it has expired since it was read
+                left.append(name)
+            else:
+                writes += _as_writes(0, name, (yield from pieces.of_string(name, value, deadline)), deadline)
+        return writes + (yield from self._dumps(left, False, now_ms, pieces))
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
         """A value as ordinary commands. What those cannot express is restored from the oldest form that it has."""
@@ -351,6 +364,11 @@ class RedisStore:
             elif words[0] != b"UNLINK":  # the caller is about to delete these keys
                 raise DatastoreTrouble("its keys cannot be merged without DUMP", "allow DUMP for the datastore's user")
         return found
+
+
+def _as_writes(database: int, name: bytes, commands: Sequence[bytes], deadline: int) -> list[Write]:
+    first: Write = OVERWRITE, database, (name,), commands[0], b"", deadline
+    return [first, *((MODIFY, database, (name,), command, b"", 0) for command in commands[1:])]
 
 
 def _take_single(

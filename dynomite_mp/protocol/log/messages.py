@@ -272,6 +272,9 @@ class Values(NamedTuple):
     """Of that entry. None: it is `epoch`."""
     is_void: bool = False
     """The scan cannot go on, and nothing else in this message counts."""
+    part: int = 0
+    """A large answer is several messages, which count from 0."""
+    has_more: bool = False
 
 
 class Part(NamedTuple):

@@ -41,7 +41,7 @@ ORIGINS: Final = RESERVED + b"origins"
 EXPIRED: Final = RESERVED + b"expired:"
 """Among an entry's keys, before a time: the leader may lack keys with deadlines up to then, and its keys count."""
 DIRTY_KEYS_STORED: Final = 1000
-PUT_BYTES: Final = 16 << 20  # of one transaction; a datastore limits what it queues
+PUT_BYTES: Final = 8 << 20  # of one message or transaction; the io worker copies it in one turn
 PAGE_KEYS: Final = 1000
 FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
@@ -387,7 +387,7 @@ class LocalCopy:
         if self.has_position:
             self.mark_dirty(keys, seq + 1)
         refused: Dirty = {}
-        for part in _transactions_of(writes):
+        for part in in_parts(writes):
             entry = Entry(term, seq, 0, [(0, 0, 0, None, part, 0)])
             applied = yield from self.datastore.apply([entry], (), self.record(term, seq, (), self.origins), False)
             refused, self.refusal = refused | applied.dirty, applied.refusal or self.refusal
@@ -421,7 +421,7 @@ class LocalCopy:
         self.commit = min(self.commit, seq)
 
 
-def _transactions_of(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
+def in_parts(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
     start = size_bytes = 0
     for at, write in enumerate(writes, 1):
         size_bytes += len(write[3])

@@ -65,6 +65,22 @@ def test_clocks_that_are_ahead_in_turn_during_a_sync_cost_no_key():
         assert total(stage.cluster, "log_full_syncs") == 1
 
 
+def test_values_of_several_messages_are_synced_with_their_deadlines():
+    with log_stage(**PATIENT) as stage:
+        leader, source, victim = leader_first(stage.cluster)
+        string, elements = os.urandom(9 * MEGABYTE), [os.urandom(MEGABYTE) for _ in range(35)]
+        for node in (leader, source):  # directly, which is quicker
+            stored(node, "SET", "string", string, "PXAT", 2**42)
+            stored(node, "MSET", "empty", "", "small", "1")
+            stored(node, "RPUSH", "list", *elements)
+            stored(node, "PEXPIREAT", "list", 2**42)
+        empty_and_sync(victim)
+        wait_for(lambda: "the sync is complete" in victim.log(), 60)
+        assert stored(victim, "MGET", "string", "empty", "small") == [string, b"", b"1"]
+        assert [stored(victim, "LINDEX", "list", at) for at in range(36)] == [*elements, None]
+        assert [stored(victim, "PEXPIRETIME", key) for key in ("string", "list", "small")] == [2**42, 2**42, -1]
+
+
 def test_a_clock_that_was_ahead_costs_no_session_and_a_host_that_sleeps_keeps_serving():
     with log_stage(prepare=lambda nodes: list(map(give_own_clock, nodes)), **PATIENT) as stage:
         leader, other, stopped = nodes = leader_first(stage.cluster)

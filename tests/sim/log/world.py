@@ -271,7 +271,7 @@ class Machine:
 
     def pause_store(self, is_paused):
         self._is_store_paused = is_paused
-        while self._store_inbox and not is_paused:
+        while self._store_inbox and not self._is_store_paused:
             self._serve(*self._store_inbox.popleft())
 
     def stop_store(self):
