@@ -374,14 +374,19 @@ def tagged(bytes key, hash_tag):
 
 
 cdef class KeysIn:
-    """Tests whether a key's token is in one of `ranges`, which are sorted, disjoint (first, last) pairs."""
+    """Tests whether a key's token is in one of `ranges`, which are sorted, disjoint (first, last) pairs.
+
+    Without `owns_empty_tags`, a key with an empty hash tag is in no range.
+    """
 
     cdef int kind
+    cdef bint owns_empty_tags
     cdef char tag_open, tag_close
     cdef bytes bounds
     cdef size_t count
 
-    def __init__(self, name, hash_tag, ranges):
+    def __init__(self, name, hash_tag, ranges, owns_empty_tags=True):
+        self.owns_empty_tags = owns_empty_tags
         pair = hash_tag.encode() if isinstance(hash_tag, str) else hash_tag or b"\0\0"
         self.kind = hash_kind(name)
         self.tag_open, self.tag_close = <char>pair[0], <char>pair[1]
@@ -393,6 +398,8 @@ cdef class KeysIn:
         cdef const char* part
         cdef size_t size, low = 0, high = self.count, middle
         hash_tag_span(key, len(key), self.tag_open, self.tag_close, &part, &size)
+        if not (size or self.owns_empty_tags) and len(key):
+            return False
         cdef uint32_t token = token_of(self.kind, part, size)
         while low < high:
             middle = (low + high) // 2

@@ -408,8 +408,7 @@ def _remote_shards(topology: Topology) -> dict[str, list[Shard]]:
 
 
 def keys_in(config: Config, ranges: Sequence[tuple[int, int]]) -> Callable[[bytes], bool]:
-    in_ranges = KeysIn(config.hash, config.hash_tag, ranges)
-    return lambda key: in_ranges(key) and _has_owner(config, key)
+    return KeysIn(config.hash, config.hash_tag, ranges, config.owns_empty_tags)
 
 
 def _has_owner(config: Config, key: bytes) -> bool:
