@@ -14,17 +14,22 @@ import yaml
 from tests.accept.deploy.containers import CLONE_NEWNET, GATEWAY, output
 from tests.accept.deploy.control_plane import ControlPlane, program, running_control_plane
 from tests.accept.deploy.release import CHART
+from tests.kit.nodes import REPO
 from tests.kit.one_node import SKIPPED, Findings
+from tests.kit.releases import LAST
 
 TOPIC = "deploy"
 TITLE = "a new release has the hash of Redis Cluster, and an upgrade keeps the hash that a cluster has"
 SHORT = ""
 
 
-def settings_after(plane: ControlPlane, name: str, *values: str) -> dict[str, object]:
-    words = "upgrade", "--install", "--no-hooks", "--reset-values", name, CHART, *(f"--set={one}" for one in values)
-    done = plane.command("helm", *words)
+def apply(plane: ControlPlane, name: str, chart: Path, *options: str) -> None:
+    done = plane.command("helm", "upgrade", "--install", "--no-hooks", name, chart, *options)
     assert done.returncode == 0, done.stdout
+
+
+def settings_after(plane: ControlPlane, name: str, *values: str, how: str = "--reset-values") -> dict[str, object]:
+    apply(plane, name, CHART, how, *(f"--set={one}" for one in values))
     maps, prefix = "/api/v1/namespaces/default/configmaps", f"{name}-dynomite-mp"
     told = {
         "RELEASE": plane.call("GET", f"{maps}/{prefix}")["data"]["release.json"],
@@ -37,8 +42,14 @@ def settings_after(plane: ControlPlane, name: str, *values: str) -> dict[str, ob
 
 
 def check(plane: ControlPlane, findings: Findings) -> None:
-    settings_after(plane, "old", "initialHash=")  # version 0.3 recorded no hash
-    findings.check("hash" not in settings_after(plane, "old"), "a cluster of version 0.3 keeps murmur")
+    folder, archive = CHART.relative_to(REPO), plane.directory / "chart.tar"
+    output("git", "-C", REPO, "archive", f"--output={archive}", LAST, folder, "conf")  # it links to conf/
+    output("tar", "-C", plane.directory, "-xf", archive)
+    for name, how in (("reused", "--reuse-values"), ("reset", "--reset-values")):
+        apply(plane, name, plane.directory / folder)
+        findings.check("hash" not in settings_after(plane, name, how=how), f"version 0.3 keeps murmur with {how}")
+    found = settings_after(plane, "reused", "sentinel.enabled=true", how="--reuse-values")
+    findings.check("sentinel_listen" in found and "hash" not in found, "it can then open the Sentinel port")
     findings.check(settings_after(plane, "new")["hash"] == "redis_slot", "a new release has redis_slot")
     found = settings_after(plane, "new", "initialHash=md5", "settings.cluster_mode=slots", "sentinel.enabled=true")
     shown = found["hash"], found["cluster_mode"], found["sentinel_listen"]

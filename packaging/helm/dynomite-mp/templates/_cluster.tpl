@@ -27,7 +27,8 @@
 {{- $bytes := include "dynomite-mp.bytes" $limit | int64 }}
 {{- $_ := set $own "datastore_maxmemory_bytes" (max (sub (div (mul $bytes 3) 4) 134217728) (div $bytes 4) | toString) }}
 {{- end }}
-{{- if .Values.sentinel.enabled }}
+{{- /* With --reuse-values, a release of version 0.3 has no `sentinel`. The parentheses allow that. */}}
+{{- if (.Values.sentinel).enabled }}
 {{- $_ := set $own "sentinel_listen" "0.0.0.0:26379" }}
 {{- if .Values.sentinel.auth }}
 {{- $_ := set $own "sentinel_password_file" "/run/dynomite-mp/secrets/sentinel-password" }}
@@ -55,7 +56,7 @@
 {{- if $record }}
 {{- get (get $record.data "layout.json" | fromJson) "hash" }}
 {{- else if not .Values.settings.hash }}
-{{- .Values.initialHash }}
+{{- .Values.initialHash | default "" }}
 {{- end }}
 {{- end }}
 

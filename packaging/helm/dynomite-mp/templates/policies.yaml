@@ -33,7 +33,7 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "dynomite-mp.labels" . | nindent 14 }}
-    - ports: [{port: 8102}{{ if .Values.sentinel.enabled }}, {port: 26379}{{ end }}]
+    - ports: [{port: 8102}{{ if (.Values.sentinel).enabled }}, {port: 26379}{{ end }}]
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}

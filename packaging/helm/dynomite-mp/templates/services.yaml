@@ -12,7 +12,7 @@ spec:
   selector: {{- include "dynomite-mp.nodeLabels" . | nindent 4 }}
   ports:
     - {name: client, port: 8102, targetPort: client}
-    {{- if .Values.sentinel.enabled }}
+    {{- if (.Values.sentinel).enabled }}
     - {name: sentinel, port: 26379, targetPort: sentinel}
     {{- end }}
 ---
@@ -30,6 +30,6 @@ spec:
     - {name: tcp-peer, port: 8101, targetPort: peer}
     - {name: client, port: 8102, targetPort: client}
     - {name: admin, port: 22222, targetPort: admin}
-    {{- if .Values.sentinel.enabled }}
+    {{- if (.Values.sentinel).enabled }}
     - {name: sentinel, port: 26379, targetPort: sentinel}
     {{- end }}

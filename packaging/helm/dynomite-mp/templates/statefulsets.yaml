@@ -89,7 +89,7 @@ spec:
             - {name: peer, containerPort: 8101}
             - {name: client, containerPort: 8102}
             - {name: admin, containerPort: 22222}
-            {{- if .Values.sentinel.enabled }}
+            {{- if (.Values.sentinel).enabled }}
             - {name: sentinel, containerPort: 26379}
             {{- end }}
           startupProbe:
