@@ -19,6 +19,7 @@ ROLES: Final = {
     "no datastore": ("node", "cannot use its datastore for shard {}"),
     "unknown data": ("node", "has keys that are not in the log of shard {}"),
 }
+OF_WITNESS: Final = {"is unreachable": "cannot reach {}", "is reachable again": "reaches {} again"}
 BEHIND: Final = frozenset({"catching up", "full sync", "no datastore", "unknown data"})
 
 
@@ -52,6 +53,7 @@ class Observer:
         self._met = {self._before.members[name] for name in self._before.reached}
         self._lost: set[str] = set()
         self._behind: set[str] = set()  # shards
+        self._opened: set[str] = set()  # shards; a new replica has no datastore for a moment, which is no event
         self._has_served = first is not None
 
     def events(self, own_id: str, now: Observation, now_s: float) -> list[Event]:
@@ -83,12 +85,14 @@ class Observer:
         earlier = {row.shard: row for row in before.replicas if row.address == own_id}
         for row in (row for row in now.replicas if row.address == own_id):
             old = earlier.get(row.shard)
+            if old is not None and old.role not in ("no datastore", "unreachable"):
+                self._opened.add(row.shard)
             if row.role == "leader" and (old is None or (old.role, old.epoch) != (row.role, row.epoch)):
                 yield "election", f"has become the leader of shard {row.shard}, in epoch {row.epoch}"
             if row.role in ("leader", "follower") and (row.shard in self._behind or now.full_syncs > before.full_syncs):
                 self._behind.discard(row.shard)
                 yield "sync", f"is in sync with shard {row.shard}"
-            elif not is_current(row):
+            elif not is_current(row) and (row.role != "no datastore" or row.shard in self._opened):
                 self._behind |= {row.shard} if row.role in BEHIND else set()
                 if row.role in ROLES and (old is None or old.role != row.role or is_current(old)):
                     yield ROLES[row.role][0], ROLES[row.role][1].format(row.shard)
@@ -105,7 +109,7 @@ class Observer:
         is_serving = now.state in ("NORMAL", "RESUMING") and not now.is_outside
         if self._has_served and is_serving and now.cannot_serve != before.cannot_serve:
             yield "node", "cannot serve its clients" if now.cannot_serve else "serves its clients again"
-        self._has_served |= not now.cannot_serve
+        self._has_served |= not now.cannot_serve and all(one.state == "running" for one in now.processes)
         if now.state != before.state and {now.state, before.state} & {"STANDBY", "WRITES_ONLY"}:
             yield "node", f"is in the state {now.state}"
         repair, earlier = now.repair, before.repair
@@ -146,4 +150,23 @@ def merged(events: Mapping[str, Sequence[Event]]) -> list[dict[str, Any]]:
             latest[event.subject, event.text] = same
             found.append(same)
         same["seen_by"].append(witness)
-    return found
+    return _grouped(found)
+
+
+def _grouped(events: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """A partitioned node loses all others together. That is one event about this node, not one about each of them."""
+    found: list[tuple[dict[str, Any], list[str]]] = []
+    latest: dict[tuple[str, str], tuple[dict[str, Any], list[str]]] = {}
+    for event in events:
+        is_lone_view = event["text"] in OF_WITNESS and len(event["seen_by"]) == 1
+        key = event["seen_by"][0], event["text"]
+        group = latest.get(key) if is_lone_view else None
+        if group is None or event["node"] in group[1] or event["at_s"] > group[0]["at_s"] + SAME_EVENT_S:
+            found.append(group := (event, []))
+            if is_lone_view:
+                latest[key] = group
+        group[1].append(event["node"])
+    for event, nodes in found:
+        if len(nodes) > 1:
+            event.update(node=event["seen_by"][0], text=OF_WITNESS[event["text"]].format(", ".join(sorted(nodes))))
+    return [event for event, _ in found]

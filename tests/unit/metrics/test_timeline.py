@@ -7,6 +7,7 @@ from dynomite_mp.metrics.timeline import Event, Observation, Observer, merged
 from dynomite_mp.workers.admin.recorder import Journal
 
 MEMBERS = {"a": "A", "b": "B"}
+PARTITION = ("A", "BC"), ("B", "A"), ("C", "A")
 
 
 def seen(role="follower", epoch=1, lag_ms=0, members=MEMBERS, reached="b", **fields):
@@ -47,6 +48,17 @@ def test_a_resize_and_a_backup():
 def test_an_event_that_several_nodes_see_is_listed_once_but_its_repetition_is_not_merged():
     down = [Event(at_s, "node", "is down", "C") for at_s in (1, 2, 5)]
     assert [one["seen_by"] for one in merged({"A": down[::2], "B": down[1:2]})] == [["A", "B"], ["A"]]
+
+
+def test_a_partitioned_node_has_one_event_for_all_the_nodes_that_it_loses():
+    lost = {name: [Event(1, "partition", "is unreachable", one) for one in others] for name, others in PARTITION}
+    assert [(one["node"], one["text"]) for one in merged(lost)] == [("A", "cannot reach B, C"), ("A", "is unreachable")]
+
+
+def test_a_replica_that_is_opening_its_datastore_is_no_event_but_one_that_loses_it_is():
+    opening = seen("no datastore")
+    assert story(opening, opening, seen()) == []
+    assert story(seen(), opening, seen()) == ["A cannot use its datastore for shard s", "A is in sync with shard s"]
 
 
 def test_the_traffic_of_the_nodes_is_added_up_and_idle_periods_are_zero():

@@ -38,6 +38,7 @@ function show(id, ...children) {
 }
 
 const hint = (text) => element("p", { class: "hint" }, text);
+const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? element("code", {}, part) : part));
 
 function table(columns, rows) {
   const cell = (value, at) => element("td", columns[at] === "key" ? { class: "key" } : {}, value);
@@ -56,8 +57,9 @@ function scaled(value, step, units) {
 
 const count = (value) => scaled(value, 1000, ["", " k", " M", " G"]);
 const size = (bytes) => scaled(bytes, 1024, [" B", " KiB", " MiB", " GiB", " TiB"]);
-const seconds = (value) => (value ? scaled(value * 1e6, 1000, [" µs", " ms", " s"]) : "0");
-const age = (value) => scaled(Math.max(Math.round(value), 0), 60, [" s", " min", " h"]);
+const seconds = (value) => (value ? scaled(value * 1e6, 1000, [" µs", " ms", " s"]) : "0 s");
+const age = (value) =>
+  value < 120 ? `${Math.max(Math.round(value), 0)} s` : value < 7200 ? `${Math.round(value / 60)} min` : `${Math.round(value / 3600)} h`;
 const sum = (values) => values.reduce((total, value) => total + value, 0);
 const shardsOf = (health) => health.datacenters.flatMap((datacenter) => datacenter.shards);
 
@@ -189,7 +191,8 @@ function nodeTable(name, nodes) {
 function datacenterSection(datacenter, allNodes) {
   const own = allNodes.filter((node) => node.datacenter === datacenter.name);
   const nodes = new Map(own.map((node) => [node.address, node]));
-  const ranges = datacenter.shards.flatMap((shard) => shard.ranges.map(([first, last]) => ({ first, last, shard })));
+  const ranges = datacenter.shards.flatMap((shard) => shard.ranges.map(([first, last]) => ({ first, last, shard })))
+    .filter(({ last }) => last > 0); // a node with token 0 owns that one token and the end of the ring
   ranges.sort((one, other) => one.first - other.first);
   const levels = ranges.map(({ first, last, shard }) => {
     const counts = ` (${shard.current} of ${shard.replicas.length} current)`;
@@ -236,7 +239,7 @@ function moveRows() {
   const involved = topology.nodes.filter((one) => one.action !== "stays" || one.copied_keys || one.waits_for);
   return involved.map(({ address, action, copied_keys, copied_bytes, waits_for }) => {
     const copied = copied_keys ? `${count(copied_keys)} keys copied (${size(copied_bytes)})` : "";
-    return [`move (${topology.state})`, address, [action, copied, waits_for].filter(Boolean).join(" · ")];
+    return [`move (${topology.state})`, address, [action !== "stays" && action, copied, waits_for].filter(Boolean).join(" · ")];
   });
 }
 
@@ -275,7 +278,7 @@ function showHealth(health) {
   const answered = health.nodes.filter((node) => node.report).length;
   showVerdict(health.verdict, health.verdict, `${answered} of ${health.nodes.length} nodes answered ${health.asked}`);
   show("findings", ...health.findings.map(({ severity, text, advice }) =>
-    element("li", { class: severity }, element("b", {}, `${text}. `), advice)));
+    element("li", { class: severity }, element("b", {}, `${text}. `), ...withCode(advice))));
   plot("requests", count, 10, { requests: "requests", errors: "errors" });
   plot("latency", seconds, 0.001, { p50: "median", p99: "99th percentile" });
   plot("lag", seconds, 1, { replica: "slowest replica", ...(health.datacenters.length > 1 && { remote: "other datacenters" }) });
