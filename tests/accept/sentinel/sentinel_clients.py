@@ -4,6 +4,10 @@ The same programs run against three nodes at DC_QUORUM, and against Redis with t
 one machine from the other two, and clients still reach all three. A pause is the longest time between two acknowledged
 writes of one client. A write is lost if it was acknowledged, and its member is not in the set at the end.
 
+The workers of Celery and Sidekiq pop a job before they record it, so a fault can drop a job that the server has kept
+and delivered. To tell that from a lost write, every odd job goes to a queue without a worker, which must have it at the
+end. An even job that is neither done nor held by the broker is counted as dropped.
+
 Celery, BullMQ and ioredis are installed into .venv/sentinel. Ruby's clients are Debian's ruby-redis and ruby-sidekiq.
 Jedis runs if --jedis names its class path. It needs version 4, because version 3 takes all loopback addresses for one.
 """
@@ -12,6 +16,7 @@ import argparse
 import contextlib
 import itertools
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -32,7 +37,7 @@ TITLE = "Sentinel clients go on within 2 s plus their timeouts, and lose no writ
 SHORT = "--systems dynomite-mp --only redis_py ioredis redis_rb dyno_celery --seconds 4"
 FOLDER, SOURCES = REPO / ".venv" / "sentinel", Path(__file__).parent / "programs"
 FAULTS = ("kill", "pause", "partition")
-TIMEOUT_S, GAP_S, FAILOVER_S, QUIET_S = 0.5, 0.1, 2.0, 15.0
+TIMEOUT_S, GAP_S, FAILOVER_S, SETTLE_S = 0.5, 0.1, 2.0, 10.0
 PYTHON = str(FOLDER / "bin" / "python")
 
 
@@ -42,20 +47,33 @@ class Program(NamedTuple):
     is_queue: bool = False
     timeouts_s: float = 2 * TIMEOUT_S
     """It may wait once for the master, and once for the Sentinel on the same machine."""
-    may_drop: int = 0
-    """Jobs for each fault: its worker pops a job and only then notes it, so a lost reply drops the job."""
+    fetchers: int = 0
+    """The worker's connections that pop a job before they record it. A fault can drop one job of each."""
+    database: int = 0
+    holds: Sequence[Sequence[str]] = ()
+    """The commands that list the jobs which the broker still has."""
 
 
+class Outcome(NamedTuple):
+    pause_s: float
+    worker_pause_s: float
+    lost: int
+    dropped: int
+
+
+JOB_NUMBER = re.compile(rb'"argsrepr": "\D(\d+)|"args":\[(\d+)\]')
+OF_CELERY = ("LRANGE", "parked", "0", "-1"), ("LRANGE", "celery", "0", "-1"), ("HVALS", "unacked")
+OF_SIDEKIQ = ("LRANGE", "queue:parked", "0", "-1"), ("LRANGE", "queue:default", "0", "-1")
 PROGRAMS = {
     "redis_py": Program(PYTHON, "with_redis_py.py"),
     "ioredis": Program("node", "with_ioredis.js"),
     "redis_rb": Program("ruby", "with_redis_rb.rb"),
     "jedis": Program("java", "WithJedis.java"),
-    "celery": Program(PYTHON, "with_celery.py", True, may_drop=1),
+    "celery": Program(PYTHON, "with_celery.py", True, fetchers=1, database=1, holds=OF_CELERY),
     "bullmq": Program("node", "with_ioredis.js", True),
-    "sidekiq": Program("ruby", "with_redis_rb.rb", True, may_drop=2),
+    "sidekiq": Program("ruby", "with_redis_rb.rb", True, fetchers=2, database=4, holds=OF_SIDEKIQ),
     "dyno": Program(PYTHON, "with_dyno.py", timeouts_s=5.0),
-    "dyno_celery": Program(PYTHON, "with_celery.py", True, may_drop=1),
+    "dyno_celery": Program(PYTHON, "with_celery.py", True, fetchers=1, database=2, holds=OF_CELERY),
 }
 
 
@@ -113,46 +131,70 @@ def strike_all(system: servers.Nodes | servers.RedisWithSentinels, faults: Seque
     return windows
 
 
-def measure(system, names: Sequence[str], options: argparse.Namespace, folder: Path) -> dict[str, dict]:
-    """Return for each program and fault the pause of its writer, that of its worker, and the lost writes."""
+def held_by(master: str, name: str) -> set[str]:
+    program = PROGRAMS[name]
+    with Resp(master, CLIENT_PORT, 30) as client:
+        if not program.is_queue:
+            return set(map(bytes.decode, client.call("SMEMBERS", name)))
+        client.call("SELECT", program.database)
+        jobs = b"".join(job for words in program.holds for job in client.call(*words))
+    return {b"".join(groups).decode() for groups in JOB_NUMBER.findall(jobs)}
 
-    def has_done(name: str, since_s: float) -> bool:
-        return max(ledger(folder, name, "DONE" if PROGRAMS[name].is_queue else "SENT").values(), default=0) > since_s
+
+def outcome_of(name: str, sent: dict, done: dict, kept: set[str], windows: Sequence[tuple[float, float]]) -> Outcome:
+    """A missing write counts for the fault in whose window it was acknowledged."""
+    missing = [int(number) for number, at_s in sent.items() if number not in kept and is_within(at_s, windows)]
+    dropped = sum(number % 2 == 0 for number in missing) if PROGRAMS[name].fetchers else 0
+    pauses_s = (max(longest_pause(list(one.values()), *window) for window in windows) for one in (sent, done))
+    return Outcome(next(pauses_s), next(pauses_s) if done else 0, len(missing) - dropped, dropped)
+
+
+def is_within(at_s: float, windows: Sequence[tuple[float, float]]) -> bool:
+    return any(begin_s <= at_s < end_s for begin_s, end_s in windows)
+
+
+def measure(system, names: Sequence[str], options: argparse.Namespace, folder: Path) -> dict[str, dict]:
+    """Return for each program the outcome of each fault and of the whole run, and the number of its writes."""
+
+    def wait_until_done(since_s: float) -> None:
+        def has_done(name: str) -> bool:
+            sent = ledger(folder, name, "SENT")
+            numbers = ledger(folder, name, "DONE") if PROGRAMS[name].is_queue else sent
+            return any(sent.get(number, 0) > since_s for number in numbers)
+
+        for name in names:
+            wait_for(lambda name=name: has_done(name), 180, f"{name} to keep up; see {folder}", poll_s=0.3)
 
     with contextlib.ExitStack() as stack:
         for name in names:
             stack.enter_context(running(name, system.hosts, folder, options.jedis))
-        for name in names:
-            wait_for(lambda name=name: has_done(name, 0), 180, f"{name} to start; see {folder}", poll_s=0.3)
+        wait_until_done(0)
+        wait_until_done(time.time())
         windows = strike_all(system, options.faults, options.seconds)
-        sent = {name: ledger(folder, name, "SENT") for name in names}
-        time.sleep(QUIET_S)
+        end_s = time.time()
+        time.sleep(SETTLE_S)  # for BullMQ to find its stalled jobs
+        wait_until_done(end_s)
         results = {}
         for name in names:
-            done = ledger(folder, name, "DONE")
-            with Resp(str(servers.master_at(system.hosts[0])), CLIENT_PORT) as master:
-                kept = done.keys() | map(bytes.decode, master.call("SMEMBERS", name))
-            lost_s = [at_s for number, at_s in sent[name].items() if number not in kept]
-            results[name] = {
-                fault: (
-                    max(longest_pause(list(sent[name].values()), *window) for window in own),
-                    max(longest_pause(list(done.values()), *window) for window in own) if done else None,
-                    sum(begin_s - GAP_S <= at_s < end_s - GAP_S for at_s in lost_s for begin_s, end_s in own),
-                )
-                for fault, own in windows.items()
-            } | {"all": (len(sent[name]), None, len(lost_s))}
+            held = held_by(str(servers.master_at(system.hosts[0])), name)
+            sent, done = ledger(folder, name, "SENT"), ledger(folder, name, "DONE")
+            spans = windows | {"all": [(0, end_s)]}
+            results[name] = {fault: outcome_of(name, sent, done, held | done.keys(), spans[fault]) for fault in spans}
+            results[name]["writes"] = sum(at_s < end_s for at_s in sent.values())
         return results
 
 
 def show(title: str, results: dict[str, dict], faults: Sequence[str]) -> None:
-    def cell(pause_s: float, worker_s: float | None, lost: int) -> str:
-        return f"{pause_s:.1f} s{f' ({worker_s:.1f} s)' if worker_s else ''}, {lost}"
+    def cell(one: Outcome) -> str:
+        return f"{one.pause_s:.1f} s{f' ({one.worker_pause_s:.1f} s)' if one.worker_pause_s else ''}, {one.lost}"
 
-    rows = [(title, *(f"{fault}: pause (worker), lost" for fault in faults), "writes, lost")]
+    rows = [(title, *(f"{fault}: pause (worker), lost" for fault in faults), "writes, lost, dropped")]
     for name, row in results.items():
-        rows.append((name, *(cell(*row[fault]) for fault in faults), f"{row['all'][0]}, {row['all'][2]}"))
+        totals = f"{row['writes']}, {row['all'].lost}, {row['all'].dropped}"
+        rows.append((name, *(cell(row[fault]) for fault in faults), totals))
     for name, *cells in rows:
         print(f"{name:<13}" + "".join(f"{one:<33}" for one in cells).rstrip(), flush=True)
+    print(f"load average: {os.getloadavg()[0]:.1f}")
 
 
 def main(argv: Sequence[str]) -> int:
@@ -182,8 +224,11 @@ def main(argv: Sequence[str]) -> int:
         show(title, results, options.faults)
         for name, row in results.items() if is_ours else ():
             program = PROGRAMS[name]
-            pause_s = max(row[fault][0] for fault in options.faults)
+            pause_s = max(row[fault].pause_s for fault in options.faults)
             findings.check(pause_s <= FAILOVER_S + program.timeouts_s, f"{name} goes on after {pause_s:.1f} s")
-            allowed = program.may_drop * len(options.faults) * len(started.hosts)
-            findings.check(row["all"][2] <= allowed, f"{name} has lost {row['all'][2]} of {row['all'][0]}")
+            findings.check(not row["all"].lost, f"{name} has lost {row['all'].lost} of {row['writes']} writes")
+            if program.fetchers:
+                dropped, strikes = row["all"].dropped, len(options.faults) * len(started.hosts)
+                line = f"{name}'s worker has dropped {dropped} jobs in {strikes} faults"
+                findings.check(dropped <= program.fetchers * strikes, line)
     return findings.code

@@ -24,4 +24,4 @@ def job(number):
 if IS_WORKER:
     app.worker_main(["worker", "--concurrency=1", "--loglevel=warning", "--without-mingle", "--without-gossip"])
 else:
-    keep_writing(job.delay)
+    keep_writing(lambda number: job.apply_async([number], queue="parked" if number % 2 else "celery"))

@@ -42,7 +42,7 @@ in [_, "work"]
   Sidekiq::CLI.instance.parse(["-r", File.expand_path(__FILE__), "-c", "2"])
   Sidekiq::CLI.instance.run
 in [_, "produce"]
-  keep_writing { |number| Job.perform_async(number) }
+  keep_writing { |number| Job.set(queue: number.odd? ? "parked" : "default").perform_async(number) }
 else
   nil
 end
