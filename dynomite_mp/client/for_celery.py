@@ -8,7 +8,9 @@ A process that has once reached the cluster needs that node no more (known_hosts
 Rack and further seeds come from the environment (DynoConfig.from_env).
 """
 
-from typing import Any
+import logging
+import time
+from typing import Any, Final
 
 import redis
 from celery.backends.redis import RedisBackend
@@ -16,6 +18,10 @@ from kombu.transport import redis as over_redis
 
 from dynomite_mp.client.errors import DynoUnsupportedError, UnknownOutcomeReply, fate_of
 from dynomite_mp.client.redis_client import DynoPool, DynoRedis
+
+log = logging.getLogger("dynomite_mp.client")
+
+RETRY_PAUSES_S: Final = (0.0, 0.1, 0.2, 0.5, 1.0, 2.0)  # together longer than a failover
 
 
 class NodeUnavailableError(redis.ResponseError):
@@ -35,7 +41,26 @@ def _with_node_errors(kind: type[redis.Connection]) -> type[redis.Connection]:
     return Connection
 
 
+class QoS(over_redis.QoS):  # type: ignore[misc]
+    def append(self, message: Any, delivery_tag: str) -> None:
+        """Record a popped job as unacknowledged. After an error kombu would drop the job, so retry at another node.
+
+        The writes are idempotent.
+        """
+        for pause_s in RETRY_PAUSES_S:
+            try:
+                super().append(message, delivery_tag)
+            except Transport.connection_errors as problem:
+                log.warning("job %s is not yet recorded as unacknowledged: %s", delivery_tag, problem)
+                time.sleep(pause_s)
+            else:
+                return
+        super().append(message, delivery_tag)
+
+
 class Channel(over_redis.Channel):  # type: ignore[misc]
+    QoS = QoS
+
     def _get_client(self) -> type[DynoRedis]:
         if self.global_keyprefix:
             raise DynoUnsupportedError("global_keyprefix needs kombu's own client; use another database")

@@ -8,7 +8,7 @@ from dynomite_mp.client.config import SETTINGS, DynoConfig
 from dynomite_mp.client.errors import DynoUnsupportedError
 from dynomite_mp.client.hosts import CLIENT_PORT
 from dynomite_mp.client.pool import Asked
-from dynomite_mp.client.redis_versions import connection_options
+from dynomite_mp.client.redis_versions import connection_options, library_options
 
 OF_THE_TEMPLATE: Final = ("maint_", "orig_", "maintenance_", "oss_cluster_")
 
@@ -31,7 +31,7 @@ def of_pool(pool: Any) -> dict[str, Any]:
 
 def of_connections(config: DynoConfig, options: dict[str, Any], *, is_asyncio: bool = False) -> dict[str, Any]:
     timeouts = {"socket_timeout": config.socket_timeout, "socket_connect_timeout": config.socket_connect_timeout}
-    return options | timeouts | connection_options(is_asyncio=is_asyncio)
+    return options | timeouts | connection_options(is_asyncio=is_asyncio) | library_options(options)
 
 
 def of_lines(options: dict[str, Any]) -> dict[str, Any]:

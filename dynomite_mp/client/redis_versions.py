@@ -1,6 +1,6 @@
 """Hides the differences between redis-py 5.2 and redis-py 8 from the rest of the client."""
 
-import importlib
+import importlib.util
 from typing import Any, Final
 
 import redis
@@ -17,6 +17,22 @@ def connection_options(*, is_asyncio: bool) -> dict[str, Any]:
         return {}
     config = importlib.import_module("redis.maint_notifications").MaintNotificationsConfig
     return {"maint_notifications_config": config(enabled=False)}
+
+
+def library_options(options: dict[str, Any]) -> dict[str, Any]:
+    """Return the options that add this client to the library's name, unless the caller has turned that name off.
+
+    A node that cannot serve closes the connections of machines with Sentinel clients, except those with this name.
+    """
+    if options.get("driver_info", True) is None or options.get("lib_name", True) is None:
+        return {}
+    name = options.get("lib_name", "redis-py")
+    if importlib.util.find_spec("redis.driver_info") is None:
+        return {"lib_name": f"{name}(dynomite-mp)"}
+    kind = importlib.import_module("redis.driver_info").DriverInfo
+    given = options.get("driver_info") or kind(name=name)
+    version = options.get("lib_version", given.lib_version)
+    return {"driver_info": kind(name=f"{given.formatted_name}(dynomite-mp)", lib_version=version)}
 
 
 def reconnect_options() -> dict[str, Any]:

@@ -2,9 +2,11 @@
 
 import contextlib
 import random
+import re
 import shutil
 import time
 
+import hiredis
 import pytest
 import redis
 
@@ -12,7 +14,7 @@ from dynomite_mp.client import DynoRedis
 from tests.kit.cluster import LAYOUTS, rest, running_cluster
 from tests.kit.faults import FAULTS, running_stage
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
-from tests.kit.scenarios.load_balancer import haproxy, writers
+from tests.kit.scenarios.load_balancer import PORT, haproxy, writers
 from tests.kit.sentinel import SENTINEL_PORT, SERVICE, ask, fields, named_master, open_sentinel_ports, passes
 
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
@@ -90,6 +92,33 @@ def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
     wait_for(lambda: passes(old, "ready") and named_master(old), 60, "the node to serve again")
 
 
+def test_a_sentinel_client_gets_the_replies_before_the_first_refusal(stage, block):
+    old, *_ = master_first(stage)
+    seeker, large = block.take(), b"x" * (12 << 20)  # more than the sockets' buffers hold
+    refused = [
+        [("INCR", "n")], [("EVAL", "return 1", 1, "n")], [("BRPOP", "jobs", 0)], [("SCRIPT", "LOAD", "return 2")],
+        [("MULTI",), ("INCR", "n"), ("EXEC",)],
+    ]  # fmt: skip
+    assert named_master(old, seeker) == old.host
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Resp(old.host, CLIENT_PORT, 60, seeker)) for _ in refused]
+        clients[0].send("ECHO", large)
+        wait_for(lambda: re.search(rb"omem=[1-9]", old.call("CLIENT", "LIST")), 60, "a reply that is not yet sent")
+        stack.enter_context(fault(stage, "partition", old))
+        for client, commands in zip(clients, refused, strict=True):
+            client.send_raw(b"".join(map(hiredis.pack_command, [*commands, ("PING",)])))
+        wait_for(lambda: not passes(old, "ready"), 60, "the node to be unready")
+        assert clients[0].reply() == large
+        assert (clients[-1].reply(), clients[-1].reply()) == (b"OK", b"QUEUED")
+        for client, commands in zip(clients, refused, strict=True):
+            with pytest.raises(ConnectionError):
+                pytest.fail(f"{commands} has got the reply {client.reply()!r}")
+        with Resp(old.host, CLIENT_PORT, 60, block.take()) as plain:
+            assert "cannot be reached" in str(plain.call("SCRIPT", "LOAD", "return 3"))
+            plain.call("DYNO_CONFIG:CONN_CONSISTENCY", "dc_one")
+            assert len(plain.call("SCRIPT", "LOAD", "return 3")) == 40
+
+
 @pytest.mark.parametrize("how", ["transaction", "watch", "kept connection"])
 def test_the_python_client_leaves_a_partitioned_seed(stage, how):
     """Like Celery, the test makes a new client after each error. Each case has a seed of its own."""
@@ -110,6 +139,15 @@ def test_the_python_client_leaves_a_partitioned_seed(stage, how):
     wait_for(write, 60, "a write")
     with fault(stage, "partition", seed):
         wait_for(write, 60, "a write at another node")
+
+
+def test_the_python_client_gets_errors_although_its_machine_uses_sentinel(stage):
+    _, seed, _ = master_first(stage)
+    with DynoRedis(seed.host, CLIENT_PORT) as client, seed.connect(60) as plain:
+        count = client.incr("counted once")
+        with fault(stage, "partition", seed):
+            assert plain.at_eof()
+            assert [client.incr("counted once") for _ in range(20)] == list(range(count + 1, count + 21))
 
 
 @contextlib.contextmanager
@@ -174,3 +212,22 @@ def test_haproxy_moves_the_clients_of_a_partitioned_node(stage):
             wait_for(lambda: not passes(victim, "ready"), 60, "the node to be unready")
             since_s = time.monotonic()
             wait_for(lambda: all(one.has_written_since(since_s) for one in clients), 60, "every client to write")
+
+
+@pytest.mark.skipif(not shutil.which("haproxy"), reason="needs haproxy")
+def test_haproxy_keeps_reads_at_dc_one_while_no_node_is_ready(stage):
+    survivor, *others = master_first(stage)
+    assert survivor.call("SET", "page", "cached") == b"OK"
+
+    def read(host):
+        with Resp(host, PORT, 2) as client:
+            return client.call("DYNO_CONFIG:CONN_CONSISTENCY", "dc_one") and client.call("GET", "page") == b"cached"
+
+    with haproxy(stage.cluster.nodes) as host, contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Resp(host, PORT, 60)) for _ in range(6)]
+        assert all(client.call("PING") == b"PONG" for client in clients)
+        for node in others:
+            stack.enter_context(fault(stage, "pause-node", node))
+        assert all(client.at_eof() for client in clients)
+        assert not passes(survivor, "ready")
+        wait_for(lambda: read(host), 60, "a read")

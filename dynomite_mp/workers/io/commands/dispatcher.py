@@ -88,7 +88,7 @@ class Dispatcher:
         self._sentinel = Sentinel(context, watch, self._channels, self._blocked)
         self._sentinel_port = SentinelPort(sessions, watch, self._sentinel, self._judge)
         roles = Roles(watch, self._sentinel)
-        scripts = Scripts(context, self._functions)
+        scripts = Scripts(context, self._functions, watch)
         running = RunningScripts(context, self._functions)
         self._busy = BusyStore(context, path, store, running, self._follow)
         self._monitor_pause = MonitorPause(context, scripts, store, self._follow)
@@ -119,7 +119,7 @@ class Dispatcher:
         }
         sessions.on_leaving, sessions.on_closed = self._blocked.leave, self._closed
         path.conversations.dispatcher = self
-        path.answers.on_error = self._sentinel.on_error
+        sessions.withholds = self._sentinel.withholds
         path.forms.connect(self._execution)
 
     def serve_log(self, service: LogService) -> None:

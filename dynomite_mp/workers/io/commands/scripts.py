@@ -9,7 +9,7 @@ written.
 from collections import OrderedDict
 from typing import Final
 
-from dynomite_mp.enums import ClusterMode
+from dynomite_mp.enums import ClusterMode, Consistency
 from dynomite_mp.protocol.redis import script_rights, transactions
 from dynomite_mp.protocol.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
@@ -25,6 +25,7 @@ from dynomite_mp.protocol.redis.script_notes import name_of, says_no_writes
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.sessions import Session
+from dynomite_mp.workers.io.service_watch import ServiceWatch
 
 KEPT_BYTES: Final = 64 << 20
 ENTRY_BYTES: Final = 300  # overhead per script, in addition to its text
@@ -35,7 +36,8 @@ WITH_TEXT: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
 class Scripts:
     """The script cache of one io worker."""
 
-    def __init__(self, context: CommandContext, functions: Functions) -> None:
+    def __init__(self, context: CommandContext, functions: Functions, watch: ServiceWatch) -> None:
+        self._watch = watch
         self._functions = functions
         self._context = context
         self._texts: OrderedDict[bytes, bytes] = OrderedDict()
@@ -176,10 +178,18 @@ class Scripts:
         return Later(context.at_leader(session, request(*words))) if is_transaction else None
 
     async def _everywhere(self, session: Session, words: list[bytes], verb: str, *args: bytes) -> bytes:
-        """Run a SCRIPT command, and broadcast it if it succeeds. Datastores get it for clients of older nodes."""
-        reply = await self._context.ask(session, *words)
-        if not is_error(reply):
-            await self._context.broadcasts.ask(self._context.whom_to_tell(session), verb, *args)
+        """Run a SCRIPT command, and broadcast it if it succeeds. Datastores get it for clients of older nodes.
+
+        At a quorum level it fails at a partitioned node, because the client would get NOSCRIPT at its next node.
+        """
+        context = self._context
+        if is_error(reply := await context.ask(session, *words)):
+            return reply
+        await context.broadcasts.ask(context.whom_to_tell(session), verb, *args)
+        if context.conversations.is_logged and session.write_consistency != Consistency.DC_ONE:
+            peers = self._watch.look().peers
+            if 2 * sum(peer.is_reachable for peer in peers) < len(peers):
+                return error_line("no_majority")
         return reply
 
     async def _exist(self, session: Session, names: list[bytes]) -> bytes:

@@ -28,6 +28,7 @@ from dynomite_mp.workers.io.service_watch import STOPPING, Outlook, Peer, Servic
 
 SWITCH_MASTER: Final = b"+switch-master"
 NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
+OWN_LIBRARY: Final = b"(dynomite-mp)"  # see client.redis_versions.library_options
 HOSTS_MOST: Final = 65536
 TELL_AGAIN_S: Final = 5.0
 TELL_WAIT_S: Final = 0.05  # clients give a Sentinel as little as 0.1 s
@@ -236,16 +237,13 @@ class Sentinel:
         for name in self.names:
             self._channels.notify(session, SWITCH_MASTER, f"{name} {addresses}".encode(), with_patterns=with_patterns)
 
-    def on_error(self, reply: bytes, source: object) -> bool:
-        """Return whether the source has been closed. The source of a task's request outlives its client."""
-        if not self._hosts or reply not in WITHOUT_QUORUM:
-            return False
-        session = self._context.conversations.session_behind(source)
-        if session is None or _host_of(session) not in self._hosts or not self._watch.is_blocked():
-            return False
-        is_source = session.conn is source
-        session.close()
-        return is_source
+    def withholds(self, address: str, session: Session | None, error: bytes) -> bool:
+        """Return whether a client gets a closed connection in place of the error."""
+        return error in WITHOUT_QUORUM and self._may_use_sentinel(address, session) and self._watch.is_blocked()
+
+    def _may_use_sentinel(self, address: str, session: Session | None) -> bool:
+        """The project's own client needs the errors, which tell it that it may send a request to another rack."""
+        return address.rpartition(":")[0] in self._hosts and not (session and OWN_LIBRARY in session.lib_name)
 
     @property
     def _must_close_clients(self) -> bool:
@@ -265,7 +263,8 @@ class Sentinel:
         conversations = self._context.conversations
         while self._must_close_clients:
             for session in conversations.open_sessions():
-                if session.conn is None or session.is_at_sentinel or _host_of(session) not in self._hosts:
+                is_moved = not session.is_at_sentinel and self._may_use_sentinel(session.address, session)
+                if session.conn is None or not is_moved:
                     continue
                 session.is_closing = True
                 if not self._blocked.dismiss(session):

@@ -21,7 +21,6 @@ cdef class Answers:
     cdef int gate                   # see set_gate
     cdef list held                  # SourceConn whose next request waits, oldest first
     cdef bint rerunning
-    cdef public object on_error     # sees each error before its source does; True: it has closed that source
     cdef list shards                # ShardLink by io worker index, None for this one
 
     cdef int complete(self, Request* request, const char* p, size_t n) except -1

@@ -1,11 +1,9 @@
-from collections.abc import Callable
 from typing import final
 
 @final
 class Answers:
     """Completes requests, and holds sources whose next request must wait."""
 
-    on_error: Callable[[bytes, object], bool] | None
     @property
     def in_flight(self) -> int: ...
     def set_gate(self, gate: int) -> None: ...

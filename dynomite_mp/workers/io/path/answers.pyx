@@ -59,8 +59,6 @@ cdef class Answers:
             time_command(self.path.slab, request.command, self.path.now_ns - request.started_ns)
         if n and p[0] == c"-" and ((<SourceConn>request.client).is_inner or not (
                 <SourceConn>request.client).frames_replies):
-            if self.on_error is not None and self.on_error(p[:n], <object>request.client):
-                return 0
             quote = self.protocol.quote_of(p, n)
         return (<SourceConn>request.client).deliver(request, p + quote, n - quote)
 

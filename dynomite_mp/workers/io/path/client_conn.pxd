@@ -15,6 +15,7 @@ cdef class ClientConn(SourceConn):
     cdef int database
     cdef uint64_t overlap_tail      # the queue position after the last request that others need not wait for
     cdef bint is_lingering          # write side shut down, input is thrown away
+    cdef bint is_muted              # an error was withheld, so no later reply may be sent
     cdef uint64_t linger_until_ns
     cdef Buf notes                  # one per unanswered request, if the protocol rewrites replies
     cdef uint64_t opened_ns

@@ -3,8 +3,10 @@
 These are steps (a), (b), (h) and (i) of the diagram in request_path. This module knows neither commands nor datastores,
 and passes each complete request to `path.handle`.
 
-Invariant: after QUIT, a protocol error or EOF, the connection is closed once all replies are sent. After a protocol
-error it first waits for the client to close, because a TCP reset could discard the error reply.
+Invariants:
+- after QUIT, a protocol error or EOF, the connection is closed once all replies are sent. After a protocol error it
+  first waits for the client to close, because a TCP reset could discard the error reply;
+- if the connection is closed in place of an error (Sessions.withholds), the client gets all replies before that error.
 """
 
 import logging
@@ -59,7 +61,7 @@ cdef class ClientConn(SourceConn):
         if self.is_lingering:
             buf_clear(&self.inbuf)
             return 0
-        while self.pause_bits == 0:
+        while self.pause_bits == 0 and not self.is_muted:
             if not self.has_whole:
                 if buf_len(&self.inbuf) == 0:
                     break
@@ -91,6 +93,8 @@ cdef class ClientConn(SourceConn):
             if self.is_finishing and not self.is_half_closed:
                 buf_clear(&self.inbuf)          # input after QUIT is ignored
                 break
+        if self.is_muted:
+            buf_clear(&self.inbuf)
         if self.pause_bits & PAUSE_AWAITED and buf_len(&self.inbuf) > self.path.client_soft_bytes:
             self.pause()
         self.poll.count_source(self, REQUESTS_PER_TURN - budget + further_keys)
@@ -138,6 +142,11 @@ cdef class ClientConn(SourceConn):
     cdef int emit(self, Request* request, const char* p, size_t n) except -1:
         if self.path.protocol.for_client != NULL:
             return self.path.protocol.for_client(&self.notes, p, n, &self.outbuf)
+        if self.is_muted:
+            return 0
+        if n and p[0] == c"-" and self.path.sessions.withholds(self.address, self.session, p[:n]):
+            self.is_muted = True
+            return self.finish()
         if self.path.has_distinct_errors:
             return self.path.protocol.append_distinct(&self.outbuf, p, n)
         buf_append(&self.outbuf, p, n)
