@@ -156,24 +156,21 @@ def is_within(at_s: float, windows: Sequence[tuple[float, float]]) -> bool:
 def measure(system, names: Sequence[str], options: argparse.Namespace, folder: Path) -> dict[str, dict]:
     """Return for each program the outcome of each fault and of the whole run, and the number of its writes."""
 
-    def wait_until_done(since_s: float) -> None:
-        def has_done(name: str) -> bool:
-            sent = ledger(folder, name, "SENT")
-            numbers = ledger(folder, name, "DONE") if PROGRAMS[name].is_queue else sent
-            return any(sent.get(number, 0) > since_s for number in numbers)
-
-        for name in names:
-            wait_for(lambda name=name: has_done(name), 180, f"{name} to keep up; see {folder}", poll_s=0.3)
+    def has_done(name: str, since_s: float) -> bool:
+        sent = ledger(folder, name, "SENT")
+        numbers = ledger(folder, name, "DONE") if PROGRAMS[name].is_queue else sent
+        return any(sent.get(number, 0) > since_s for number in numbers)
 
     with contextlib.ExitStack() as stack:
         for name in names:
             stack.enter_context(running(name, system.hosts, folder, options.jedis))
-        wait_until_done(0)
-        wait_until_done(time.time())
+        for name in names:
+            wait_for(lambda name=name: has_done(name, 0), 180, f"{name} to start; see {folder}", poll_s=0.3)
         windows = strike_all(system, options.faults, options.seconds)
         end_s = time.time()
         time.sleep(SETTLE_S)  # for BullMQ to find its stalled jobs
-        wait_until_done(end_s)
+        while time.time() < end_s + 2 * SETTLE_S and not all(has_done(name, end_s) for name in names):
+            time.sleep(0.3)
         results = {}
         for name in names:
             held = held_by(str(servers.master_at(system.hosts[0])), name)
@@ -181,6 +178,7 @@ def measure(system, names: Sequence[str], options: argparse.Namespace, folder: P
             spans = windows | {"all": [(0, end_s)]}
             results[name] = {fault: outcome_of(name, sent, done, held | done.keys(), spans[fault]) for fault in spans}
             results[name]["writes"] = sum(at_s < end_s for at_s in sent.values())
+            results[name]["has_stopped"] = not has_done(name, end_s)
         return results
 
 
@@ -190,7 +188,7 @@ def show(title: str, results: dict[str, dict], faults: Sequence[str]) -> None:
 
     rows = [(title, *(f"{fault}: pause (worker), lost" for fault in faults), "writes, lost, dropped")]
     for name, row in results.items():
-        totals = f"{row['writes']}, {row['all'].lost}, {row['all'].dropped}"
+        totals = f"{row['writes']}, {row['all'].lost}, {row['all'].dropped}" + ", stopped" * row["has_stopped"]
         rows.append((name, *(cell(row[fault]) for fault in faults), totals))
     for name, *cells in rows:
         print(f"{name:<13}" + "".join(f"{one:<33}" for one in cells).rstrip(), flush=True)
@@ -225,7 +223,8 @@ def main(argv: Sequence[str]) -> int:
         for name, row in results.items() if is_ours else ():
             program = PROGRAMS[name]
             pause_s = max(row[fault].pause_s for fault in options.faults)
-            findings.check(pause_s <= FAILOVER_S + program.timeouts_s, f"{name} goes on after {pause_s:.1f} s")
+            goes_on = pause_s <= FAILOVER_S + program.timeouts_s and not row["has_stopped"]
+            findings.check(goes_on, f"{name} goes on after {pause_s:.1f} s")
             findings.check(not row["all"].lost, f"{name} has lost {row['all'].lost} of {row['writes']} writes")
             if program.fetchers:
                 dropped, strikes = row["all"].dropped, len(options.faults) * len(started.hosts)
