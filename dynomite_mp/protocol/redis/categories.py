@@ -74,8 +74,10 @@ LISTED: Final = """
     set setex setnx setrange strlen substr
 @transaction discard exec multi unwatch watch
 """
-QUICK: Final = frozenset("del getrange hgetall lmove lrange mset psetex rpoplpush set setex".split())  # noqa: SIM905
-"""Slow by their category, but their time is bounded by the size of their arguments or of one value."""
+QUICK: Final = frozenset(
+    {"del", "dyno:await", "getrange", "hgetall", "lmove", "lrange", "mset", "psetex", "rpoplpush", "set", "setex"}
+)
+"""Not in the category `fast`, but their time is bounded by the size of their arguments or of one value."""
 
 
 @cache

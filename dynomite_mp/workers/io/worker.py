@@ -18,6 +18,7 @@ from dynomite_mp.compat.netflix.node_key import node_key
 from dynomite_mp.compat.replication_mode import ReplicationMode
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS, told
+from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.enums import ClusterMode, DataStore, NodeState, ProcessState, Role
 from dynomite_mp.ipc import proxies
 from dynomite_mp.ipc.bulletin import Bulletin, encode
@@ -94,6 +95,7 @@ class IoWorker(Worker):
             datastore_connections=config.datastore_connections,
             data_store=config.data_store,
         )
+        self._path.owners.may_hang = LOG_STORES[config.data_store].commands.may_hang
         idle_ms = config.peer_silence_ms // HEARTBEATS
         self._timer = IoTimer(self._path, self._relieve_pressure, max(min(IDLE_MS, idle_ms), 1), self._log.tick)
         self._spill = SpillDirectory(context.runtime_dir / "spill", config.spill_limit_bytes)

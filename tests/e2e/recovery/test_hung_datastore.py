@@ -4,6 +4,7 @@ import os
 import signal
 from collections.abc import Iterator
 
+import hiredis
 import pytest
 
 from dynomite_mp.workers.admin.datastore_pulse import STUCK_TIMEOUTS
@@ -61,6 +62,32 @@ def test_a_replica_that_is_stuck_in_a_script_is_restarted(cluster: Cluster, at: 
     cluster.wait_equal()
     with node.store() as store:
         assert store.call("GET", "k") == b"whole"
+
+
+@pytest.mark.parametrize("has_datastore", [True, False], ids=["at its own replica", "at a peer"])
+def test_an_endless_read_hangs_only_one_datastore(cluster: Cluster, has_datastore: bool) -> None:
+    def kill_script(node: Node) -> bool:
+        with node.store() as store:
+            return store.call("SCRIPT", "KILL") == b"OK"
+
+    cluster.wait_leading()
+    asked = next(node for node in cluster.nodes[:2] if node is not cluster.leader_of(b"k"))
+    for node in cluster.nodes:
+        with node.store() as store:
+            assert store.call("CONFIG", "SET", "lua-time-limit", 100) == b"OK"
+    if not has_datastore:
+        os.kill(pid := asked.pid_of("datastore"), signal.SIGSTOP)
+    try:
+        if not has_datastore:
+            wait_for(lambda: has_problem(asked, "the datastore has not answered"), 30, "the warning")
+        with asked.connect(30) as client:
+            assert client.call("dyno_config:conn_consistency", "DC_ONE") == b"OK"
+            assert isinstance(client.call("EVAL_RO", "while true do end", 1, "k"), hiredis.ReplyError)
+    finally:
+        if not has_datastore:
+            os.kill(pid, signal.SIGCONT)
+    assert sum(map(kill_script, cluster.nodes)) == 1
+    wait_for(lambda: not any(has_problem(node, "datastore") for node in cluster.nodes), 30, "the end of the warning")
 
 
 def test_the_only_copy_is_not_restarted(nodes: Nodes) -> None:

@@ -30,6 +30,7 @@ cdef class Owners:
     cdef size_t peer_bytes
     cdef public bint is_logged      # the replication log serves all keys
     cdef public bint is_catching_up  # this node's datastore is missing writes, and declines reads
+    cdef public object may_hang     # whether a request can keep a datastore busy for long; None: none can
     cdef uint64_t reads_elsewhere   # how many reads have gone to other racks
 
     cdef inline uint32_t shard_of(self, uint32_t token) noexcept:

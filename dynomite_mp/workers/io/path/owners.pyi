@@ -1,4 +1,4 @@
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import final
 
 from dynomite_mp.membership.route import RouteTable
@@ -12,4 +12,5 @@ class Owners:
     compat: CompatHooks
     is_logged: bool
     is_catching_up: bool
+    may_hang: Callable[[bytes], bool] | None
     def set_table(self, table: RouteTable, peer_count: int, conns: Iterable[PeerOutConn]) -> None: ...

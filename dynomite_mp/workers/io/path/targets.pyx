@@ -8,8 +8,10 @@ This is steps (d) to (g) of the diagram in request_path.
     PLAN_ONE_READ     one replica, which log_path chooses      its reply; if it is unreachable, the next one's
     any other         fan-out chooses them (compat_hooks)      fan-out chooses it
 
-Invariant: every target that got a request yields exactly one outcome: its reply, the loss of its connection, its
-deadline or its silence, whichever comes first.
+Invariants:
+- Every target that got a request yields exactly one outcome: its reply, the loss of its connection, its deadline or its
+  silence, whichever comes first.
+- A read that may have hung one datastore goes to no other (may_be_stuck).
 """
 
 from libc.stdint cimport SIZE_MAX, uint16_t, uint32_t, uint64_t
@@ -24,7 +26,7 @@ from dynomite_mp.protocol.dnode.header cimport (
 from dynomite_mp.protocol.command_lookup cimport (
     ACCESS_WRITE, KEYS_NONE, ROUTING_ALL_NODES, ROUTING_LOCAL_NODE, CommandRow, command_row,
 )
-from dynomite_mp.protocol.verdicts cimport FATE_AWAY
+from dynomite_mp.protocol.verdicts cimport FATE_AWAY, FATE_UNDONE
 from dynomite_mp.workers.io.path.codes cimport (
     E_DATASTORE_DOWN, E_DATASTORE_TIMEOUT, E_NO_MEMORY, E_NO_OWNER, E_PEER_DOWN, E_PEER_LOST, E_PEER_TIMEOUT, E_STATE,
     E_TAKES_LESS, STATE_NORMAL, STATE_RESUMING, STATE_STANDBY, STATE_WRITES_ONLY,
@@ -285,7 +287,8 @@ cdef class Targets:
             what, fate = OUT_ERROR, self.protocol.fate_of(p, n)
             if type(conn) is DatastoreConn and request.command == self.protocol.restore:
                 self.values.learn(asked, asked_len, p, n)
-            if fate & FATE_AWAY and self.owners.table.has_replicas:
+            if fate & FATE_AWAY and self.owners.table.has_replicas and (
+                    fate & FATE_UNDONE or not may_be_stuck(self, conn, slot, request, asked, asked_len)):
                 what, request.error_code = OUT_UNREACHABLE, E_DATASTORE_DOWN
                 request.put_off += self.protocol.says(p, n, E_STATE)
         elif request.group == GROUP_TYPED and n and p[0] != c"+" and p[0] != c":" and answers_without_types(conn):
@@ -337,6 +340,8 @@ cdef class Targets:
             request.error_code = E_PEER_DOWN if slot.is_unsent else E_PEER_LOST
         if request.is_write:
             self.owners.compat.write_lost(request, <TargetConn>target, slot.is_unsent, p, n)
+        elif not slot.is_unsent and may_be_stuck(self, <TargetConn>target, slot, request, p, n):
+            n = 0
         self.outcome(request, slot.rack,
                      OUT_UNSENT if slot.is_unsent and request.mode == PLAN_TO_PRIMARY else OUT_UNREACHABLE,
                      NULL, 0, p, n)
@@ -356,14 +361,15 @@ cdef class Targets:
             if request != NULL and (
                     (request.mode == PLAN_ONE_READ and request.racks_tried < self.owners.table.racks)
                     or (request.mode == PLAN_ONE_WRITE and (request.pending > 1 or request.has_reserve))):
-                slot.asked = NULL
-                request.error_code = E_DATASTORE_TIMEOUT if isinstance(conn, DatastoreConn) else E_PEER_TIMEOUT
                 p = buf_ptr(&conn.outbuf) + offset
                 as_asked(slot, &p, &n)
-                if request.is_owed:
-                    self.owners.compat.write_unanswered(request, conn, p, n)
-                self.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, p, n)
-                request_release(request)
+                if not may_be_stuck(self, conn, slot, request, p, n):
+                    slot.asked = NULL
+                    request.error_code = E_DATASTORE_TIMEOUT if isinstance(conn, DatastoreConn) else E_PEER_TIMEOUT
+                    if request.is_owed:
+                        self.owners.compat.write_unanswered(request, conn, p, n)
+                    self.outcome(request, slot.rack, OUT_UNREACHABLE, NULL, 0, p, n)
+                    request_release(request)
             offset += slots_at(&conn.slots, at).size  # not `slot`: the queue may have moved
         return 0
 
@@ -438,6 +444,19 @@ cdef Request* detached(const Request* like) except NULL:
     request.refs, request.state = 1, REQUEST_ANSWERED
     request.group, request.token, request.is_wide = like.group, like.token, like.is_wide
     return request
+
+
+cdef bint may_be_stuck(Targets targets, TargetConn conn, const Slot* slot, const Request* request,
+                       const char* p, size_t n) except -1:
+    """Return whether this read may be what has made its target pause.
+
+    A target that fails without a pause has crashed or declines the read, so another replica may answer it.
+    """
+    if request.mode != PLAN_ONE_READ or targets.owners.may_hang is None:
+        return False
+    if not conn.is_silent and targets.path.now_ns < slot.queued_ns + targets.owners.peer_silence_ns:
+        return False
+    return targets.owners.may_hang(p[:n])
 
 
 cdef size_t describe_unstamped(const Request* request, char* data) noexcept:
