@@ -10,14 +10,27 @@ class EngineRow(NamedTuple):
     package: str
     """The package's import name. The extra that installs it has the engine's name."""
     module: str
+    has_checksums: bool
+    """Its own checksums cover every read."""
+    signs_of_damage: tuple[str, ...]
+    """Parts of the names or texts of the errors that mean damaged files."""
 
+
+DAMAGED_EXIT_CODE: Final = 65  # of the disk store; EX_DATAERR
+_OF_TABLES: Final = ("Corruption", "No such file or directory", ".ldb: Invalid argument")  # a table is cut
+_OF_LMDB: Final = ("MDB_CORRUPTED", "MDB_INVALID", "MDB_PAGE_NOTFOUND", "MDB_CURSOR_FULL")
+_OF_BERKELEYDB: Final = ("DBPageNotFoundError", "PANIC: Invalid argument", "BDB1544", "BDB2509", "BDB3037")
+"""A missing page, a malformed page, a file that cannot be opened, a lost log, and a file that is cut.
+
+"Run database recovery" by itself may also follow a full disk.
+"""
 
 ENGINES: Final = {
-    "leveldb": EngineRow("plyvel", "dynomite_mp.disk.engines.leveldb"),
-    "rocksdb": EngineRow("rocksdict", "dynomite_mp.disk.engines.rocksdb"),
-    "lmdb": EngineRow("lmdb", "dynomite_mp.disk.engines.lmdb"),
-    "berkeleydb": EngineRow("berkeleydb", "dynomite_mp.disk.engines.berkeleydb"),
-    "mysql": EngineRow("pymysql", "dynomite_mp.disk.engines.mysql"),
+    "leveldb": EngineRow("plyvel", "dynomite_mp.disk.engines.leveldb", True, _OF_TABLES),
+    "rocksdb": EngineRow("rocksdict", "dynomite_mp.disk.engines.rocksdb", True, _OF_TABLES),
+    "lmdb": EngineRow("lmdb", "dynomite_mp.disk.engines.lmdb", False, _OF_LMDB),
+    "berkeleydb": EngineRow("berkeleydb", "dynomite_mp.disk.engines.berkeleydb", False, _OF_BERKELEYDB),
+    "mysql": EngineRow("pymysql", "dynomite_mp.disk.engines.mysql", True, ()),
 }
 
 

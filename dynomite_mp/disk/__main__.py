@@ -13,9 +13,10 @@ import psutil
 from setproctitle import setproctitle
 
 from dynomite_mp import log
-from dynomite_mp.datastore.engines import DiskOptions
+from dynomite_mp.datastore.engines import DAMAGED_EXIT_CODE, DiskOptions
 from dynomite_mp.disk import free_space
 from dynomite_mp.disk.data_set import BOOT_ID, DataSet
+from dynomite_mp.disk.layout import Damaged
 from dynomite_mp.disk.server import Server
 from dynomite_mp.errors import DynomiteError
 
@@ -69,6 +70,10 @@ def main() -> None:
     try:
         serve(options)
         code = 0
+    except Damaged as damage:  # the supervisor moves the files away if other nodes have the keys
+        alone = f", and no other node has its keys; restore a backup, or move {options.directory} away to start empty"
+        logging.critical("%s is damaged (%s)%s", options.engine, damage, "" if options.has_replicas else alone)
+        code = DAMAGED_EXIT_CODE
     except (DynomiteError, OSError) as problem:
         logging.critical("%s", problem)
     except Exception:  # each engine has errors of its own

@@ -1,7 +1,7 @@
 """Opens a data set: opens the engine, replays the journal, and decides whether writes may have been lost.
 
     engine's state   journal                             the data set
-    none             none, or a later segment            is new
+    none             none, or a later segment            is new; a node without replicas refuses it if it has a journal
     of segment N     from N on                           is complete, unless the machine failed before a sync
     of segment N     none, another one's, or after N     is what the engine has; its keys are counted again
     N, a part of M   ends before M                       is the same, and has no valid position (stored_positions.py)
@@ -13,7 +13,6 @@ Invariants:
 """
 
 import errno
-import importlib
 import logging
 import os
 import secrets
@@ -23,9 +22,9 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp import checked_files
-from dynomite_mp.datastore.engines import ENGINES, DiskOptions
+from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import free_space, journal, layout, stored_positions
-from dynomite_mp.disk.engines import Engine
+from dynomite_mp.disk.checked_engine import CheckedEngine
 from dynomite_mp.disk.journal import Journal
 from dynomite_mp.disk.layout import Record, State
 from dynomite_mp.disk.loans import Loans, Replay, Versions
@@ -47,13 +46,13 @@ class DataSet:
 
     def __init__(self, options: DiskOptions, boot: str) -> None:
         self.options = options
-        self.engine: Engine = importlib.import_module(ENGINES[options.engine].module).Opened(options)
+        self.engine = CheckedEngine(options)
         shutil.rmtree(options.directory / "workbench", ignore_errors=True)  # of release 0.2; it held no data
         self._has_new_identity = False
         self._boot = boot
+        replay = self._start_from_engine()
         (begun,) = self.engine.get([layout.BEGUN_ROW])
         self._begun = None if begun is None else int.from_bytes(begun, "little")  # earlier releases have none
-        replay = self._start_from_engine()
         place = self._replay(replay)
         if place is None or self.state.segment < (self._begun or 0):
             replay = self._start_from_engine()
@@ -74,6 +73,7 @@ class DataSet:
 
     def _start_from_engine(self) -> Replay:
         self.state = self._stored_state()
+        self.engine.accepts_old_values = self.state.has_old_values
         self.records = Records(self.engine, self.state.seed)
         self.records.arrange(self.state.spaces, self.state.tallies)
         self.records.value_bytes_most = self.options.value_bytes_max
@@ -81,6 +81,8 @@ class DataSet:
 
     def _stored_state(self) -> State:
         (stored,) = self.engine.get([layout.STATE_ROW])
+        if stored is None and not self.options.has_replicas and journal.segments_in(self.options.directory):
+            raise layout.Damaged("the engine is empty, although it has a journal")
         new = State(secrets.token_bytes(16), secrets.token_hex(20), segment=0)  # no journal has segment 0
         state = new if stored is None else State.of(stored)
         if state.packed() != stored:  # an earlier release must refuse the data set before it reads the journal

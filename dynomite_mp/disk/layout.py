@@ -1,4 +1,4 @@
-"""Format 2 of a data set: the rows of the engine, and the entries (notes) of the journal.
+"""Format 3 of a data set: the rows of the engine, and the entries (notes) of the journal.
 
     row                                      value
     0 (4) | "state"                          State, as of the last checkpoint that was written to its end
@@ -11,13 +11,15 @@ Numbers in rows are big-endian, and all others are little-endian. A string is st
 hash_records.pyx says, and any other value as its DUMP payload. Each database has a row prefix, called its space. A
 flushed database gets a new space, and the rows of the old one are deleted in the background.
 
-Format 1 stored every hash as its DUMP payload. Such a record is still valid, and is converted when a command uses it.
-So opening a data set of format 1 only raises the number in its state, after which earlier releases refuse it.
+An engine without checksums stores each value behind a head that has them (checked_engine.py). Formats 1 and 2 had no
+such heads, and format 1 stored every hash as its DUMP payload. Their records are still valid, and are converted later.
+So opening an earlier data set only raises the number in its state, after which earlier releases refuse it.
 
     note    tag (1) | size (4) | content
 """
 
 import struct
+import zlib
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass, field
 from typing import Final, NamedTuple
@@ -26,7 +28,7 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.errors import StoreError
 
-FORMAT: Final = 2
+FORMAT: Final = 3
 DATABASES: Final = 16
 STATE_ROW: Final = bytes(4) + b"state"
 BEGUN_ROW: Final = bytes(4) + b"begun"
@@ -53,6 +55,10 @@ KIND_OF_DUMP: Final = {
     **dict.fromkeys((15, 19, 21, 26, 27), STREAM),
 }
 """The kind of a DUMP payload by its first byte. All other types are hashes with expiring fields."""
+
+
+class Damaged(StoreError):
+    """The engine's files are damaged or missing."""
 
 
 class Record(NamedTuple):
@@ -86,17 +92,28 @@ class State:
     tallies: list[list[int]] = field(default_factory=lambda: [[0] * 4 for _ in range(DATABASES)])
     """Per database: keys, expiring keys, the sum of their expiries in seconds, and hashes with expiring fields."""
     functions: bytes = b""
+    has_old_values: bool = False
+    """The engine may have values of format 1 or 2, which have no checksums."""
     format: int = FORMAT
 
     @classmethod
     def of(cls, data: bytes) -> "State":
-        fields = msgpack.unpackb(data)
-        if fields["format"] > FORMAT:
-            raise StoreError(f"the data set has format {fields['format']}", "start the release that wrote it")
-        return cls(**fields | {"format": FORMAT})
+        try:
+            fields = dict(msgpack.unpackb(data))
+            is_old = "crc32" not in fields and fields["format"] < 3
+            if not is_old and fields.pop("crc32") != zlib.crc32(msgpack.packb(fields)):
+                raise ValueError("its checksum is wrong")
+            if fields["format"] > FORMAT:
+                raise StoreError(f"the data set has format {fields['format']}", "start the release that wrote it")
+            fields.setdefault("has_old_values", is_old)
+            fields["format"] = FORMAT
+            return cls(**fields)
+        except (ValueError, TypeError, KeyError) as problem:
+            raise Damaged(f"the state cannot be read: {problem}") from problem
 
     def packed(self) -> bytes:
-        return bytes(msgpack.packb(asdict(self)))
+        fields = asdict(self)
+        return bytes(msgpack.packb(fields | {"crc32": zlib.crc32(msgpack.packb(fields))}))
 
 
 def fields_in(record: bytes | None) -> int:

@@ -13,7 +13,7 @@ import logging
 import shutil
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Final
+from typing import Any, Final
 
 from dynomite_mp.disk import free_space, layout
 from dynomite_mp.disk.checkpoint import Checkpoint
@@ -53,6 +53,7 @@ class Upkeep:
         self._unwritten_bytes = 0
         self._dropping: Future[int] | None = None
         self._compacting: Future[None] | None = None
+        self._converting: Future[bool] | None = None
         self._due_s = time.monotonic()  # when the next timed checkpoint is due
         self._looked_s = 0.0
         self._swept: list[bytes] = []  # expiry index rows for the next checkpoint to delete
@@ -62,6 +63,7 @@ class Upkeep:
         self._removed = self._compacted = 0
         self._failure = self._lack = ""
         self._checkpoints = 0
+        self._may_convert = True
         self._is_settling = False  # keys are being written back for a checkpoint
         self.is_hurried = False
         """BGSAVE has requested a checkpoint."""
@@ -103,6 +105,7 @@ class Upkeep:
             self._look_at_disk()
             self._compact()
         self._drop()
+        self._convert()
 
     def figures(self) -> dict[str, object]:
         """Return the statistics for INFO."""
@@ -170,9 +173,7 @@ class Upkeep:
     def _look_at_writer(self) -> None:
         if self._writing is None or not self._writing.done():
             return
-        problem, self._writing = self._writing.exception(), None
-        if isinstance(problem, ConnectionError):
-            raise problem
+        problem, self._writing = _problem_of(self._writing), None
         self._refuse(f"the engine does not take writes: {problem}" if problem else "", self._lack)
         if problem is None and self._unwritten is not None:
             if first_ms := self._unwritten[0].first_expiry_ms:
@@ -215,9 +216,13 @@ class Upkeep:
             return
         if not self._failure:
             self._start_writer()
-        elif not self._lack and all(work is None or work.done() for work in (self._dropping, self._compacting)):
+        elif not self._lack and all(
+            work is None or work.done() for work in (self._dropping, self._compacting, self._converting)
+        ):
             try:
                 data.engine.reopen()
+            except layout.Damaged:
+                raise
             except Exception as problem:  # each engine has its own errors; the next start waits for space if need be
                 raise StoreError(f"{data.options.engine} cannot be reopened: {problem}") from problem
             self._start_writer()
@@ -259,9 +264,7 @@ class Upkeep:
         """Delete the rows of flushed databases, a few at a time between checkpoints."""
         if self._dropping is not None and self._dropping.done():
             done, self._dropping = self._dropping, None
-            if isinstance(problem := done.exception(), ConnectionError):
-                raise problem
-            if problem is not None:
+            if (problem := _problem_of(done)) is not None:
                 log.error("keys of an emptied database stay on the disk until the next start: %s", problem)
             if problem is not None or not done.result():
                 self._spaces = self._dropped_from
@@ -290,11 +293,26 @@ class Upkeep:
                 dropped, position = dropped + len(rows), rows[-1]
         return dropped
 
+    def _convert(self) -> None:
+        """Add checksums to the values of an earlier format, a few at a time between checkpoints."""
+        data, last = self._data, self._converting
+        if not data.state.has_old_values or (last is not None and not last.done()):
+            return
+        if last is not None and (problem := _problem_of(last)):
+            if self._may_convert:
+                log.error("records of an earlier release have no checksums until the next start: %s", problem)
+            self._may_convert = False
+        elif last is not None and last.result():
+            data.state.has_old_values = data.engine.accepts_old_values = False
+            self.is_hurried = True  # the checkpoint stores the state
+        elif self._unwritten is None and not self._lack:
+            self._converting = self._writer.submit(data.engine.add_checksums)
+
     def _compact(self) -> None:
         if self._compacting is not None:
             if not self._compacting.done():
                 return
-            if problem := self._compacting.exception():
+            if problem := _problem_of(self._compacting):
                 log.error("the engine cannot compact: %s", problem)
             self._compacting = None
         removed = self._records.removed + self._removed
@@ -303,3 +321,10 @@ class Upkeep:
         if is_quiet and not self._lack and removed - self._compacted >= max(COMPACT_FROM, keys):
             self._compacted = removed
             self._compacting = self._compactor.submit(self._data.engine.compact)
+
+
+def _problem_of(work: Future[Any]) -> BaseException | None:
+    """Return the error of finished work. Raise it if the store must end."""
+    if isinstance(problem := work.exception(), ConnectionError | layout.Damaged):
+        raise problem
+    return problem

@@ -256,11 +256,11 @@ class Supervisor:
             record.reset_gauges()  # its connections are gone, and no other process updates its gauges
         if child.role is Role.DATASTORE and not expected:
             self._tell_role(Role.IO, "set", ["datastore_state", "down"])
-            if how.code is not None and child.state is ProcessState.STARTING:
-                said = datastore_files.last_words(self.parts)
-                if not datastore_files.give_up_if_refused(self.parts, said) and not child.was_ready:
-                    # A server that ends by itself before it ever answered cannot boot, whatever code it chose.
-                    how = Exit(code=ExitCode.BOOT_FAILED)
+            was_refused = how.code is not None and child.state is ProcessState.STARTING
+            said = datastore_files.last_words(self.parts) if was_refused else said
+            starts_empty = datastore_files.give_up_if_damaged(self.parts, how, was_starting=was_refused)
+            if was_refused and not (starts_empty or child.was_ready):  # it cannot boot, whatever code it chose
+                how = Exit(code=ExitCode.BOOT_FAILED)
         action = policy.exited(child, how, now_ms(), self.shutdown)
         if isinstance(action, policy.StopNode):
             logger.critical("the node cannot start: %s", f"{child.name}: {said}" if said else action.reason)

@@ -5,7 +5,10 @@ its changes until `write` has returned.
 """
 
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import Protocol
+
+from dynomite_mp.disk.layout import Damaged
 
 Changes = Iterable[tuple[bytes, bytes | None]]
 """Rows and their values. None deletes a row. No row occurs twice."""
@@ -30,3 +33,14 @@ class Engine(Protocol):
         """Clear the error state after a failed write. Data that a `write` has returned for stay. No other call runs."""
 
     def close(self) -> None: ...
+
+
+class EngineWithoutChecksums(Engine, Protocol):
+    def beside(self, rows: Sequence[bytes], size_bytes: int) -> list[tuple[bytes, bytes]]:
+        """Return the stored rows before and after each of these absent ones, with the first bytes of their values."""
+
+
+def check_table_files(directory: Path, pattern: str) -> None:
+    """Raise Damaged if tables have lost their file CURRENT. LevelDB and RocksDB would start anew, and delete them."""
+    if not (directory / "CURRENT").exists() and any(directory.glob(pattern)):
+        raise Damaged(f"{directory / 'CURRENT'} is missing")

@@ -60,6 +60,18 @@ class Opened:
                 cursor.close()
         return found
 
+    def beside(self, rows: Sequence[bytes], size_bytes: int) -> list[tuple[bytes, bytes]]:
+        found = []
+        with self:
+            cursor = self._db.cursor()
+            try:
+                for row in rows:
+                    later = cursor.set_range(row, dlen=size_bytes, doff=0)
+                    found += [later, (cursor.prev if later else cursor.last)(dlen=size_bytes, doff=0)]
+            finally:
+                cursor.close()
+        return [one for one in found if one is not None]
+
     def write(self, changes: Changes) -> None:
         for part in batches(changes, ROWS_AT_ONCE):
             with self:

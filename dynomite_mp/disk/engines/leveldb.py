@@ -7,7 +7,7 @@ import plyvel
 
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import free_space
-from dynomite_mp.disk.engines import Changes
+from dynomite_mp.disk.engines import Changes, check_table_files
 from dynomite_mp.disk.engines.batches import batches
 
 
@@ -18,6 +18,7 @@ class Opened:
 
     def _open(self) -> None:
         options = self._options
+        check_table_files(options.engine_directory, "*.ldb")
         margin_bytes = free_space.margin_bytes(options.directory)  # compactions and a recovery must fit into it
         self._db = plyvel.DB(
             str(options.engine_directory),
@@ -30,10 +31,10 @@ class Opened:
 
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
         get = self._db.get
-        return [get(row, fill_cache=False) for row in rows]
+        return [get(row, verify_checksums=True, fill_cache=False) for row in rows]
 
     def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
-        with self._db.iterator(start=position, fill_cache=False) as rows:
+        with self._db.iterator(start=position, verify_checksums=True, fill_cache=False) as rows:
             return list(itertools.islice(rows, count))
 
     def write(self, changes: Changes) -> None:

@@ -36,6 +36,17 @@ class Opened:
             cursor = reading.cursor()
             return list(itertools.islice(cursor, count)) if cursor.set_range(position) else []
 
+    def beside(self, rows: Sequence[bytes], size_bytes: int) -> list[tuple[bytes, bytes]]:
+        found = []
+        with self._db.begin(buffers=True) as reading:
+            cursor = reading.cursor()
+            for row in rows:
+                if has_next := cursor.set_range(row):
+                    found.append((bytes(cursor.key()), bytes(cursor.value()[:size_bytes])))
+                if cursor.prev() if has_next else cursor.last():
+                    found.append((bytes(cursor.key()), bytes(cursor.value()[:size_bytes])))
+        return found
+
     def write(self, changes: Changes) -> None:
         left = iter(changes)
         while (first := next(left, None)) is not None:

@@ -11,7 +11,7 @@ import rocksdict
 
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import free_space
-from dynomite_mp.disk.engines import Changes
+from dynomite_mp.disk.engines import Changes, check_table_files
 from dynomite_mp.disk.engines.batches import batches
 
 STALLED: Final = "Write stall"
@@ -58,6 +58,7 @@ class Opened:
         self._open()
 
     def _open(self) -> None:
+        check_table_files(self._options.engine_directory, "*.sst")
         how = _settings(self._options)
         # Unless the column family is named, rocksdict gives it the options that its files were created with.
         self._db: Any = rocksdict.Rdict(str(self._options.engine_directory), how, {"default": how})

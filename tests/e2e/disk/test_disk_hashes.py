@@ -9,6 +9,7 @@ import msgpack
 import pytest
 
 from dynomite_mp.disk import journal, layout
+from dynomite_mp.disk.checked_engine import MARK
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.disk_store import DiskStore, workbench
@@ -159,7 +160,9 @@ def test_format_1(tmp_path, engine):
         assert "another identity" not in store.log()
         if engine == "lmdb":
             with lmdb.open(str(store.directory / "lmdb"), readonly=True) as files, files.begin() as reading:
-                assert msgpack.unpackb(reading.get(layout.STATE_ROW))["format"] == 2
+                assert msgpack.unpackb(reading.get(layout.STATE_ROW))["format"] == 3
+            wait_for(lambda: not layout.State.of(rows_of(store)[layout.STATE_ROW]).has_old_values, 60, "checksums")
+            assert {value[0] for row, value in rows_of(store).items() if row != layout.STATE_ROW} == {MARK}
         assert (store.call("HSET", "large", "field:1", "changed"), store.call("HINCRBY", "small", "a", 1)) == (0, 3)
         for _ in range(2):
             store.crash()

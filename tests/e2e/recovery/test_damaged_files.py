@@ -5,15 +5,21 @@ import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import hiredis
 import pytest
 
 from dynomite_mp.disk import journal
 from dynomite_mp.protocol.redis.requests import request
 from tests.kit.cluster import LAYOUTS, Cluster, figures, running_cluster
+from tests.kit.load.disk_store import checkpoint
 from tests.kit.nodes import Node, Nodes, wait_for
 from tests.kit.rdb_values import servers
 
 HALF_A_TRANSFER = request("MULTI") + request("DECRBY", "a", 100) + request("INCRBY", "b", 100)[:-9]
+ENGINE_HARMS: dict[str, Callable[[Path], object]] = {
+    "flipped bit": lambda path: path.write_bytes(path.read_bytes().replace(b"amount=1", b"amount=9")),
+    "missing": Path.unlink,
+}
 
 
 def data_dir(node: Node) -> Path:
@@ -46,6 +52,19 @@ def crash_datastore(node: Node, harm: Callable[[], object] = lambda: None) -> No
     os.kill(pid, signal.SIGKILL)
     wait_for(lambda: node.pid_of("datastore") != pid and node.states() == {"running"}, 30, "a new datastore")
     wait_for(lambda: node.call("EXISTS", "no such key") == 0, 30, "the node to use it")
+
+
+def store_amount(node: Node) -> None:
+    """Write a key, and wait until only the engine has it."""
+    assert node.call("SET", "amount", "amount=1000000") == b"OK"
+    wait_for(lambda: stored_amount(node), 30, "the key")
+    with node.store() as store:
+        checkpoint(store)
+
+
+def stored_amount(node: Node) -> object:
+    with node.store() as store:
+        return store.call("GET", "amount")
 
 
 def transfer(node: Node) -> None:
@@ -88,6 +107,20 @@ def test_a_lone_disk_store_gives_up_a_zeroed_tail_of_its_journal_and_nothing_els
     path.write_bytes(damaged := path.read_bytes().replace(b"identity", b"Identity", 1))
     assert node.start(wait=False).wait() == 4 and path.read_bytes() == damaged
     assert "no other node has its keys" in node.log()
+
+
+@pytest.mark.parametrize("harm", ENGINE_HARMS)
+def test_a_lone_disk_store_refuses_a_damaged_engine_and_moves_nothing(nodes: Nodes, harm: str) -> None:
+    node = nodes.start(datastore_engine="lmdb")
+    store_amount(node)
+    node.stop()
+    ENGINE_HARMS[harm](file_of(node, "lmdb/data.mdb"))
+    if harm == "flipped bit":  # only a read finds it
+        assert isinstance(node.start().call("GET", "amount"), hiredis.ReplyError)
+    else:
+        assert node.start(wait=False).wait() == 4
+    wait_for(lambda: "no other node has its keys" in (data_dir(node) / "datastore.log").read_text(), 30, "the reason")
+    assert not kept(node) and file_of(node, "journal.*")
 
 
 @pytest.fixture(scope="module")
@@ -141,6 +174,23 @@ def test_a_replica_heals_its_journal(cluster: Cluster) -> None:
 
     with_transfers(cluster, lambda: crash_datastore(node, harm))
     assert kept(node)
+
+
+@pytest.mark.parametrize("harm", ["flipped bit", "cut"])
+def test_a_replica_moves_a_damaged_engine_away_and_syncs(cluster: Cluster, harm: str) -> None:
+    node, before = cluster.nodes[2], set(kept(cluster.nodes[2]))
+    damage = ENGINE_HARMS.get(harm, lambda path: os.truncate(path, 8192))
+    cluster.wait_leading()
+    store_amount(node)
+    node.stop()
+    damage(file_of(node, "lmdb/data.mdb"))
+    damaged = file_of(node, "lmdb/data.mdb").read_bytes()
+    node.start()
+    assert wait_for(lambda: stored_amount(node), 60, "the key") == b"amount=1000000"
+    cluster.wait_leading()
+    cluster.wait_equal()
+    (moved,) = (path / "data.mdb" for path in set(kept(node)) - before if path.is_dir())
+    assert b"amount=9" in moved.read_bytes() if harm == "flipped bit" else moved.read_bytes() == damaged
 
 
 def test_a_node_heals_its_own_files_and_needs_no_full_sync(cluster: Cluster) -> None:

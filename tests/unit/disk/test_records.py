@@ -81,8 +81,8 @@ def test_records_equal_a_dictionary_whatever_leaves_memory_and_whenever_checkpoi
 def test_a_damaged_record_and_a_newer_format_are_refused():
     with pytest.raises(StoreError, match="damaged"):
         records_over(Rows({bytes(20): b"\0" * 9 + b"\xff" * 4})).get([bytes(20)])
-    with pytest.raises(StoreError, match="format 3"):
-        State.of(State(SEED, "", format=3).packed())
+    with pytest.raises(StoreError, match="format 4"):
+        State.of(State(SEED, "", format=4).packed())
 
 
 def test_of_a_journal_that_is_cut_or_changed_anywhere_only_whole_frames_before_that_are_read(tmp_path):

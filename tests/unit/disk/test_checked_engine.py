@@ -1,0 +1,89 @@
+"""A read of a damaged engine raises Damaged, and never returns a wrong value."""
+
+import contextlib
+import importlib
+import os
+import random
+
+import pytest
+
+from dynomite_mp.datastore.engines import ENGINES, DiskOptions
+from dynomite_mp.disk import layout
+from dynomite_mp.disk.checked_engine import CheckedEngine
+from tests.kit import damage
+from tests.kit.load.disk_store import lacks
+
+RANDOM = random.Random(1)
+ROWS = dict(sorted((b"\0\0\0\1" + RANDOM.randbytes(16), b"\0" + RANDOM.randbytes(60)) for _ in range(500)))
+ROW = list(ROWS)[250]
+HARMS = {
+    "value": lambda path: damage.flip_bit(path, path.read_bytes().rindex(ROWS[ROW][8:]) + 20),
+    "row": lambda path: damage.flip_bit(path, path.read_bytes().rindex(ROW[10:]) + 5),
+}
+
+
+@pytest.fixture(params=[name for name in ENGINES if name != "mysql"])
+def options(request, tmp_path):
+    if lacks(request.param):
+        pytest.skip(lacks(request.param))
+    return DiskOptions(request.param, tmp_path, "", "", "", 16 << 20, 1000)
+
+
+def opened(options, accepts_old_values=False):
+    engine = CheckedEngine(options)
+    engine.accepts_old_values = accepts_old_values
+    return contextlib.closing(engine)
+
+
+def file_of_rows(options):
+    with opened(options) as engine:
+        engine.write(ROWS.items())
+    with opened(options) as engine:  # LevelDB writes its table now
+        assert list(engine.get([ROW, ROW + b"?", b"\0", b"\xff"])) == [ROWS[ROW], None, None, None]
+    (path,) = (path for pattern in ("data.mdb", "*.sst", "*.ldb", "*.db") for path in options.directory.rglob(pattern))
+    return path
+
+
+@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize("is_scan", [False, True])
+def test_damage_is_found_by_a_read_and_by_a_scan(options, harm, is_scan):
+    HARMS[harm](file_of_rows(options))
+    with pytest.raises(layout.Damaged), opened(options, accepts_old_values=True) as engine:
+        engine.after(b"\0", 1000) if is_scan else engine.get(list(ROWS))
+
+
+@pytest.mark.parametrize("options", ["rocksdb", "leveldb"], indirect=True)
+@pytest.mark.parametrize("pattern", ["CURRENT", "MANIFEST-*", "*.[sl][sd][tb]"])
+def test_a_missing_file_is_damage_and_costs_no_other_file(options, pattern):
+    table = file_of_rows(options)
+    for path in (missing := list(options.engine_directory.glob(pattern))):
+        path.unlink()
+    with pytest.raises(layout.Damaged):
+        CheckedEngine(options)
+    assert table in missing or table.exists()
+
+
+@pytest.mark.parametrize("options", ["rocksdb", "leveldb", "berkeleydb"], indirect=True)
+def test_a_file_that_is_cut_is_damage(options):
+    os.truncate(path := file_of_rows(options), path.stat().st_size // 2 + 1)
+    with pytest.raises(layout.Damaged), opened(options) as engine:
+        engine.get(list(ROWS))
+
+
+def test_values_of_earlier_formats_are_read_and_get_checksums(options):
+    old = dict(sorted((ROWS | dict([layout.begun(255), (layout.expiry_row(1, ROW), b"")])).items()))
+    with contextlib.closing(importlib.import_module(ENGINES[options.engine].module).Opened(options)) as bare:
+        bare.write(old.items())
+    with opened(options, accepts_old_values=True) as engine:
+        while not engine.add_checksums():
+            assert list(engine.get([*old, ROW + b"?"])) == [*old.values(), None]
+        engine.accepts_old_values = False
+        assert dict(engine.after(b"\0", 1000)) == old
+
+
+def test_every_flipped_bit_of_the_state_is_found():
+    packed = layout.State(bytes(16), "identity").packed()
+    for bit in range(8 * len(packed)):
+        changed = (int.from_bytes(packed) ^ 1 << bit).to_bytes(len(packed))
+        with pytest.raises(layout.Damaged):
+            layout.State.of(changed)
