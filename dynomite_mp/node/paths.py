@@ -16,6 +16,8 @@ from dynomite_mp.errors import DynomiteError
 from dynomite_mp.ipc.segment import slab_name
 from dynomite_mp.node.lock import LOCK_NAME
 
+LIBRARIES_FILE = "functions.json"  # in the data directory
+
 
 class UnusableDirectory(DynomiteError):
     """A directory of the node cannot be made or must not be used."""

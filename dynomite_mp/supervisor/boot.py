@@ -30,7 +30,7 @@ from dynomite_mp.ipc.slab import Slab, SlabError
 from dynomite_mp.node import identity, users_in_force
 from dynomite_mp.node.identity import NodeIdentity
 from dynomite_mp.node.lock import Held, LockedFile
-from dynomite_mp.node.paths import NodePaths
+from dynomite_mp.node.paths import LIBRARIES_FILE, NodePaths
 from dynomite_mp.supervisor import checks
 from dynomite_mp.supervisor.listeners import Listeners
 from dynomite_mp.supervisor.notify import Notifier
@@ -160,7 +160,8 @@ def sweep_slabs() -> None:
 
 
 def _heal_files(data_dir: Path) -> None:
-    for path in (data_dir / identity.FILE, data_dir / MAP_FILE, managed.directory_of(data_dir) / managed.RECORD_FILE):
+    own = [data_dir / name for name in (identity.FILE, MAP_FILE, LIBRARIES_FILE)]
+    for path in (*own, managed.directory_of(data_dir) / managed.RECORD_FILE):
         checked_files.heal(path, data_dir)
 
 

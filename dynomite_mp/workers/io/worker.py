@@ -164,7 +164,7 @@ class IoWorker(Worker):
         self._watch = ServiceWatch(sources, self._broadcasts, context.port.slab, is_first=context.index == 0)
         parts = self._path, self._sessions, self._broadcasts, self.config, context.datastore
         is_redis = self.config.data_store is DataStore.REDIS
-        self._dispatcher = Dispatcher(*parts, self._watch) if is_redis else MemcacheDispatcher(*parts)
+        self._dispatcher = Dispatcher(*parts, self._watch, context.data_dir) if is_redis else MemcacheDispatcher(*parts)
         self._configure(self.config)
 
     def _open_relay(self) -> Relay:

@@ -55,6 +55,28 @@ def test_they_come_back_with_their_data_and_everything_works(cluster: Cluster) -
     wait_for(lambda: not cluster.replica_problems(), 10, "the replicas to be equal")
 
 
+def test_a_node_that_missed_changes_of_libraries_gets_them_after_all_nodes_restart(cluster: Cluster) -> None:
+    def code(name: str, version: int) -> bytes:
+        return f"#!lua name={name}\nredis.register_function('{name}', function() return {version} end)".encode()
+
+    def codes(node: Node) -> set[bytes]:
+        with node.store() as store:
+            return {library[-1] for library in store.call("FUNCTION", "LIST", "WITHCODE")}
+
+    first, second, last = cluster.nodes
+    for name in ("kept", "gone"):
+        wait_for(lambda name=name: first.call("FUNCTION", "LOAD", "REPLACE", code(name, 9)) == name.encode(), 30)
+    wait_for(lambda: len(codes(last)) == 2, 30, "both libraries")
+    last.stop()
+    assert first.call("FUNCTION", "LOAD", "REPLACE", code("kept", 10)) == b"kept"
+    assert first.call("FUNCTION", "DELETE", "gone") == b"OK"
+    for node in (first, second):
+        node.stop()
+    cluster.start()
+    wait_for(lambda: all(codes(node) == {code("kept", 10)} for node in cluster.nodes), 30, "the last changes")
+    cluster.wait_leading()
+
+
 def test_a_replica_that_was_away_has_the_same_expiries(cluster: Cluster) -> None:
     first, *_, last = cluster.nodes
     commands = {

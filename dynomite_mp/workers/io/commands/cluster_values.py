@@ -3,17 +3,25 @@
     tell(name, value) --broadcast--> every io worker: the last value of each name wins
     periodically: a worker offers its timestamps --> workers with older values, or none, get the new ones
 
-A node that was down or joins later therefore has the values within OFFER_TICKS seconds. They are kept in memory, in
-addition to the datastores' own copies. Nothing is sent until a value has been set.
+A node that was down or joins later therefore has the values within OFFER_TICKS seconds. Nothing is sent until a
+value has been set.
+
+Values that outlast a restart in the datastore need a file, which has their timestamps and the deletions. Without it, a
+node that has missed a change could not be told from one that has made it.
 """
 
+import logging
 import time
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Final
 
+from dynomite_mp import checked_files
 from dynomite_mp.protocol.dnode.questions import ALL_NODES
 from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.io.commands.sessions import Session
+
+log = logging.getLogger("dynomite_mp.io")
 
 OFFER_TICKS: Final = 3
 
@@ -24,19 +32,29 @@ class ClusterValues:
     """The values of one subject.
 
     The first io worker of each node calls `apply(name, value)` for each new value. An empty value deletes the name.
+    It does not call `apply` for the values that it reads from `path`.
     """
 
-    def __init__(self, context: CommandContext, subject: str, apply: Callable[[bytes, bytes], object]) -> None:
+    def __init__(
+        self, context: CommandContext, subject: str, apply: Callable[[bytes, bytes], object], path: Path | None = None
+    ) -> None:
         self._context = context
         self._subject = subject
         self._apply = apply
-        self._entries: dict[bytes, Entry] = {}
+        self._path = path
+        self._entries: dict[bytes, Entry] = _read(path) if path else {}
+        self._is_unsaved = False
         self._ticks = 0
         context.broadcasts.handlers |= {subject: self._take, f"{subject}?": self._wanted}
 
     @property
     def values(self) -> dict[bytes, bytes]:
         return {name: value for name, (_, value) in self._entries.items() if value}
+
+    @property
+    def names(self) -> list[bytes]:
+        """All names, the deleted ones included."""
+        return list(self._entries)
 
     async def tell(
         self, values: Mapping[bytes, bytes], session: Session | None = None, *, is_found: bool = False
@@ -49,6 +67,8 @@ class ClusterValues:
 
     def tick(self) -> None:
         self._ticks += 1
+        if self._is_unsaved:
+            self._save()
         if self._entries and self._ticks % OFFER_TICKS == 0:
             self._context.spawn(self._offer())
 
@@ -62,8 +82,40 @@ class ClusterValues:
         return [name for name, told in times.items() if name not in self._entries or self._entries[name][0] < told]
 
     def _take(self, entries: Mapping[bytes, Entry]) -> None:
-        for name, (told, value) in entries.items():
-            if (told, value) > self._entries.get(name, (-1, b"")):
-                self._entries[name] = told, value
-                if self._context.conversations.is_first_worker:
-                    self._apply(name, value)
+        newer = {
+            name: (told, value)
+            for name, (told, value) in entries.items()
+            if (told, value) > self._entries.get(name, (-1, b""))
+        }
+        self._entries |= newer
+        if not self._context.conversations.is_first_worker:
+            return
+        if any(told for told, _ in newer.values()):
+            self._save()
+        for name in sorted(newer, key=lambda name: bool(newer[name][1])):  # a new value may reuse what was deleted
+            self._apply(name, newer[name][1])
+
+    def _save(self) -> None:
+        """Store the values that clients have set. After a failure, each tick tries again."""
+        if self._path is None:
+            return
+        rows = [[name.hex(), told, value.decode("latin-1")] for name, (told, value) in self._entries.items() if told]
+        try:
+            checked_files.write(self._path, {"values": rows})
+        except OSError as failure:
+            if not self._is_unsaved:
+                log.error("%s cannot be written: %s; check the disk of data_dir", self._path, failure.strerror)
+            self._is_unsaved = True
+        else:
+            self._is_unsaved = False
+
+
+def _read(path: Path) -> dict[bytes, Entry]:
+    try:
+        rows = checked_files.read(path)["values"]
+        return {bytes.fromhex(name): (told, value.encode("latin-1")) for name, told, value in rows}
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError, KeyError) as problem:
+        log.error("%s cannot be read: %s; the other nodes replace it", path, problem)
+        return {}

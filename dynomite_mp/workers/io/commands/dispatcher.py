@@ -8,6 +8,7 @@ dispatcher (path.conversations).
 """
 
 from collections.abc import Callable, Coroutine
+from pathlib import Path
 from typing import Any, Final
 
 from dynomite_mp.config.reading import Config
@@ -69,6 +70,7 @@ class Dispatcher:
         config: Config,
         store: DatastoreAddress | None,
         watch: ServiceWatch,
+        data_dir: Path | None = None,
     ) -> None:
         self.context = context = CommandContext(path.conversations, broadcasts, config)
         self._sessions = sessions
@@ -78,7 +80,7 @@ class Dispatcher:
         self._execution = Execution(context, self._channels, Watches(context, path, store), store, self._blocked.woken)
         self._events = KeyEvents(context, store)
         self._evictions = Evictions(context, path.log, store)
-        self._functions = Functions(context)
+        self._functions = Functions(context, data_dir)
         self._newer = NewerCommands(context)
         self._replicas = Wait(context)
         self._tracked = TrackedClients(context, sessions, store)
@@ -117,9 +119,12 @@ class Dispatcher:
             **self._administration.handlers,
             "reset": self._reset,
         }
-        sessions.on_leaving, sessions.on_closed = self._blocked.leave, self._closed
+        self._register(path)
+
+    def _register(self, path: RequestPath) -> None:
+        self._sessions.on_leaving, self._sessions.on_closed = self._blocked.leave, self._closed
         path.conversations.dispatcher = self
-        sessions.withholds = self._sentinel.withholds
+        self._sessions.withholds = self._sentinel.withholds
         path.forms.connect(self._execution)
 
     def serve_log(self, service: LogService) -> None:

@@ -7,8 +7,10 @@ datastore's functions that is at most a second old.
 
 import asyncio
 import logging
+from pathlib import Path
 
 from dynomite_mp.errors import Fate
+from dynomite_mp.node.paths import LIBRARIES_FILE
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
 from dynomite_mp.protocol.redis.function_scripts import Function, functions_in, libraries_in, script_of
 from dynomite_mp.protocol.redis.refusals import fate
@@ -22,11 +24,11 @@ log = logging.getLogger("dynomite_mp.io")
 
 
 class Functions:
-    def __init__(self, context: CommandContext) -> None:
+    def __init__(self, context: CommandContext, data_dir: Path | None) -> None:
         self._context = context
-        self._libraries = ClusterValues(context, "libraries", self._load)
+        self._libraries = ClusterValues(context, "libraries", self._load, data_dir and data_dir / LIBRARIES_FILE)
         self._turn = asyncio.Lock()
-        self._unloaded: set[bytes] = set()  # libraries to load again, because the datastore was unavailable
+        self._unloaded = set(self._libraries.names)  # libraries whose last change the datastore may have missed
         self._has_looked = False
         self._listing: asyncio.Task[None] | None = None
         self._functions: dict[bytes, Function] = {}
@@ -39,14 +41,18 @@ class Functions:
             self._context.spawn(self.learn())
         if self.is_known:
             self._outdate()
-        while self._unloaded:
-            name = self._unloaded.pop()
-            self._load(name, self._libraries.values.get(name, b""))
+        self._load_missed()
 
     def on_new_datastore(self) -> None:
-        if self._context.conversations.is_first_worker:
-            for name, code in self._libraries.values.items():
-                self._load(name, code)
+        self._unloaded.update(self._libraries.names)
+        self._load_missed()
+
+    def _load_missed(self) -> None:
+        names, self._unloaded = self._unloaded, set()
+        if names and self._context.conversations.is_first_worker and not self._context.is_alone:
+            codes = self._libraries.values
+            for name in sorted(names, key=codes.__contains__):  # a deleted library may have the same functions
+                self._load(name, codes.get(name, b""))
 
     @property
     def is_known(self) -> bool:
@@ -91,7 +97,7 @@ class Functions:
         if is_error(listed):
             return
         self._functions = functions_in(listed)
-        if not self._has_looked:  # after a restart of all nodes only their datastores know the libraries
+        if not self._has_looked:  # only the datastores know the libraries that no client has loaded through a cluster
             self._has_looked = True
             self._context.spawn(self._libraries.tell(libraries_in(listed), is_found=True))
 
