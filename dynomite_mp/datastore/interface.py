@@ -36,6 +36,8 @@ class StoreOptions(NamedTuple):
     """The datastore holds no other shard, so it can be flushed as a whole."""
     clock_ms: Callable[[], int] = int
     """The node's wall clock, for a datastore whose own clock may differ from it."""
+    own_flushes: Callable[[], int] | None = None
+    """How many flushes the node has sent to the datastore outside the log; None: unknown."""
 
 
 class InterruptedRecord(bytes):

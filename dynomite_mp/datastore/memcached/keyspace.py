@@ -42,6 +42,7 @@ class Keyspace:
         Each replica lists its own keys, because it may hold items that the leader has evicted.
         """
         if self._is_only_shard:
+            self._transactions.flushes.note_own()
             (reply,) = yield from self._transactions.write([FLUSH_ALL], None, is_last=False)
             if reply.startswith(b"OK"):
                 return

@@ -13,6 +13,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Applied, Exchange, Job, StoreOptions
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
+from dynomite_mp.datastore.memcached.flushes import Flushes
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import ItemConflicts
 from dynomite_mp.datastore.memcached.transactions import NO_OP, Transactions
@@ -31,7 +32,7 @@ class MemcacheStore:
     """`owns(key)` says whether a key is of this shard."""
 
     def __init__(self, shard: str, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
-        self._transactions = Transactions(shard)
+        self._transactions = Transactions(shard, Flushes(options.own_flushes))
         self._keyspace = Keyspace(self._transactions, owns, options.is_only_shard)
         self._seed = options.secret
         self._clock_ms = options.clock_ms
@@ -81,6 +82,7 @@ class MemcacheStore:
     def check(self) -> Job[None]:
         yield from self._transactions.check()
         told = yield from _statistics(b"stats\r\n")
+        self._transactions.flushes.note_count(int(told.get(b"cmd_flush", 0)))
         evictions, used, limit = (int(told.get(name, 0)) for name in (b"evictions", b"bytes", b"limit_maxbytes"))
         self.evicts = evictions > 0 or 2 * used >= limit
 

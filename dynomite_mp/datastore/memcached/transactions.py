@@ -11,7 +11,8 @@ The counter is a sequence lock. It tells three things:
 - It differs from what this connection expects: memcached has executed a pipeline of an earlier connection late.
   Nothing can stop such a pipeline, so the replica gives up its position and gets a full sync.
 - It is missing: memcached has evicted or flushed it. A restart ends every connection, so within one connection the
-  position still holds and is stored again. On a new connection it is unknown.
+  position still holds and is stored again, unless another client has sent a flush (flushes.py). On a new connection it
+  is unknown.
 
 Invariant: the counter is never stored beside an outdated record.
 """
@@ -20,6 +21,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, InterruptedRecord, Job
+from dynomite_mp.datastore.memcached.flushes import Flushes
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.memcache.items import item_in, line_of
 
@@ -43,7 +45,8 @@ def position_keys(shard: str) -> tuple[bytes, bytes]:
 class Transactions:
     """The pipelines of one replica."""
 
-    def __init__(self, shard: str) -> None:
+    def __init__(self, shard: str, flushes: Flushes) -> None:
+        self.flushes = flushes
         self._counter_key, self._record_key = position_keys(shard)
         self._add = [line_of(b"ma", self._counter_key, b"v D%d" % step) for step in range(3)]
         self._count = FIRST_COUNT
@@ -51,6 +54,7 @@ class Transactions:
 
     def read_record(self) -> Job[bytes | None]:
         """Read the stored record on a new connection."""
+        yield from self.flushes.begin()
         counter, reply = yield Exchange(self._add[0] + line_of(b"mg", self._record_key, b"v f t"), 2)
         if not (counter.startswith((b"VA ", b"NF")) and reply.startswith((b"VA ", b"EN"))):
             raise trouble(reply if counter.startswith((b"VA ", b"NF")) else counter, "use memcached 1.6.10 or later")
@@ -96,6 +100,9 @@ class Transactions:
         """Store both items again. A record that memcached refuses costs only a full sync after the next restart."""
         if self._record is None:
             return
+        if (yield from self.flushes.has_foreign()):
+            yield Exchange(line_of(b"md", self._counter_key), 1)
+            raise DatastoreTrouble("another client has flushed memcached, so this replica needs a full sync")
         (reply,) = yield Exchange(self._put_record(self._record), 1)
         removal = b"" if reply.startswith(b"HD") else line_of(b"md", self._record_key)
         yield Exchange(removal + _put(self._counter_key, b"%d" % self._count), 2 if removal else 1)

@@ -58,6 +58,17 @@ def test_flush_all_deletes_what_the_leader_has_evicted_and_keeps_the_positions(c
     assert [figures(node).get("log_full_syncs", 0) for node in cluster.nodes] == full_syncs
 
 
+def test_a_memcached_that_is_flushed_directly_gets_its_items_again(cluster):
+    keys = KEYS[:20]
+    with Text(cluster.nodes[0].host) as client:
+        assert {client.set(key, b"kept") for key in keys} == {b"STORED\r\n"}
+    wait_held(cluster, dict.fromkeys(keys, b"kept"), keys)
+    with store_of(cluster.nodes[-1]) as store:
+        assert store.call(b"flush_all") == b"OK\r\n"
+    wait_held(cluster, dict.fromkeys(keys, b"kept"), keys)
+    cluster.wait_leading()
+
+
 def test_clients_neither_see_nor_change_the_positions(cluster):
     node = cluster.nodes[-1]
     with Text(node.host) as client, store_of(node) as store:

@@ -8,12 +8,15 @@ import pytest
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, InterruptedRecord, StoreOptions
 from dynomite_mp.datastore.memcached.store import MemcacheStore
-from dynomite_mp.datastore.memcached.writes import MemcacheCommands
-from dynomite_mp.protocol.log.entries import Entry
+from dynomite_mp.datastore.memcached.transactions import position_keys
+from dynomite_mp.datastore.memcached.writes import FLUSH, MemcacheCommands
+from dynomite_mp.protocol.log.entries import OVERWRITE, Entry
 from dynomite_mp.protocol.memcache.client_text import requests_in
+from dynomite_mp.protocol.memcache.items import line_of
 from tests.kit.load.memcache_client import BareMemcached
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
+FLUSH_WRITE = (OVERWRITE, 0, (), FLUSH, b"", 0)
 
 
 def now_ms():
@@ -30,7 +33,8 @@ class Replica:
 
     def __init__(self, client, secret):
         self.client = client
-        options = StoreOptions(secret=secret, is_only_shard=True, clock_ms=now_ms)
+        self.own_flushes = 0
+        options = StoreOptions(secret=secret, is_only_shard=True, clock_ms=now_ms, own_flushes=lambda: self.own_flushes)
         self.store = MemcacheStore("shard", lambda _: True, options)
         self.record = self.run(self.store.open())
 
@@ -79,11 +83,28 @@ def test_an_evicted_position_is_stored_again_and_a_restart_loses_it(connect):
     replica = connect()
     assert replica.record is None
     replica.run(replica.store.save(b"first"))
-    replica.client.call(b"flush_all")
+    for key in position_keys("shard"):
+        assert replica.client.call(line_of(b"md", key).rstrip()) == b"HD\r\n"
     replica.run(replica.store.check())
     assert connect(server=replica.server).record == b"first"
     replica.server.kill()
     assert connect(server=replica.server.start()).record is None
+
+
+@pytest.mark.parametrize("is_writing", [False, True])
+def test_only_the_flush_of_another_client_voids_the_position(connect, is_writing):
+    replica = connect()
+    replica.run(replica.store.save(b"first"))
+    replica.run(replica.store.apply([Entry(1, 1, 0, [(0, 0, 0, None, [FLUSH_WRITE], 0)])], (), b"second", False))
+    replica.own_flushes += 1
+    replica.client.call(b"flush_all")
+    replica.run(replica.store.check())
+    assert connect(server=replica.server).record == b"second"
+    for command in (b"stats reset", b"flush_all"):
+        replica.client.call(command)
+    with pytest.raises(DatastoreTrouble, match="another client has flushed"):
+        replica.run(replica.store.save(b"third") if is_writing else replica.store.check())
+    assert connect(server=replica.server).record is None
 
 
 def test_a_pipeline_that_was_cut_short_marks_its_record_until_the_next_one(connect):

@@ -249,6 +249,8 @@ class MemcacheDispatcher:
         if not self.context.conversations.is_first_worker:
             return None
         if number not in self._flushes:
+            if self._service is not None:
+                self._service.own_flushes += 1
             self._flushes[number] = self.context.send(None, request(b"mc:local", b"flush_all %d\r\n" % delay_s))
         return self._flushes[number].result() if self._flushes[number].done() else b""
 

@@ -94,6 +94,7 @@ class LogService:
         self._is_resting = self._is_leaving = self._is_closed = False
         self._tick_s = 0.0
         self.commands = self._kind.commands
+        self.own_flushes = 0  # see StoreOptions
         self.reply = path.log.reply
         self.conflicts = ConflictTally(self.commands.split_key)
         self.note_conflict = self.conflicts.note
@@ -355,7 +356,7 @@ class LogService:
         user, password = (store.user, store.password) if store else (None, None)
         secret = secrets.token_hex(16).encode()
         options = StoreOptions(config.databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
-        options = options._replace(clock_ms=lambda: self.wall_us() // 1000)
+        options = options._replace(clock_ms=lambda: self.wall_us() // 1000, own_flushes=lambda: self.own_flushes)
         return self._kind.datastore(shard.name, self.keys_in(shard), options)
 
     def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:
