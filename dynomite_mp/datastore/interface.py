@@ -242,6 +242,9 @@ class Commands(Protocol):
 
     def writes_stream(self, command: bytes) -> bool: ...
 
+    def sets_deadline(self, command: bytes) -> bool:
+        """Whether it changes only the deadline of one key, and leaves no write if that key is missing."""
+
     def may_hang(self, command: bytes) -> bool:
         """Whether it can keep a datastore busy for long, as a script can."""
 

@@ -103,6 +103,9 @@ class MemcacheCommands:
     def split_key(self, name: bytes) -> tuple[int, bytes]:
         return 0, name
 
+    def sets_deadline(self, command: bytes) -> bool:
+        return False
+
     def may_hang(self, command: bytes) -> bool:
         return False
 

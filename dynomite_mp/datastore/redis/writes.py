@@ -53,6 +53,7 @@ COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 """Equal datastores may reply differently to these, or the difference does not matter."""
 WHOLE_SUM: Final = re.compile(rb"[\n,]-?\d{1,15}\r\n")
 ROWS: Final = {spelling: row for row in COMMANDS for spelling in (row.name.encode(), row.name.upper().encode())}
+DEADLINE_COMMAND: Final = re.compile(rb"\*\d\r\n\$\d\r\n(P?EXPIRE(AT)?|PERSIST)\r\n", re.IGNORECASE)
 STREAM_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n[xX]")
 
 
@@ -248,6 +249,9 @@ class RedisCommands:
 
     def split_key(self, name: bytes) -> tuple[int, bytes]:
         return split_name(name)
+
+    def sets_deadline(self, command: bytes) -> bool:
+        return DEADLINE_COMMAND.match(unaddressed(command)[1]) is not None
 
     def may_hang(self, command: bytes) -> bool:
         return may_hang(command)

@@ -30,6 +30,7 @@ from dynomite_mp.replication.datacenters.exchange import Exchange
 from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, Overwrites, StoredReplies
+from dynomite_mp.replication.log.late_writes import LaterWrites, Transaction, unlogged_commands
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.surroundings import Surroundings
 
@@ -41,6 +42,7 @@ BYTES_MOST: Final = 4 << 20
 REMOTE_WRITES_MOST: Final = 4096
 """Far fewer than a shipper has in flight, so that the next ones are here when a transaction ends."""
 MERGE_IDLE_ROUNDS: Final = 30
+UNLOGGED_BYTES_MOST: Final = 64 << 10  # of a transaction whose requests stay in memory for a second
 
 Answer = tuple[str, int, int, int, bytes | None]
 """The node that has asked, the origin, the level, the request's number, and the reply."""
@@ -61,6 +63,8 @@ class Batch:
     journal: dict[bytes, None] = field(default_factory=dict)
     wanted: dict[int, list[bytes]] = field(default_factory=dict)
     """By the number of a merged entry: the keys whose whole values its sender is to send."""
+    has_commands: bool = False
+    """It has writes that are not overwrites. A late overwrite has to go underneath those."""
     protocol: int = 0
     size_bytes: int = 0
     remote_writes: int = 0
@@ -90,6 +94,10 @@ class Batch:
             return False
         return len(self.works) < WORKS_MOST and len(self.journal) < KEYS_MOST and self.size_bytes < BYTES_MOST
 
+    def meets(self, writes: Sequence[Write], origin: int) -> bool:
+        """Whether another origin's request may write one of those keys."""
+        return any(write[2][0] in self.journal for write in writes) and bool(self.origins.keys() - {origin})
+
     def admits(self, work: Work) -> bool:
         """A connection speaks one protocol version at a time, and a watch must see the writes before it."""
         if work.protocol and self.protocol and work.protocol != self.protocol:
@@ -115,6 +123,7 @@ class Batches:
         self._executor = copy.datastore.executor()
         self._stored = StoredReplies(copy)
         self._overwrites = Overwrites(copy)
+        self._later = LaterWrites(copy, around.host.wall_us())
         self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
@@ -123,6 +132,7 @@ class Batches:
         """To be called about once a second, between two batches."""
         self._stored.forget_unused()
         self._overwrites.forget_old(self._around.host.wall_us())
+        self._later.forget_old(self._around.host.wall_us())
         self._executor.forget_old(self._around.wall_ms())
         merges = self._merges.items()
         self._merges = {source: (merge, idle + 1) for source, (merge, idle) in merges if idle < MERGE_IDLE_ROUNDS}
@@ -170,6 +180,8 @@ class Batches:
             work = prepare(payload, protocol, batch.started_us // 1000) if kind < BLIND else None
             if work is not None and not batch.admits(work):
                 break
+            if kind == BLIND and batch.has_commands and batch.meets(payload, origin):
+                break
             waiting.popleft()
             if kind <= BLIND:
                 self._around.host.count("log_executed_requests", 1 if type(payload) is bytes else len(payload))
@@ -190,6 +202,8 @@ class Batches:
             elif kind == BLIND:
                 if not self._overwrites.covers(since, timestamp):
                     yield from self._overwrites.extend(since)
+                if not self._later.covers(since, timestamp):
+                    yield from self._later.extend(since)
                 self._add_blind(batch, origin, asked[2])
             elif kind == MOVE_HOME:
                 moved = self._exchange.homes.move(payload, copy.origins | batch.origins) if self._exchange else {}
@@ -214,6 +228,7 @@ class Batches:
 
     def _add_command(self, batch: Batch, work: Work, origin: int, number: int, level: int) -> None:
         batch.add(work, origin, number, batch.started_us, None, AT_ONE if level == AT_ANY else AT_QUORUM)
+        batch.has_commands |= not work.is_overwrite
         if keys := work.keys if work.is_overwrite else work.overwritten:
             self._overwrites.note_keys(keys, batch.started_us, origin)
 
@@ -229,11 +244,19 @@ class Batches:
                 self._around.host.count("log_incomplete_merges")
                 log.error("old writes from an outbox are dropped, since later ones may exist: %.200r", work.keys)
                 losing = set(work.keys)
-        if losing:
-            work = self._executor.prepare_writes([write for write in writes if write[2][0] not in losing])
+        later = self._later.meeting(work.keys, since, timestamp)
+        if losing or later:
+            writes = [write for write in writes if write[2][0] not in losing]
+            writes = self._later.on_top(writes, origin, timestamp, later) if later else writes
+            work = self._executor.prepare_writes(writes)
         timestamp = min(timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         batch.add(work, origin, number, timestamp, b"", AT_ONE)
         self._overwrites.note_keys(work.keys, timestamp, origin)
+        for command, asked_us in unlogged_commands(later, origin):
+            if self._around.host.commands.sets_deadline(command):
+                again = self._executor.prepare(command, 2, asked_us // 1000)
+                if again.keys and again.keys[0] in work.keys and batch.admits(again):
+                    batch.add(again, origin, number, asked_us, b"", AT_ONE)
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         number, kind, _, _, (source, *payload), since, _ = request
@@ -307,6 +330,9 @@ class Batches:
             operations.append((0, 0, batch.started_us, None, batch.notes, AT_QUORUM))
         if record:
             keys = list(executed.keys)
+            if batch.has_commands:
+                unlogged = [one[0] for one in batch.asked] if batch.size_bytes <= UNLOGGED_BYTES_MOST else ()
+                self._later.recent.append(Transaction(batch.started_us, seq, batch.journal, unlogged))
             batch.entry = Entry(
                 self._term, seq, copy.commit, operations, keys, executed.present, executed.absent, batch.origins
             )

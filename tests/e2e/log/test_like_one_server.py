@@ -219,3 +219,20 @@ def test_a_producers_id_is_known_after_a_failover():
 
 def test_random_pipelines_get_the_replies_of_one_server():
     assert differential.run(find_store_binary(), 2400, 1)[1] == []
+
+
+@pytest.mark.parametrize(("words", "asked"), [(("INCR",), ("GET",)), (("PEXPIREAT", 2**42), ("PEXPIRETIME",))])
+def test_a_set_at_one_busy_node_undoes_no_later_write_at_another(cluster, words, asked):
+    leader, busy, other = leader_first(cluster)
+    with contextlib.ExitStack() as stack:
+        first, *crowd = (stack.enter_context(at_level(busy, "DC_ONE")) for _ in range(21))
+        second = stack.enter_context(at_level(other, "DC_ONE"))
+        for number in range(100):
+            for client in crowd:
+                client.send("SET", "crowd", number)
+            assert [client.reply() for client in crowd] == [b"OK"] * 20
+            assert first.call("SET", f"k{number}", 5) == b"OK"
+            second.call(words[0], f"k{number}", *words[1:])
+        assert first.call("WAIT", 2, 30_000) == 2
+    found = {stored(leader, *asked, f"k{number}") for number in range(100)}
+    assert found == {b"6" if words == ("INCR",) else 2**42}

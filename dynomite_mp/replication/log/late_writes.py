@@ -1,0 +1,89 @@
+"""A blind overwrite that reaches the leader after writes that began later, at other nodes.
+
+Its coordinator has answered before the leader had it. So its client may have gone on, and an INCR or EXPIRE of the
+same key can overtake it. The leader applies those writes again on top of it. The replies that they got stand.
+
+Invariant: a write counts as later only if the leader has executed it after the overwrite's timestamp. That timestamp is
+no earlier than the leader's clock at the reply, so a write that had ended before is never repeated.
+"""
+
+from collections import deque
+from collections.abc import Collection, Iterator, Sequence
+from itertools import repeat, takewhile
+from typing import Final, NamedTuple
+
+from dynomite_mp.datastore.interface import Conflicts, Job
+from dynomite_mp.protocol.log.entries import Write, entry_of
+from dynomite_mp.protocol.log.messages import WRITE, Asked
+from dynomite_mp.replication.log.local_copy import LocalCopy
+
+KEPT_US: Final = 1_000_000
+
+
+class Transaction(NamedTuple):
+    started_us: int
+    seq: int
+    keys: Collection[bytes]
+    """Those that its requests name."""
+    unlogged: Sequence[Asked]
+    """Its requests, because the log has no trace of an EXPIRE that found no key."""
+
+
+class LaterWrites:
+    """The leader's transactions by time. It keeps the recent ones, and reads older ones from its log on demand."""
+
+    def __init__(self, copy: LocalCopy, now_us: int) -> None:
+        self._copy = copy
+        self.recent: deque[Transaction] = deque()
+        self._recent_us, self._recent_after = now_us, copy.log.last  # `recent` has all from that time and entry on
+        self._older: dict[bytes, list[Transaction]] = {}
+        self._older_after = self._recent_after
+
+    def forget_old(self, now_us: int) -> None:
+        while self.recent and self.recent[0].started_us < now_us - KEPT_US:
+            self._recent_us, self._recent_after = self.recent.popleft()[:2]
+        self._older, self._older_after = {}, self._recent_after
+
+    def covers(self, since: int, timestamp: int) -> bool:
+        return timestamp >= self._recent_us or since >= self._older_after
+
+    def extend(self, since: int) -> Job[None]:
+        for page in self._copy.log.pages(since):
+            for entry in (entry for entry in page if entry.seq <= self._older_after):
+                found = Transaction(max((one[2] for one in entry.operations), default=0), entry.seq, (), ())
+                for key in entry.keys:
+                    self._older.setdefault(key, []).append(found)
+            if page[-1].seq >= self._older_after:
+                break
+            yield from self._copy.datastore.pause()
+        self._older_after = since
+
+    def meeting(self, keys: Sequence[bytes], since: int, timestamp: int) -> list[Transaction]:
+        """Return the later transactions that name one of these keys, oldest first."""
+        later = takewhile(lambda one: one.started_us > timestamp, reversed(self.recent))
+        found = {one.seq: one for one in later if any(map(one.keys.__contains__, keys))}
+        for key in keys if self._older else ():
+            found |= {one.seq: one for one in self._older.get(key, ()) if one.started_us > timestamp}
+        return [found[seq] for seq in sorted(found) if seq > since]
+
+    def on_top(self, writes: Sequence[Write], origin: int, timestamp: int, later: Sequence[Transaction]) -> list[Write]:
+        """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
+        cannot be repeated."""
+        datastore, now_ms = self._copy.datastore, later[-1].started_us // 1000
+        newest = {write[2][0]: write for write in writes}
+        conflicts: dict[bytes, Conflicts] = {}
+        entries = (entry_of(packed) for one in later for packed in self._copy.log.read(one.seq, 0))
+        for own, _, when, _, effects, _ in (operation for entry in entries for operation in entry.operations):
+            for part in (part for whole in effects for part in datastore.by_key(whole)) if own != origin else ():
+                if part[2] and part[2][0] in newest and when > timestamp:
+                    conflicts.setdefault(part[2][0], datastore.conflicts()).note(when, part, False)
+        merged = (own.merge(timestamp, newest[key], 0, now_ms) or () for key, own in conflicts.items())
+        return [*(write for write in writes if write[2][0] not in conflicts), *(one for own in merged for one in own)]
+
+
+def unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tuple[bytes, int]]:
+    """Yield the commands of other origins that may have changed nothing, each with its time."""
+    for one in later:
+        for _, own, (_, kind, _, _, payload, _, _) in one.unlogged:
+            if own != origin and kind == WRITE:
+                yield from zip([payload] if type(payload) is bytes else payload, repeat(one.started_us))

@@ -1,0 +1,52 @@
+"""A SET that is answered from an outbox, and that writes at other nodes overtake on its way to the leader."""
+
+import pytest
+
+from tests.sim.log.datacenters import remote_differences, settle_all
+from tests.sim.log.runs import FAULTS, ask, differences, settle, started
+from tests.sim.log.scripts import leader_first, stored
+
+CASES = {
+    "increments": ("old", ["INCR k", "INCRBY k 10"], b"16", False),
+    "increments of a new key": (None, ["INCR k", "INCR k"], b"7", False),
+    "expiry": ("old", ["PEXPIRE k 100000"], b"5", True),
+    "expiry of a new key": (None, ["PEXPIRE k 100000"], b"5", True),
+    "both": (None, ["INCR k", "PEXPIRE k 100000", "APPEND k 0"], b"60", True),
+    "deletion": ("old", ["INCR k", "DEL k", "INCR k"], b"1", False),
+}
+
+
+def overtake(world, old, commands):
+    leader, first, second = leader_first(world)[:3]
+    if old:
+        ask(second, "SET", "k", 100, level="DC_QUORUM")
+        ask(second, "INCRBY", "k", 1000)  # it has ended before the SET, so it is not repeated
+    first.node.outboxes.is_delaying = True
+    assert ask(first, "SET", "k", 5) == b"OK"
+    for text in commands:
+        ask(second, *text.split())
+    return leader, first, second
+
+
+@pytest.mark.parametrize(("old", "commands", "value", "expires"), CASES.values(), ids=CASES)
+@pytest.mark.parametrize("remote", [(), [(1, 1)]], ids=["one datacenter", "two"])
+def test_later_writes_are_applied_on_top(old, commands, value, expires, remote):
+    world = started(remote=remote)
+    settle_all(world)
+    leader, first, _ = overtake(world, old, commands)
+    first.node.outboxes.is_delaying = False
+    settle_all(world)
+    assert (stored(leader, "k"), ask(leader, "PTTL", "k") > 0) == (value, expires)
+    assert (remote_differences if remote else differences)(world) == []
+
+
+def test_a_new_leader_finds_the_later_writes_in_its_log():
+    world = started()
+    leader, first, second = overtake(world, "old", ["INCR k", "INCR k"])
+    first.kill()
+    world.run(3)
+    FAULTS["kill"](world, leader)()
+    world.run(1)
+    first.start()
+    settle(world)
+    assert stored(second, "k") == b"7" and differences(world) == []
