@@ -23,7 +23,7 @@ from collections import deque
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
@@ -40,6 +40,7 @@ log = logging.getLogger("dynomite_mp.io")
 PAGE_BYTES: Final = 1 << 20
 PAGE_KEYS_FIRST, PAGE_KEYS_MOST = 16, 4096
 SKIPPED_MOST: Final = 64
+TOGETHER_MOST: Final = DIRTY_KEYS_STORED // 2
 RELOADED_MOST: Final = 10_000
 UNUSED_TIMEOUTS: Final = 12
 RETRY_MS: Final = 5000  # after the datastore has refused values in every form
@@ -108,6 +109,7 @@ class Copier:
         self._sent_ms = self._moved_ms = self._again_ms = 0.0
         self._page_keys = PAGE_KEYS_FIRST
         self._large: dict[bytes, None] = {}
+        self._reloaded: dict[bytes, None] = {}  # since no key was dirty
         self._is_portable = False
 
     @property
@@ -172,17 +174,32 @@ class Copier:
             self._asked = None
             self._arrived.clear()
         dirty, (at, cursor) = self._copy.dirty, self._place
+        if self._reloaded and not dirty:
+            self._reloaded = {}
         if not (dirty or self._arrived or at < len(self._passes)):
             return None
         if self._asked is None and len(self._arrived) < 2 and self._around.now_ms >= self._again_ms:
-            wants_page = may_scan and at < len(self._passes) and len(dirty) < self._page_keys
+            dirty_most = self._page_keys if self._copy.has_position else PAGE_KEYS_MOST
+            wants_page = may_scan and at < len(self._passes) and len(dirty) < dirty_most
             if wants_page and not self._passes[at].is_own:  # the source reads it while the last one is applied
                 self._ask((), cursor, self._place)
             elif wants_page and not self._arrived:
                 return self._ask_about_own(self._passes[at])
             elif dirty and not self._arrived:
-                self._ask(list(islice(dirty, self._page_keys)), None, None)
+                self._ask(self._to_reload(), None, None)
         return self._put() if self._arrived and self._arrived[0][1].seq == self._copy.log.last else None
+
+    def _to_reload(self) -> list[bytes]:
+        """A write of several keys makes all of them dirty if one is. So keys that become dirty again are read together
+        with the others, or they could take turns for ever."""
+        dirty, reloaded = self._copy.dirty, self._reloaded
+        keys = list(islice(dirty, self._page_keys))
+        if not (self.is_scanning or reloaded.keys().isdisjoint(keys)):
+            keys = list(islice(dict.fromkeys(chain(keys, reversed(reloaded), dirty)), TOGETHER_MOST))
+        if len(reloaded) > TOGETHER_MOST:
+            reloaded.clear()
+        reloaded |= dict.fromkeys(key for key in keys if not key.startswith(RESERVED))
+        return keys
 
     def _is_usable(self, values: Values) -> bool:
         """Whether the entry at which they were read is in the leader's log, and not yet passed here."""

@@ -269,12 +269,14 @@ class Batches:
         wanted = batch.wanted[number] = []
         if kind == VALUES:
             writes, timestamps = payload
+            yield from merge.look_up(timestamps)
             self._around.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
             for key, timestamp in timestamps.items():
                 if own := merge.winning([write for write in writes if write[2][0] == key], {key: timestamp}):
                     batch.add(self._executor.prepare_writes(own), origin, number, timestamp, None, source)
         else:
             operations, present = payload
+            yield from merge.look_up(key for operation in operations for write in operation[4] for key in write[2])
             for operation in operations:
                 if not merge.has(operation):
                     writes, keys = merge.writes_for(operation, present, batch.started_us // 1000)

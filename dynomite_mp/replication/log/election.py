@@ -15,10 +15,13 @@ An old leader is fenced by the epoch: replicas that have voted refuse its entrie
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
+from typing import Final
 
 from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Status, known
 from dynomite_mp.replication.log.shards import Shard
+
+FENCE_EPOCHS: Final = 1024
 
 
 class Verdict(IntEnum):
@@ -55,6 +58,16 @@ def verdict(
 def awaited(shard: Shard, voters: Mapping[str, Status], decision: Decision) -> list[str]:
     """Return the replicas that are not declared lost, and have not yet said what their datastores hold."""
     return [one for one in shard.members if one not in decision.lost and not (one in voters and voters[one].is_open)]
+
+
+def fencing_epoch(shard: Shard, candidate: str, highest: int) -> int:
+    """Return the epoch for an election without members that are declared lost.
+
+    It skips many epochs. If those members return and elect a leader among themselves, its epochs stay below, and its
+    log loses. No majority keeps this epoch unique, so each member has its own.
+    """
+    least, own = highest + FENCE_EPOCHS, shard.members.index(candidate) * FENCE_EPOCHS // len(shard.members)
+    return least + (own - least) % FENCE_EPOCHS
 
 
 def may_join(shard: Shard, member: str, heard: Mapping[str, Status], decision: Decision) -> bool:

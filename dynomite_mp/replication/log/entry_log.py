@@ -2,7 +2,7 @@
 
 Invariants:
 - log matching: two logs that have an entry with the same term and sequence number are equal up to it;
-- an entry that somebody still needs leaves the log only when the table of changed keys has its keys.
+- an entry that somebody still needs leaves the log only when the table of changed keys has its keys, or the disk is full.
 """
 
 import logging
@@ -168,6 +168,10 @@ class EntryLog:
         if self._first_with_room and self.index(self._first_with_room - 1):
             self._records.trim(self._first_with_room, 0, UNLIMITED)
             self._first_with_room = 0
+
+    def make_room(self, keep_from: int, most_bytes: int) -> None:
+        """Remove the entries that have no room on a full disk, where the table cannot take their keys."""
+        self._records.trim(min(keep_from, self._records.first_within(most_bytes)), 0, UNLIMITED)
 
     # ---- the table of changed keys
 

@@ -3,7 +3,7 @@
 All three are read from the log on demand, so they need no replication of their own and any new leader has them.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import repeat
 from typing import Final
@@ -135,15 +135,17 @@ class Merge:
     """The leader's side of one hand-over: what its log has since the two logs diverged, by key.
 
     `first_us` is the time of the other side's first write. If that side began empty, earlier writes are not concurrent
-    with its own. Otherwise its nearly empty values could win against all that the leader has.
+    with its own, and its whole values replace no key that the leader had. They were computed without that key.
     """
 
     def __init__(self, copy: LocalCopy, source: int, since: int, first_us: int = 0) -> None:
         self._copy = copy
         self._concurrent_us = 0 if since else first_us
         self._source = source
+        self._was_here: dict[bytes, bool] = {}  # by key, if the other side began empty
         self.scan = Scan(since, since)
         self._keys: dict[bytes, KeyHistory] = {}
+        self._merged: set[bytes] = set()
         self._requests: set[tuple[int, int]] = set()
         self._highest: dict[int, int] = {}  # the request number of each origin
         self._restated: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
@@ -174,9 +176,17 @@ class Merge:
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 for key in write[2] if write[0] < PUBLISHED else ():
                     history = self._keys.get(key) or self._keys.setdefault(key, KeyHistory())
+                    if source == self._source and not self._since:
+                        self._merged.add(key)
                     history.unread.append((timestamp, write, source == self._source))
         for origin, number in entry.origins.items():
             self._highest[origin] = max(number, self._highest.get(origin, 0))
+
+    def look_up(self, keys: Iterable[bytes]) -> Job[None]:
+        """Take note of the keys that the leader has, before the other side's writes of them are merged."""
+        if not self._since and (new := [key for key in dict.fromkeys(keys) if key not in self._was_here]):
+            missing = set((yield from self._copy.datastore.missing(new)))
+            self._was_here |= {key: key not in missing and key not in self._merged for key in new}
 
     def _conflicts_of(self, key: bytes) -> Conflicts:
         history = self._keys.get(key)
@@ -191,7 +201,7 @@ class Merge:
 
     def is_concurrent(self, key: bytes) -> bool:
         """Whether the leader's side has written the key."""
-        return not self._conflicts_of(key).merge_value(0)
+        return self._was_here.get(key, False) or not self._conflicts_of(key).merge_value(0)
 
     def has(self, operation: Operation) -> bool:
         """Whether the request was executed on both sides, because its coordinator sent it again."""
@@ -223,12 +233,15 @@ class Merge:
                 wanted += keys
             else:
                 writes += merged
+                if merged and write[0] == OVERWRITE and keys[0] in self._was_here:
+                    self._was_here[keys[0]] = False
         return writes, wanted
 
     def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
         """Those of the other side's whole values that win."""
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
         losing.update(key for key, timestamp in timestamps.items() if self._is_outdated(key, timestamp))
+        losing.update(filter(self._was_here.get, timestamps))
         return [write for write in writes if write[2][0] not in losing]
 
     def _is_outdated(self, key: bytes, timestamp: int) -> bool:

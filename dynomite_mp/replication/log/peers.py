@@ -43,6 +43,8 @@ class Peer:
     """It is in this datacenter, and has this version of the protocol or a later one."""
     outboxes: dict[str, int] = field(default_factory=dict)
     echo_us: int | None = None
+    agreed_us: int | None = None
+    """This node's wall clock minus its monotonic clock, when the two nodes last agreed on the time."""
     lowest_us: int = 0
     highest_us: deque[int] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES))
 
@@ -140,16 +142,23 @@ class Peers:
     def clock_error_us(self, own_offset_us: int) -> int:
         """By how much this node's clock is ahead of most others, or behind if negative; 0: it is within the limit.
 
-        A clock is right if no reachable node disagrees. If only two nodes know each other's clocks, the later one
-        counts as wrong while the other node can lead, because a datastore whose clock is ahead deletes keys.
+        A clock is right if no reachable node disagrees. Of only two nodes, the one whose clock has jumped since they
+        agreed is wrong. If they never agreed, the later clock is wrong, because it makes a datastore delete keys.
+        Neither is wrong if the other cannot take over.
         """
         skews = self.skews_us(own_offset_us)
+        for member in (member for member, skew in skews.items() if not skew):
+            self.all[member].agreed_us = own_offset_us
         if not any(skew for member, skew in skews.items() if member in self.routes):
             return 0
         if len(skews) == 1:
             ((member, skew),) = skews.items()
-            is_fit = any(status.can_lead for status in self.all[member].statuses.values())
-            return max(skew, 0) if is_fit else 0
+            peer = self.all[member]
+            if not any(status.can_lead and status.position > START for status in peer.statuses.values()):
+                return 0
+            if peer.agreed_us is None:
+                return max(skew, 0)
+            return skew if abs(own_offset_us - peer.agreed_us) > self._limits.skew_ms * 1000 else 0
         errors = sorted(skews.values())
         lower, upper = errors[(len(errors) - 1) // 2], errors[len(errors) // 2]
         return max(lower, 0) or min(upper, 0)

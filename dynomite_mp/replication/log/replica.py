@@ -16,6 +16,7 @@ Invariants:
 import logging
 from collections import deque
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -31,6 +32,7 @@ from dynomite_mp.replication.log.election import (
     best,
     current_decision,
     decisions_in,
+    fencing_epoch,
     is_new,
     may_join,
     preference,
@@ -51,9 +53,6 @@ HAS_OTHER_LOG: Final = (
     "%s has the log of another cluster. Decide which data stays. Stop the nodes with the other data, and start them "
     "with an empty data_dir and an empty datastore"
 )
-FENCE_EPOCHS: Final = 1024
-"""A leader that is elected without replicas that were declared lost skips so many epochs. If those return and elect a
-leader among themselves, its epochs stay below, and its log loses."""
 
 
 class Replica:
@@ -233,6 +232,8 @@ class Replica:
         self._set_role(None)
         self._set_readable(False)
         self._report(f"its files cannot be written: {failure.strerror}; check the disk of data_dir")
+        with suppress(OSError):  # it is reported already
+            self.copy.log.make_room(self.copy.commit + 1, self._around.limits.log_bytes)
 
     def _close(self, trouble: str) -> None:
         """What the datastore holds is read anew before anything else is done."""
@@ -596,7 +597,8 @@ class Replica:
             self._may_stand_ms = now_ms if self._may_stand_ms is None else self._may_stand_ms
             if now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * self._around.heartbeat_ms):
                 is_fencing = self._verdict(me, voters) is not Verdict.CLEAN and self.copy.ballot.decision.lost
-                self._stand(max(status.epoch for status in statuses.values()) + (FENCE_EPOCHS if is_fencing else 1))
+                highest = max(status.epoch for status in statuses.values())
+                self._stand(fencing_epoch(self.shard, me, highest) if is_fencing else highest + 1)
             return
         self._may_stand_ms = None
         absent = [self._around.peers.all[one] for one in self.shard.members if one not in statuses]
@@ -612,6 +614,8 @@ class Replica:
             has_old_keys = any(status.contents == Contents.UNKNOWN for status in statuses.values())
             if has_old_keys and all(map(is_new, statuses.values())):
                 return  # an empty replica would serve as if those keys did not exist
+            if any(status.is_open and status.position > START for status in statuses.values()):
+                usable = [one for one in usable if statuses[one].position > START or statuses[one].remains]
             if usable and max(usable, key=lambda one: self._rank(one, statuses)) == me:
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
                 self._set_role(Leader(self._around, self.shard, self.copy, self._source, -self._host.nonce()))

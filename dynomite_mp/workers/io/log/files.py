@@ -18,6 +18,7 @@ import ctypes
 import errno
 import logging
 import os
+import shutil
 import struct
 from array import array
 from bisect import bisect_right
@@ -33,6 +34,7 @@ from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
 log = logging.getLogger("dynomite_mp.io")
 
 SEGMENT_BYTES: Final = 4 << 20
+SEGMENTS_LEAST: Final = 4  # that stay on a full disk
 SPARE_BYTES: Final = 8 << 20
 HEAD: Final = struct.Struct("<II")
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
@@ -243,7 +245,11 @@ class SegmentFiles:
         self._drop(0, count)
 
     def first_within(self, most_bytes: int) -> int:
+        """The records also leave as much of the disk free as they take, because the datastore may be on it."""
         size_bytes = sum(segment.size_bytes for segment in self._segments)
+        if size_bytes > SEGMENTS_LEAST * SEGMENT_BYTES:
+            share_bytes = (size_bytes + shutil.disk_usage(self._directory).free) // 2
+            most_bytes = min(most_bytes, max(share_bytes, SEGMENTS_LEAST * SEGMENT_BYTES))
         for segment in self._segments:
             if size_bytes <= most_bytes:
                 break

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.log.runs import FAULTS, ask, differences, partition, settle, started
+from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.unit.replication.log.test_recovery import QUORUM, SHORT_LOG, count_of, replace_disk, write
 
@@ -68,6 +68,62 @@ def test_of_two_replicas_the_one_whose_clock_is_ahead_does_not_lead(world):
     c.start()
     settle(world)
     assert count_of(a, b"session") == 20
+
+
+@pytest.mark.parametrize("racks", [2, 3])
+def test_two_replicas_that_each_led_alone_have_different_epochs(racks):
+    world = started(racks=racks)
+    machines = leader_first(world)
+    for machine in machines:
+        machine.kill()
+    for machine in machines[:2]:
+        machine.start()
+        world.run(1)
+        replica_of(machine).force_election()
+        world.run(1)
+        assert replica_of(machine).status().term > 0 and ask(machine, "INCR", machine.member) == 1
+        machine.kill()
+    world.start()
+    settle(world)
+    assert differences(world) == [] and all(stored(machine, one.member) == b"1" for one in machines[:2])
+
+
+def test_of_two_replicas_the_one_whose_clock_falls_behind_does_not_lead():
+    world = started(racks=2)
+    leader, follower = leader_first(world)
+    world.run(1)
+    follower.clock_offset_us = -HOUR_US
+    world.run(3)
+    assert world.counts["log_elections"] == 1 and "behind" in replica_of(follower).trouble
+
+
+def test_an_empty_replica_with_another_clock_does_not_displace_the_survivor():
+    world = started(racks=2)
+    survivor, other = leader_first(world)
+    assert ask(survivor, "INCR", "n", **QUORUM) == 1
+    survivor.kill()
+    replace_disk(other)
+    other.clock_offset_us = -3_000_000
+    world.start()
+    world.run(3)
+    assert ask(other, "INCR", "n") == 2
+
+
+def test_a_follower_catches_up_while_writes_of_several_keys_spread_its_dirty_keys():
+    world = started(limits=SHORT_LOG._replace(log_bytes=1 << 30))
+    leader, _, victim = leader_first(world)
+    names = [f"{{k}}{number}" for number in range(4)]
+    for name in ("{k}source", *names):
+        ask(leader, "SADD", name, "member", **QUORUM)
+
+    def copy(number=0):
+        send(leader, (b"SUNIONSTORE", names[number % 4].encode(), b"{k}source"), "DC_QUORUM", lambda *_: None)
+        world.at(200, copy, number + 1)
+
+    copy()
+    replica_of(victim).reload([b"{k}0"])
+    world.run(0.002)
+    assert world.run(0.2, lambda: not replica_of(victim).copy.dirty, every_us=0)
 
 
 def test_a_lone_survivor_goes_on_when_its_clock_is_corrected(world):
@@ -145,6 +201,7 @@ def test_an_outbox_undoes_no_write_that_the_leader_has_no_record_of():
 def test_writes_at_replicas_that_began_empty_are_added_to_the_survivors_values(world):
     survivor, *others = leader_first(world)
     ask(survivor, "APPEND", "text", "old", **QUORUM)
+    ask(survivor, "SADD", "{s}all", "old", **QUORUM)
     for machine in others:
         replace_disk(machine)
     heal = partition(world, [survivor.member])
@@ -152,6 +209,9 @@ def test_writes_at_replicas_that_began_empty_are_added_to_the_survivors_values(w
         machine.start()
     world.run(2)
     assert ask(others[0], "APPEND", "text", "new") == 3
+    for text in ("SADD {s}some x", "SUNIONSTORE {s}all {s}all {s}some", "SADD {s}own y", "SUNIONSTORE {s}own {s}some"):
+        assert ask(others[0], *text.split()) == 1
     heal()
     settle(world)
     assert stored(survivor, "text") == b"oldnew"
+    assert (set(stored(survivor, "{s}all")), set(stored(survivor, "{s}own"))) == ({b"old"}, {b"x"})

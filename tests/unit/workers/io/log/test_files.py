@@ -5,6 +5,7 @@ import os
 import resource
 import shutil
 import signal
+from types import SimpleNamespace
 
 import pytest
 
@@ -195,6 +196,15 @@ def test_trimming_removes_whole_segments_and_never_the_newest(reopen, keep_from,
     records = reopen()
     records.trim(keep_from, least_bytes, most_bytes)
     assert_goes_on(records, reopen, first, 10)
+
+
+def test_the_records_leave_as_much_of_the_disk_free_as_they_take(reopen, monkeypatch):
+    records = reopen()
+    for number in range(11, 41):
+        records.append([record(number)])
+    assert records.first_within(1 << 40) == 1
+    monkeypatch.setattr(files.shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+    assert 20 <= records.first_within(1 << 40) <= 25
 
 
 def test_an_append_that_fails_halfway_leaves_no_record(reopen):
