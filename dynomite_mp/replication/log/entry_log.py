@@ -2,7 +2,7 @@
 
 Invariants:
 - log matching: two logs that have an entry with the same term and sequence number are equal up to it;
-- an entry that somebody still needs leaves the log only when the table of changed keys has its keys, or the disk is full.
+- unless the disk is full, an entry that somebody needs leaves the log only when the table of changed keys has its keys.
 """
 
 import logging

@@ -97,7 +97,7 @@ class MovingMachine(Machine):
 
     def __init__(self, world, configured, contacts=()):
         local = configured.local
-        super().__init__(world, f"{local.rack}/{local.host}@{local.dc}")
+        super().__init__(world, f"{local.rack}/{local.host}/0@{local.dc}")
         self.name, self.address = self.member, local.address
         self._configured, self._contacts = configured, contacts
         self.stored = Stored()
