@@ -225,6 +225,10 @@ class Datastore(Protocol):
     def conflicts(self) -> Conflicts: ...
 
 
+ReadParts = tuple[Sequence[tuple[int, bytes]], Callable[[Sequence[bytes]], bytes]]
+"""The group and the request of each part of a read, and the function that makes one reply of the parts' replies."""
+
+
 class Commands(Protocol):
     """What a coordinator needs to know of the protocol of its clients."""
 
@@ -239,6 +243,9 @@ class Commands(Protocol):
 
     def split_key(self, name: bytes) -> tuple[int, bytes]:
         """The database, and the key in it."""
+
+    def split_read(self, command: bytes, groups: Sequence[int]) -> ReadParts | None:
+        """`groups` has a number for each key. None: the read needs all its keys in one datastore."""
 
     def writes_stream(self, command: bytes) -> bool: ...
 

@@ -17,8 +17,11 @@ harmless, and it never builds on the value that a follower has:
 
 import re
 from collections.abc import Sequence
+from itertools import groupby
+from operator import itemgetter
 from typing import Final
 
+from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.memcached.transactions import position_keys
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.memcache.forms import absolute_request
@@ -30,6 +33,7 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 Words = list[bytes]
 
 HIT: Final = b"HD"
+END: Final = b"END\r\n"
 FLUSH: Final = request(b"mc:flush_all", b"0")
 BLIND_BYTES_MOST: Final = 256 << 10
 """A leader whose memcached may refuse an item of this size reports itself as full, which stops blind writes."""
@@ -105,6 +109,15 @@ class MemcacheCommands:
 
     def sets_deadline(self, command: bytes) -> bool:
         return False
+
+    def split_read(self, command: bytes, groups: Sequence[int]) -> ReadParts | None:
+        """Each run of keys with the same group is one part, which keeps their order. A failed part counts as misses."""
+        name, *keys = words_in(command)
+        if name not in (b"mc:get", b"mc:gets"):
+            return None
+        runs = groupby(zip(groups, keys, strict=True), itemgetter(0))
+        parts = [(group, request(name, *(key for _, key in run))) for group, run in runs]
+        return parts, lambda replies: b"".join(one[: -len(END)] for one in replies if one.endswith(END)) + END
 
     def may_hang(self, command: bytes) -> bool:
         return False

@@ -13,12 +13,13 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Final
 
+from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.redis.calls import Calls
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
 from dynomite_mp.datastore.redis.per_write import in_order, joins, plain_set, simple_writes, split_name
 from dynomite_mp.datastore.redis.stream_state import COMPLETED, StreamState
 from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
-from dynomite_mp.protocol.redis import blocking, group_claims
+from dynomite_mp.protocol.redis import blocking, fragment, group_claims
 from dynomite_mp.protocol.redis.categories import may_hang
 from dynomite_mp.protocol.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.protocol.redis.databases import named, unaddressed
@@ -252,6 +253,19 @@ class RedisCommands:
 
     def sets_deadline(self, command: bytes) -> bool:
         return DEADLINE_COMMAND.match(unaddressed(command)[1]) is not None
+
+    def split_read(self, command: bytes, groups: Sequence[int]) -> ReadParts | None:
+        try:
+            whole = fragment.split(command, groups)
+        except ValueError:
+            return None
+
+        def merged(replies: Sequence[bytes]) -> bytes:
+            for part, reply in enumerate(replies):
+                whole.answer(part, reply)
+            return whole.reply()
+
+        return list(zip(whole.groups, whole.frames, strict=True)), merged
 
     def may_hang(self, command: bytes) -> bool:
         return may_hang(command)

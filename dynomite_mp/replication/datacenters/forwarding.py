@@ -8,11 +8,12 @@ Invariant: after writes have failed over, this node sends the shard's leader no 
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, Protocol
 
+from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AWAIT, MOVED, READ, WRITE, RemoteStatus
 from dynomite_mp.replication.datacenters.homes import Homes, moves_in
 from dynomite_mp.replication.datacenters.origins import overlaps
@@ -128,7 +129,37 @@ class Forwarding:
                     self._stand_ins += [] if one in self._stand_ins else [one]
                     self.has_failed_over = True
                 return True
-        return False
+        return pending.kind == READ and self._read_in_parts(pending)
+
+    def _read_in_parts(self, pending: Pending) -> bool:
+        """Fail over a read whose keys are in several shards there. The data path splits writes in advance."""
+        led = [(one, owns) for one, owns in self._remote if one.leader]
+        reads: list[ReadParts] = []
+        for command in pending.payload if len(pending.askers) > 1 else [pending.payload]:
+            keys = self._commands.keys_of(command)
+            groups = [next((at for at, (_, owns) in enumerate(led) if owns(key)), -1) for key in keys]
+            if not groups or -1 in groups:
+                return False
+            is_whole = len(set(groups)) == 1
+            read = ([(groups[0], command)], b"".join) if is_whole else self._commands.split_read(command, groups)
+            if read is None:
+                return False
+            reads.append(read)
+        for asker, (parts, merged) in zip(pending.askers, reads, strict=True):
+            replies: list[bytes] = [b""] * len(parts)
+            for at, (group, command) in enumerate(parts):
+                then = partial(self._on_part, asker, merged, replies, at)
+                part = Pending(READ, pending.level, pending.protocol, command, deadline_ms=pending.deadline_ms)
+                led[group][0].enqueue(replace(part, then=then))
+        return True
+
+    def _on_part(
+        self, asker: Any, merged: Callable[[Sequence[bytes]], bytes], replies: list[bytes], at: int, reply: bytes,
+        _after: Sequence[int],
+    ) -> None:  # fmt: skip
+        replies[at] = reply
+        if all(replies):
+            self._around.host.reply(asker, merged(replies))
 
     def _drop_answered(self) -> None:
         writes = self._failed_over
