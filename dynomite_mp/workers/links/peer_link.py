@@ -100,7 +100,7 @@ class PeerLink:
         self.is_ours = False
         self.knows_places = False  # membership.places
         self.is_older = False  # at the last connection, the node supported neither transactions nor databases
-        self.contradiction = ""
+        self._told_place = ""
         self.is_for_member = True  # not for a node that waits to be added; a plan compares its settings
         self.profile: Profile | None = None  # the last one that the wanted member has told
         self.on_profile: Callable[[], None] = lambda: None
@@ -325,9 +325,15 @@ class PeerLink:
         """Whether the node can be passed a request as a primary. Dynomite's cipher leaves no room for the flag."""
         return self.knows_places and self._key is None
 
+    @property
+    def contradiction(self) -> str:
+        """How the place that the node has reported differs from the seeds. A cluster map overrules the node's file."""
+        return contradiction(self.node, self._told_place) if self._told_place and not self.node.generation else ""
+
     def _hear_place(self, reply: bytes) -> None:
+        self._told_place = ""
         with contextlib.suppress(ProtocolError):  # the node does not report its place
-            self.contradiction = contradiction(self.node, call_answered(reply).decode(errors="replace"))
+            self._told_place = call_answered(reply).decode(errors="replace")
         if self.contradiction and self.index == 0:
             log.error(
                 "peer %s %s: keys go astray; correct dyn_seeds, or its file", self.node.address, self.contradiction
