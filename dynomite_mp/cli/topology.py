@@ -66,7 +66,7 @@ def apply(conf: str | None, as_json: bool, no_wait: bool, yes: bool, **changes: 
     """Make a change, and show its progress. It goes on if this command is interrupted."""
     config, text = load(conf), changes_text(**changes)
     planned = request(config, "POST", f"/topology/plan/{text}") if changes["remove"] or changes["lost"] else {}
-    if planned.get("changes"):
+    if planned.get("changes") and not planned.get("refusal"):
         leaving = ", ".join(row["address"] for row in planned["nodes"] if row["action"] in ("leaves", "lost"))
         keys = f", which has about {planned['keys']:,} keys" if "keys" in planned else ""
         confirm(f"remove {leaving} from {cluster_name(config)}{keys}", is_agreed=yes)
@@ -158,6 +158,8 @@ def progress(document: dict[str, Any], keys: int) -> str:
         line += f": {sum(row['copied_keys'] for row in rows)} of about {keys} keys"
     waiting = [f"{row['address']}: {row['waits_for']}" for row in rows if row["waits_for"]]
     more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
+    if not waiting and document.get("last_pause"):
+        return f"{line}; the last pause waited for {document['last_pause']}"
     return f"{line}; waiting for {waiting[0]}{more}" if waiting else line
 
 
@@ -170,13 +172,16 @@ def plan_text(document: dict[str, Any]) -> str:
         shares = f"{row['share_before']:.1%} -> {row['share_after']:.1%}"
         rows.append((row["address"], f"{row['datacenter']}/{row['rack']}", row["action"], shares, copies))
     took = [] if document["seconds"] is None else [f"at this rate, the copy takes at least {document['seconds']} s"]
-    return "\n".join([*table(rows), *took, *(f"warning: {text}" for text in document["warnings"])])
+    refusal = [f"apply will refuse: {document['refusal']}"] if document.get("refusal") else []
+    return "\n".join([*table(rows), *took, *(f"warning: {text}" for text in document["warnings"]), *refusal])
 
 
 def status_text(document: dict[str, Any]) -> str:
     head = f"cluster map {document['version']}: {document['state']}" if document["version"] else "no cluster map yet"
     if document["failed_switches"]:
         head += f"; {document['failed_switches']} pauses have ended without a switch"
+    if document.get("last_pause"):
+        head += f"\nthe last pause waited for {document['last_pause']}"
     rows = [("node", "rack", "action", "copied", "waits for")]
     for row in document["nodes"]:
         copied = f"{row['copied_keys']} keys, {row['copied_bytes'] / MB:.1f} MiB" if row["copied_keys"] else "-"

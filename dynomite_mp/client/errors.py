@@ -71,6 +71,8 @@ def fate_of(reply: Exception) -> Fate:
     """Only a node's own errors have one; what a datastore says is the answer."""
     said = reply.args[0] if reply.args else ""
     text = said.decode("latin-1") if isinstance(said, bytes) else str(said)
+    if isinstance(reply, redis.exceptions.MovedError) or text.startswith("MOVED "):  # from a removed node
+        return WIRE_ERRORS["no_member"].fate
     return _FATES.get(text.removeprefix(f"{DISTINCT} "), Fate.ANSWERED)
 
 

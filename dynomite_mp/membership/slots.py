@@ -5,7 +5,7 @@ those of the other racks. An unreachable node is left out, and the next rack's o
 
 CLUSTER NODES uses the first rack by default, because tools compare its replies between nodes.
 
-No node refuses a key, so these answers affect only the number of hops.
+No member refuses a key, so these answers affect only the number of hops.
 """
 
 import hashlib
@@ -35,10 +35,13 @@ class Member:
 
 
 class SlotMap:
-    """The slot ranges for a client in `rack`. If there is no such rack, the local node's rack is used."""
+    """The slot ranges for a client in `rack`. If there is no such rack, the local node's rack is used.
+
+    At a node that has been removed, the first member stands for the local one.
+    """
 
     def __init__(self, members: Sequence[Member], rack: str) -> None:
-        self.local = next(member for member in members if member.node.is_local)
+        self.local = next((member for member in members if member.node.is_local), members[0])
         racks = sorted({member.node.rack for member in members})
         first = racks.index(rack if rack in racks else self.local.node.rack)
         circles = [
@@ -56,6 +59,9 @@ class SlotMap:
                 begin = self._ranges.pop()[0]
             self._ranges.append((begin, last, owners))
         self._members = [member for member in members if member.is_there]
+
+    def primary_of(self, slot: int) -> Member:
+        return next(owners[0] for _, last, owners in self._ranges if slot <= last)
 
     def slots(self) -> Reply:
         return [

@@ -71,7 +71,7 @@ class ClusterViews:
         self.stored = stored = read_stored(self._data_dir)
         if not self.is_member:
             own = next(row for row in told.rows if row.is_local)
-            members = _members_of(stored.map) if stored.map is not None else None
+            members = _members_of(stored.map, told) if stored.map is not None else None
             self.view = ClusterView(Topology.build([own.node()], told.topology.version), (own,), members)
         elif stored.map is not None:
             self.view = self._view_of(stored.map.layout)
@@ -94,14 +94,17 @@ class ClusterViews:
         return ClusterView(topology, tuple(rows))
 
 
-def _members_of(cluster_map: ClusterMap) -> ClusterView:
-    """None of its nodes is the local one."""
+def _members_of(cluster_map: ClusterMap, told: ClusterView) -> ClusterView:
+    """None of its nodes is the local one. `told` gives their client ports."""
     whole = cluster_map.layout.topology(cluster_map.nodes[0].id)
     datacenters = tuple(
         replace(dc, racks=tuple(replace(rack, nodes=tuple(map(_as_remote, rack.nodes))) for rack in dc.racks))
         for dc in whole.datacenters
     )
     rows = tuple(NodeRow(node.dc, node.rack, node.host, node.port, node.tokens) for node in whole.nodes())
+    known = {row.address: row for row in told.rows}
+    for row in (one for one in rows if one.address in known):
+        row.client_port, row.tls_port = known[row.address].client_port, known[row.address].tls_port
     return ClusterView(replace(whole, datacenters=datacenters), rows)
 
 

@@ -130,6 +130,10 @@ class Facts(NamedTuple):
     has_leftovers: bool
     waiting: Sequence[str]
     """The addresses of the nodes that have asked it to be added."""
+    used_bytes: int = 0
+    max_bytes: int = 0
+    """The memory limit of its datastore; 0: none."""
+    evicts: bool = False
 
 
 MESSAGES: Final[tuple[Any, ...]] = (Report, Decided, Prepare, Promise, Accept, Pull, Pulled, Survey, Facts, Abstention)

@@ -118,7 +118,14 @@ class Intake:
         is_ready = self._has_begun and all(one.is_nearly_exact for one in transfers)
         if is_ready and now_ms < self._scanning_ms + self._host.sync_ms:
             return "its datastore is writing the keys to disk"
-        return "" if is_ready else next((one.trouble for one in transfers if one.trouble), "it is copying keys")
+        if is_ready or not self._has_begun:
+            return "" if is_ready else "it is deleting old keys of the ranges that it gains"
+        late_ms = now_ms - 2 * self._limits.silence_ms
+        late = (one.nodes[0] for one in self._sources if one.pull and not one.pulled and one.answered_ms < late_ms)
+        reasons = [one.trouble for one in transfers if one.trouble]
+        reasons += [f"its source {node.address} does not answer" for node in late]
+        is_scanning = any(one.is_scanning for one in transfers)
+        return next(iter(reasons), "it is copying keys" if is_scanning else "its copy is catching up with new writes")
 
     def positions(self) -> list[tuple[str, Position]] | None:
         """None unless each copy is exact."""

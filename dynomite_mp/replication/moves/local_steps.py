@@ -46,6 +46,27 @@ def agreed_positions(reports: Mapping[str, Report | None]) -> dict[str, Position
     return found
 
 
+def pause_obstacles(reports: Mapping[str, Report | None]) -> dict[str, str]:
+    """Why the nodes that hold up a pause have not taken its next step, by id."""
+    steps: tuple[tuple[Callable[[Report], object], str], ...] = (
+        (lambda one: not one.has_failed, "its copy has been interrupted, or its datastore is not connected"),
+        (lambda one: one.is_drained, "its clients' requests are not answered yet"),
+        (lambda one: one.positions is not None, "its replicas, its copies or another datacenter are not up to date"),
+        (lambda one: all(own == ends[key] for key, own in one.positions or ()), "it is missing the last writes"),
+        (lambda one: one.is_prepared, "its datastore has not stored the positions of the new logs"),
+    )
+    known, ends = {name: one for name, one in reports.items() if one is not None}, last_positions(reports)
+    found = ({name: why for name, one in known.items() if not is_done(one)} for is_done, why in steps)
+    return dict.fromkeys(reports.keys() - known.keys(), "it does not answer") or next(filter(None, found), {})
+
+
+def last_positions(reports: Mapping[str, Report | None]) -> dict[str, Position]:
+    ends: dict[str, Position] = {}
+    for key, position in (one for report in reports.values() if report for one in report.positions or ()):
+        ends[key] = max(position, ends.get(key, position))
+    return ends
+
+
 class LocalSteps:
     def __init__(self, host: MoveHost, limits: Limits, store: MapStore, send: Callable[[MapNode, Pull], None]) -> None:
         self._host = host
@@ -198,10 +219,7 @@ class LocalSteps:
         node, stored = self._host.log, self._store.stored
         is_idle = not self._host.has_requests() and (node is None or node.is_drained)
         self._is_drained |= is_idle or stored.id not in cluster_map.voters
-        ends: dict[str, Position] = {}
-        for key, position in (one for report in reports.values() if report for one in report.positions or ()):
-            ends[key] = max(position, ends.get(key, position))
-        job, intake = self._transfer(ends), self._intake
+        job, intake = self._transfer(last_positions(reports)), self._intake
         own = self.report(reports)
         if job is not None or intake is None or agreed_positions({**reports, stored.id: own}) is None:
             return job
@@ -302,6 +320,6 @@ class LocalSteps:
             if isinstance(role, Leader) and (behind := next_logs.lagging(role, lost, self._limits.silence_ms)):
                 return f"{behind} is behind in shard {name}"
         if waits_for := self._intake.waits_for(self._now_ms):
-            return waits_for
+            return f"{waits_for} (attempt {self._failures + 1}: {self._trouble})" if self._failures else waits_for
         address = self._host.unconnected()
         return f"it is not connected to {address} yet" if address else ""

@@ -36,7 +36,7 @@ from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.replication.moves.agreement import Proposal, accepting
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.replication.moves.local_steps import LocalSteps, agreed_positions
+from dynomite_mp.replication.moves.local_steps import LocalSteps, agreed_positions, pause_obstacles
 from dynomite_mp.replication.moves.next_logs import latest_homes
 from dynomite_mp.replication.moves.pinning import differing, rings_of
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored
@@ -78,7 +78,11 @@ class Mover:
         self._reported_ms = self._proposed_ms = self._propose_ms = -math.inf
         self._highest = 0  # of the epochs of proposals
         self._unmapped: dict[str, Report] = {}  # while there is no map, by address
+        self.excluding: set[str] = set()
+        """Without a map: the addresses of peers that have keys, and cannot give them to this node's rack yet."""
         self.was_removed = False
+        self.last_pause = ""
+        """If the last pause has ended without a switch: a node that it waited for, and why."""
         self.on_other: Callable[[Envelope, Any], None] = lambda _envelope, _message: None
         self.configure(configured)
 
@@ -104,7 +108,7 @@ class Mover:
         stored = self.store.stored
         if stored.map is not None:
             return stored.id in stored.map.voters
-        if self._contacts:
+        if self._contacts or self.excluding:
             return False
         # A node gives way to a majority, and without keys also to one node that has some.
         contradicting, peers = self.contradicting, len(self._peers_reports())
@@ -124,6 +128,29 @@ class Mover:
         """Without a map: the addresses of the peers that route by other tokens."""
         return [address for address, report in self._peers_reports().items() if differing(self._rings, report.rings)]
 
+    def _note_excluding(self) -> None:
+        """Nothing fills a rack that was added only to its own nodes' seeds. Once a peer lists the rack, and that peer's
+        datacenter has its leaders, the log keeps reads away until the rack has all keys."""
+        if self.store.stored.pinned or self.map.version:
+            self.excluding = set()
+            return
+        node, nodes = self._host.log, self._configured.layout.nodes
+
+        def has_leaders(address: str) -> bool:
+            datacenter = nodes[self._configured.ids[address]].dc
+            shards = node.remote.get(datacenter, node.shards) if node is not None else ()
+            return node is None or all(any(one.term > 0 for one in node.statuses(shard).values()) for shard in shards)
+
+        self.excluding = {
+            address
+            for address, report in self._peers_reports().items()
+            if (address in self.excluding and not has_leaders(address))
+            or (report.is_pinned and not self._is_listed_by(report))
+        }
+
+    def _is_listed_by(self, report: Report) -> bool:
+        return f"{self._local.dc}/{self._local.rack}" in report.rings
+
     @property
     def is_map_fresh(self) -> bool:
         """Whether reports on the present map may still be on their way."""
@@ -138,7 +165,8 @@ class Mover:
     def tick_ms(self) -> int:
         if self.map.is_paused:
             return PAUSED_TICK_MS
-        return WORKING_TICK_MS if self.steps.is_working else WAITING_TICK_MS if self.steps.is_active else IDLE_TICK_MS
+        is_waiting = self.steps.is_active or self.excluding
+        return WORKING_TICK_MS if self.steps.is_working else WAITING_TICK_MS if is_waiting else IDLE_TICK_MS
 
     def hears(self, one: str) -> bool:
         """During a change."""
@@ -150,6 +178,11 @@ class Mover:
         since_ms = self._now_ms - self._patience_ms - self._report_ms
         others = (one for one in self.map.participants if one not in (self.id, *self.map.dead))
         return [one for one in others if max(self._heard_ms.get(one, -math.inf), self._since_ms) < since_ms]
+
+    def pause_obstacles(self) -> dict[str, str]:
+        """In a pause: why nodes hold it up, by id."""
+        heard = {one: report if self.hears(one) else None for one, report in self._participants_reports().items()}
+        return pause_obstacles(heard)
 
     @property
     def _patience_ms(self) -> float:
@@ -281,8 +314,12 @@ class Mover:
         if after.generation != before.generation and (me in after.layout.nodes or has_left) and not after.target:
             # On a new disk it has started with the shards of its file, which a change may have replaced since.
             kept = replace(kept, has_leftovers=kept.has_leftovers or bool(self.steps.former_shards(after, me)))
+        obstacles = self.pause_obstacles() if before.is_paused and after.pauses > before.pauses else {}
         if not self.store.save(kept):
             return
+        self.last_pause = next((f"{before.participants[one].address}: {why}" for one, why in obstacles.items()), "")
+        if self.last_pause:
+            log.warning("the pause has ended without a switch; it waited for %s", self.last_pause)
         log.info("cluster map %d: %s", after.version, described(after))
         self.reports, self._sent, self._proposal, self._ordered = {}, None, None, None
         self._dead = () if set(after.dead).issuperset(self._dead) else self._dead
@@ -305,6 +342,7 @@ class Mover:
 
     def act(self) -> None:
         self._now_ms = self._host.monotonic_us() / 1000
+        self._note_excluding()
         self._drive()
         self.steps.act(self._now_ms, self._participants_reports())
         report = self._report()
@@ -318,7 +356,7 @@ class Mover:
     def _report_ms(self) -> float:
         if self.map.target or self.steps.is_active:
             return min(self._limits.silence_ms / 2, IDLE_TICK_MS)
-        if not self.is_member:
+        if not (self.is_member and all(map(self._is_listed_by, self._peers_reports().values()))):
             return IDLE_TICK_MS * 0.9
         return IDLE_REPORT_MS if self.map.version else math.inf
 

@@ -11,7 +11,7 @@ from dynomite_mp.protocol.log.moves import Facts
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, MapNode, layout_of
 from dynomite_mp.replication.moves.intake import KEY_BYTES
 from dynomite_mp.replication.moves.planner import Changes, check_copies, selected, share_of, target_of
-from dynomite_mp.replication.moves.ranges import common, without
+from dynomite_mp.replication.moves.ranges import Ranges, common, without
 
 SEPARATES_KEYS: Final = (
     "keys that share a shard now will be in different shards; a command, transaction or script that names such keys "
@@ -19,6 +19,9 @@ SEPARATES_KEYS: Final = (
 )
 STARTS_LOG: Final = "the cluster will run the replication log from now on, which costs more CPU time for each write"
 LOSES_WRITES: Final = "writes that only the lost nodes have are lost; never start these nodes again with their data"
+TABLE_BYTES: Final = 40  # of a key in Redis' hash table, which its figure for the data set leaves out
+NEARLY_FULL: Final = 0.9
+MIB: Final = 1 << 20
 
 
 def places_of(cluster_map: ClusterMap) -> int:
@@ -79,31 +82,54 @@ def _check_node(
 
 
 def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str, Facts], space: int) -> dict[str, Any]:
-    """The sizes are estimates, which assume that the keys are spread evenly over the tokens."""
+    """The sizes are estimates, which assume that each node's keys are spread evenly over its tokens."""
     before, after = current.layout, layout_of(wanted.target, 0) if wanted else current.layout
     racks: dict[tuple[str, str], list[Facts]] = {}
     for node in (one for one in current.nodes if one.address in facts):
         racks.setdefault((node.dc, node.rack), []).append(facts[node.address])
-    keys, size_bytes = max((sum(one.keys for one in own), sum(one.size_bytes for one in own)) for own in racks.values())
-    rows = []
+    totals = {rack: sum(one.keys for one in own) for rack, own in racks.items()}
+    fullest = max(totals, key=totals.__getitem__)
+    sources = [
+        (before.ranges_of(node.id), facts[node.address])
+        for node in current.nodes
+        if (node.dc, node.rack) == fullest and node.address in facts
+    ]
+    rows, cost_bytes = [], 0
+    shortages: dict[bool, list[str]] = {True: [], False: []}  # by whether writes would fail
     for node in sorted({**before.nodes, **after.nodes}.values(), key=lambda one: (one.dc, one.rack)):
         old, new = before.ranges_of(node.id), after.ranges_of(node.id)
-        gained = share_of(without(new, old), space)
+        keys, size_bytes = _estimated(without(new, old), sources, space)
+        cost_bytes = max(cost_bytes, size_bytes + keys * KEY_BYTES)
+        own = facts.get(node.address)
+        needs_bytes, max_bytes = (own.used_bytes + size_bytes + keys * TABLE_BYTES, own.max_bytes) if own else (0, 0)
+        if own is not None and keys and 0 < max_bytes < needs_bytes / NEARLY_FULL:
+            text = f"would need about {needs_bytes / MIB:.1f} MiB of memory, and may use {max_bytes / MIB:.1f} MiB"
+            shortages[needs_bytes > max_bytes and not own.evicts].append(f"{node.address} {text}")
         rows.append({
             "address": node.address, "datacenter": node.dc, "rack": node.rack,
             "action": action_of(wanted or current, node.id), "tokens": list(node.tokens) if new else [],
             "share_before": round(share_of(old, space), 4), "share_after": round(share_of(new, space), 4),
-            "copies_keys": round(gained * keys), "copies_bytes": round(gained * size_bytes),
+            "copies_keys": keys, "copies_bytes": size_bytes, "needs_bytes": needs_bytes, "max_bytes": max_bytes,
         })  # fmt: skip
-    cost_bytes = max(share_of(without(after.ranges_of(one), before.ranges_of(one)), space) for one in after.nodes)
-    cost_bytes *= size_bytes + keys * KEY_BYTES
+    advice = "raise datastore_maxmemory_bytes (maxmemory), or keep more nodes"
     return {
         "changes": wanted is not None,
-        "keys": keys,
+        "keys": totals[fullest],
         "nodes": rows,
         "seconds": round(cost_bytes / wanted.rate, 1) if wanted and wanted.rate else None,
-        "warnings": _warnings(wanted, before, after) if wanted else [],
+        "warnings": [*_warnings(wanted, before, after), *shortages[False]] if wanted else [],
+        "refusal": "; ".join([*shortages[True], advice]) if shortages[True] else "",
     }
+
+
+def _estimated(ranges: Ranges, sources: Collection[tuple[Ranges, Facts]], space: int) -> tuple[int, int]:
+    """The keys and bytes of these tokens, from the nodes of one rack."""
+    keys = size_bytes = 0.0
+    for owned, own in sources:
+        if part := share_of(common(ranges, owned), space):
+            part /= share_of(owned, space)
+            keys, size_bytes = keys + part * own.keys, size_bytes + part * own.size_bytes
+    return round(keys), round(size_bytes)
 
 
 def action_of(cluster_map: ClusterMap, one: str) -> str:

@@ -33,7 +33,7 @@ def status_of(mover: Mover) -> dict[str, Any]:
     ]
     return {
         "version": current.version, "generation": current.generation, "state": state_of(mover),
-        "is_member": mover.is_member, "failed_switches": current.pauses,
+        "is_member": mover.is_member, "failed_switches": current.pauses, "last_pause": mover.last_pause,
         "nodes": sorted(rows, key=lambda row: (row["datacenter"], row["rack"], row["action"] == "joins")),
         "others": outsiders, "alerts": alerts_of(mover), "unreachable": _unreachable(mover),
     }  # fmt: skip
@@ -53,8 +53,13 @@ def _waits_for(mover: Mover, one: str) -> str:
         return "it is declared lost"
     if report is None or (not mover.hears(one) if current.target else one in mover.unreachable):
         return "" if mover.is_map_fresh else "it does not answer"
-    if report.is_cleaning:
-        return report.waits_for or ("it is deleting keys" if report.is_serving else "its replicas are not in sync")
+    if current.is_paused:
+        return report.waits_for or mover.pause_obstacles().get(one, "")
+    if not (current.target or report.is_serving) and state_of(mover) == "cleaning":
+        return report.waits_for or "its replicas are not in sync"
+    living = (mover.reports.get(other) for other in current.voters if other not in current.dead)
+    if report.is_cleaning and all(other and other.is_serving for other in living):
+        return report.waits_for or "it is deleting keys"
     return report.waits_for
 
 
@@ -64,6 +69,11 @@ def alerts_of(mover: Mover) -> list[str]:
         return [
             f"{', '.join(contradicting[:3])} and this node disagree about the tokens{outcome}; correct `tokens` and "
             "`dyn_seeds`. To add a node, use dynomite-mp topology apply"
+        ]
+    if mover.excluding:
+        return [
+            f"{', '.join(sorted(mover.excluding)[:3])} has keys and does not replicate them to this node's rack, so "
+            "this node serves no keys; add it with dynomite-mp topology apply --add"
         ]
     if mover.was_removed:
         return ["this node has been removed from the cluster and serves no keys; stop it"]

@@ -15,9 +15,11 @@ from itertools import islice
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore, Job, owned_writes
+from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.entries import CANCELLED, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Pull, Pulled
+from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.replication.copy import next_page_keys
 from dynomite_mp.replication.log.follower import Follower
 from dynomite_mp.replication.log.leader import Leader
@@ -149,9 +151,12 @@ class Transfer:
     def _own_part(self, store: Datastore, entry: Entry) -> Entry | None:
         owns, writes = self._owns, list[Write]()
         for whole in (write for operation in entry.operations for write in operation[4]):
-            if not whole[2] and whole[0] != CANCELLED:
+            if whole[2]:
+                writes += owned_writes(store, whole, owns)
+            elif whole[1] and whole[3] == FLUSH:  # a database from 1 up has one token
+                writes += [whole] if owns(anchor(whole[1])) else ()
+            elif whole[0] != CANCELLED:
                 raise Interrupted("a flush or a script may have written keys that the log does not name")
-            writes += owned_writes(store, whole, owns) if whole[2] else ()
         present = {key: deadline for key, deadline in entry.present.items() if owns(key)}
         absent = list(filter(owns, entry.absent))
         if not (writes or absent):

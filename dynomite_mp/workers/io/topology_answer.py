@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.slab import Slab
+from dynomite_mp.membership.gossip.snapshot import NodeRow
 from dynomite_mp.membership.slots import Member
 from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics import health
@@ -48,11 +49,18 @@ class TopologyAnswer:
     def members(self, links: Iterable[PeerLink]) -> list[Member]:
         """Return the nodes for CLUSTER SLOTS. Their state comes from this worker's links; gossip lags by seconds."""
         heard = {link.node.address for link in links if link.is_up and not any(conn.is_silent for conn in link.conns)}
-        found = []
-        for row in self._view.rows:
-            node = row.node()
-            if row.dc == self._identity.dc:
-                is_there = row.is_local or (node.address in heard and row.state is not NodeState.STANDBY)
-                tls_port = row.tls_port if row.client_port else self._identity.tls_port
-                found.append(Member(node, row.client_port or self._identity.client_port, is_there, tls_port))
-        return found
+        return [
+            self._member(row, row.is_local or (row.node().address in heard and row.state is not NodeState.STANDBY))
+            for row in self._view.rows
+            if row.dc == self._identity.dc
+        ]
+
+    def successors(self) -> list[Member]:
+        """Return the members to which a node that is no member sends its clients: those of one datacenter."""
+        rows = self._view.for_clients.rows if self._view.for_clients is not None else ()
+        datacenter = min((row.dc for row in rows), key=lambda name: (name != self._identity.dc, name), default="")
+        return [self._member(row, True) for row in rows if row.dc == datacenter]
+
+    def _member(self, row: NodeRow, is_there: bool) -> Member:
+        tls_port = row.tls_port if row.client_port else self._identity.tls_port
+        return Member(row.node(), row.client_port or self._identity.client_port, is_there, tls_port)

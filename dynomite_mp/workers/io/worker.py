@@ -134,7 +134,10 @@ class IoWorker(Worker):
         """Apply a topology to the other parts. Call it after the mesh has given the data path its route table."""
         has_place = self._views.stored.map is None and self._views.is_member  # a map's nodes switch one after another
         self._path.questions.place = answer_of(place_of(topology.local).encode()) if has_place else None
-        self._dispatcher.context.is_member = self._views.is_member
+        if self._dispatcher.context.is_member and not self._views.is_member:
+            self._path.answers.part()  # behind a load balancer, the next connection goes to a member
+        self._dispatcher.context.successors = self._topology_answer.successors()
+        self._dispatcher.set_member(self._views.is_member)
         self._relay.swap(topology)
         self._mode.swap(topology)
         self._watch.swap(topology)
@@ -165,6 +168,7 @@ class IoWorker(Worker):
         parts = self._path, self._sessions, self._broadcasts, self.config, context.datastore
         is_redis = self.config.data_store is DataStore.REDIS
         self._dispatcher = Dispatcher(*parts, self._watch, context.data_dir) if is_redis else MemcacheDispatcher(*parts)
+        self._dispatcher.context.is_moving = lambda: self._moves.is_moving()
         self._configure(self.config)
 
     def _open_relay(self) -> Relay:

@@ -46,6 +46,29 @@ def test_the_python_client_gets_no_error_from_a_removed_node(nodes, racks):
         assert [client.incr(f"counter:{number}") for number in range(50)] == [3] * 50
 
 
+def test_a_removed_node_redirects_cluster_clients_and_closes_those_that_wait(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 2}}, hash="redis_slot", cluster_mode="slots")
+    values = fill(first, 100)
+    with (
+        redis.RedisCluster(second.host, CLIENT_PORT) as cluster,
+        DynoRedis.from_url(f"dyno://{first.host}/?rack=r1&dc=dc1") as own,
+        second.connect(30) as subscriber,
+        second.connect(30) as blocked,
+    ):
+        assert {key: own.get(key) for key in values} == {key: cluster.get(key) for key in values} == values
+        assert subscriber.call("subscribe", "news") == [b"subscribe", b"news", 1]
+        blocked.send("blpop", "jobs", 0)
+        change(first, remove=[second])
+        assert subscriber.at_eof()
+        assert blocked.at_eof()
+        assert {key: own.get(key) for key in values} == {key: cluster.get(key) for key in values} == values
+    assert str(second.call("get", "foo")) == f"MOVED 12182 {first.host}:{CLIENT_PORT}"
+    assert str(second.call("publish", "news", 1)).startswith("MOVED")
+    assert all("not a member" in str(second.call(*line.split())) for line in ("subscribe news", "dbsize", "keys *"))
+    with redis.RedisCluster(second.host, CLIENT_PORT) as seeded:
+        assert [node.host for node in seeded.get_nodes()] == [first.host]
+
+
 @pytest.mark.slow
 def test_functions_and_cluster_clients_follow(nodes):
     (first,) = started(nodes, {"dc1": {"r1": 1}}, hash="redis_slot", cluster_mode="slots")

@@ -36,6 +36,49 @@ def test_new_seeds_change_no_tokens_and_the_new_node_can_then_be_added(nodes):
     wait_for(lambda: first.call("dbsize") == len(values), 30)
 
 
+def start_in_seeds(nodes, first, datacenter, rack):
+    """Starts a node that lists `first`, which does not list it."""
+    place = {"datacenter": datacenter, "rack": rack, "tokens": first.conf["tokens"], "dyn_seeds": [seed_line(first)]}
+    new = nodes.start(**PATIENT, **place)
+    wait_for(lambda: refuses(new) and "topology apply --add" in alerts(new) and not is_ready(new), 30)
+    return new
+
+
+def test_a_rack_that_only_its_own_seeds_name_serves_no_keys_until_it_is_added(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}})
+    values = fill(first, 100)
+    new = start_in_seeds(nodes, first, "dc1", "r2")
+    change(first, add=["all"])
+    assert read(new, list(values)) == values
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", [("dc1", "r2"), ("dc2", "r1")], ids=["rack", "datacenter"])
+def test_a_node_that_is_added_to_the_seeds_never_answers_without_the_keys(nodes, place):
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, datastore_persistence="aof_everysec")
+    values = fill(first, 300)
+    new = start_in_seeds(nodes, first, *place)
+    first.conf["dyn_seeds"] = [seed_line(new)]
+    first.write_conf()
+    reloaded = first.command("reload", "--conf", str(first.conf_path))
+    assert "dyn_seeds" in reloaded.stdout + reloaded.stderr
+    first.stop()
+    first.start(wait=False)
+    with new.connect(60) as client:
+        replies = wait_for(lambda: isinstance(got := client.call("mget", *values), list) and got, 60)
+    assert replies == list(values.values())
+
+
+@pytest.mark.slow
+def test_a_rack_that_gossip_adds_holds_its_first_requests_until_it_can_answer_them(nodes):
+    members = started(nodes, {"dc1": {"r1": 1, "r2": 1}}, enable_gossip="true")
+    values = fill(members[0], 100)
+    wait_for(lambda: all((node.directory / "data" / "cluster-map.json").exists() for node in members), 30)
+    place = {"datacenter": "dc1", "rack": "r3", "tokens": members[0].conf["tokens"]}
+    new = nodes.start(**PATIENT, **place, dyn_seeds=list(map(seed_line, members)), enable_gossip="true")
+    assert read(new, list(values)) == values
+
+
 @pytest.mark.slow
 def test_gossip_adds_no_token_to_a_rack_that_has_keys(nodes):
     members = started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}}, enable_gossip="true")

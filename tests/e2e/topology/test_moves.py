@@ -104,6 +104,11 @@ def test_an_aborted_change_leaves_nothing_behind_and_bad_orders_are_refused(node
             with pytest.raises(Refused, match=reason):
                 begin(first, **changes)
         assert store.call("del", "precious") == 1
+        assert store.call("config", "set", "maxmemory", 100_000) == b"OK"
+        assert "may use 0.1 MiB" in order(first, f"/plan/add={address(new)}", "POST")["refusal"]
+        with pytest.raises(Refused, match="would need about"):
+            begin(first, add=[new])
+        assert store.call("config", "set", "maxmemory", 0) == b"OK"
     assert order(first)["version"] == 0
 
     begin(first, add=[new], rate=1000)
@@ -127,8 +132,6 @@ def test_writes_that_span_moving_and_staying_keys_reach_the_new_owner(nodes):
         begin(first, add=[new], rate=SLOW_RATE * 4)
         wait_for(lambda: any(row["copied_keys"] for row in order(first)["nodes"]), 30)
         assert client.call("eval", "return _G.redis.call('SET', 'unnamed', 1)", 0) == b"OK"
-        # A flush names no keys, so the copy starts again.
-        assert [client.call(*line.split()) for line in ("select 1", "flushdb", "select 0")] == [b"OK"] * 3
         for number in itertools.takewhile(lambda _: order(first)["state"] == "copying", itertools.count()):
             one, other = (f"{rng.randrange(30)}" for _ in "ab")
             client.call("mset", f"filler:{one}", number, f"filler:{other}", number)
@@ -140,8 +143,26 @@ def test_writes_that_span_moving_and_staying_keys_reach_the_new_owner(nodes):
             client.call("del", f"filler:{one}", f"set:{rng.randrange(60)}")
     wait_stable(first)
     wait_equal_racks([first, new, second])
-    assert "may have written keys that the log does not name" in new.log()
     assert "full sync" not in new.log()
+
+
+@pytest.mark.slow
+def test_a_copy_goes_on_while_databases_are_flushed(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 1, "r2": 1}})
+    values = [fill(first, 150, database) for database in range(1, 5)]
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    flushed = (0, *range(5, 11))  # some of them move
+    begin(first, add=[new], rate=SLOW_RATE * 2)
+    with first.connect(30) as client:
+        for number in itertools.takewhile(lambda _: not order(first)["generation"], itertools.count()):
+            assert "starts its part of the topology change again" not in new.log() + first.log()
+            database = flushed[number % len(flushed)]
+            assert [client.call("select", database), client.call("flushdb")] == [b"OK"] * 2
+            assert client.call("mset", *(f"{number}:{word}" for word in range(8))) == b"OK"
+    wait_stable(first)
+    assert [read(new, list(own), database) for database, own in enumerate(values, 1)] == values
+    for database in flushed:
+        wait_equal_racks([first, new, second], database)
 
 
 @pytest.mark.slow

@@ -33,15 +33,23 @@ class ClusterCommands:
         }
 
     def serves(self, name: str) -> bool:
-        """A node that is no member refuses these, so that clients ask another one."""
-        return self._sessions.has_slots and name in WITH_SLOTS and self._context.is_member
+        """A node that knows no member refuses these, so that clients ask another one."""
+        knows_members = self._context.is_member or bool(self._context.successors)
+        return self._sessions.has_slots and name in WITH_SLOTS and knows_members
+
+    def moved(self, session: Session, key: bytes) -> bytes:
+        """Return the redirection to the key's owner, or empty bytes if clients do not know of slots."""
+        if not self._sessions.has_slots:
+            return b""
+        owner = self._map(session).primary_of(slot := slot_of(key))
+        return f"-MOVED {slot} {owner.node.host}:{owner.client_port}\r\n".encode()
 
     def _nodes(self, session: Session) -> bytes:
         return self._map(session, min(node.rack for node in self._context.near)).nodes().encode()
 
     def _map(self, session: Session, default_rack: str = "") -> SlotMap:
         rack = session.name.removeprefix(RACK_HINT) if session.name.startswith(RACK_HINT) else default_rack.encode()
-        members = self._sessions.members()
+        members = self._context.successors or self._sessions.members()
         if session.conn is not None and session.conn.tls is not None:  # it can only use nodes that have a TLS port
             members = [
                 replace(one, client_port=one.tls_port, is_there=one.is_there and one.tls_port > 0) for one in members

@@ -10,6 +10,7 @@ from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import Consistency
 from dynomite_mp.membership.continuum import continuum_of
 from dynomite_mp.membership.places import place_of
+from dynomite_mp.membership.slots import Member
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.dnode.questions import ALL_NODES, ALL_NODES_LOCAL_ANSWERS, OWN_DATACENTER, OWN_NODE
 from dynomite_mp.protocol.redis import transactions
@@ -75,6 +76,8 @@ class CommandContext:
         self.is_alone = True
         self.has_one_owner = True  # every rack has a single node
         self.is_member = True
+        self.successors: list[Member] = []  # where clients should go, if this node is no member and knows the map
+        self.is_moving: Callable[[], bool] = lambda: False  # whether a topology change is copying keys
         self.has_moved = False  # keys have been moved between nodes
         self.nodes = 1
         self.near: list[Node] = []  # the nodes of this datacenter
@@ -185,9 +188,12 @@ class CommandContext:
         return self._topology.local.generation if self._topology else 0
 
     def key_of_each_datastore(self) -> list[bytes]:
-        """Return one key name of each shard, or none at all unless every node holds exactly one shard."""
+        """Return one key name of each shard, or none at all unless every node holds exactly one shard.
+
+        During a topology change, a datastore may also hold copies from other shards.
+        """
         topology, found = self._topology, dict[int, bytes]()
-        if topology is None or set(shard_counts(topology).values()) != {1}:
+        if topology is None or set(shard_counts(topology).values()) != {1} or self.is_moving():
             return []
         continuum = continuum_of(topology.local_rack)
         for name in (b"%d" % number for number in range(TRIED_KEYS)):

@@ -37,6 +37,7 @@ from dynomite_mp.workers.io.commands.key_events import KeyEvents
 from dynomite_mp.workers.io.commands.keyspace import Keyspace
 from dynomite_mp.workers.io.commands.monitor_pause import MonitorPause
 from dynomite_mp.workers.io.commands.newer_commands import NewerCommands
+from dynomite_mp.workers.io.commands.outside import Outside
 from dynomite_mp.workers.io.commands.roles import Roles
 from dynomite_mp.workers.io.commands.running_scripts import RunningScripts
 from dynomite_mp.workers.io.commands.scripts import Scripts
@@ -87,6 +88,7 @@ class Dispatcher:
         self._slow = SlowLog(context, path.log, self._follow)
         self._administration = Administration(context, self._events, store, self._configured)
         self._cluster = ClusterCommands(context, sessions)
+        self._outside = Outside(context, self._cluster, self._blocked)
         self._sentinel = Sentinel(context, watch, self._channels, self._blocked)
         self._sentinel_port = SentinelPort(sessions, watch, self._sentinel, self._judge)
         roles = Roles(watch, self._sentinel)
@@ -158,7 +160,8 @@ class Dispatcher:
     def _attend(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
         if session.is_at_sentinel:
             return self._sentinel_port.attend(session, row, words)
-        if refusal := self._auth.refusal(session, row, words) or self._busy.refusal(session, row.name):
+        refusal = self._auth.refusal(session, row, words) or self._busy.refusal(session, row.name)
+        if refusal := refusal or self._outside.refusal(session, row, words):
             if row.name == "exec":
                 self._transactions.forget(session)
                 refusal = aborted(refusal)
@@ -196,6 +199,12 @@ class Dispatcher:
         self._sentinel.tick()
         self._slow.tick()
 
+    def set_member(self, is_member: bool) -> None:
+        if self.context.is_member and not is_member:
+            self._outside.close_waiting_clients()
+        self.context.is_member = is_member
+        self._follow()
+
     def on_slow_store(self) -> None:
         self._busy.on_slow()
         self._slow.on_slow()
@@ -216,7 +225,8 @@ class Dispatcher:
 
     def _follow(self) -> None:
         conversations = self.context.conversations
-        if conversations.attends_all != (self._monitor_pause.is_on or self._busy.is_busy or self._slow.logs_all):
+        is_special = self._monitor_pause.is_on or self._busy.is_busy or self._slow.logs_all
+        if conversations.attends_all != (is_special or bool(self.context.successors)):
             conversations.attends_all = not conversations.attends_all
             conversations.follow_all()
 

@@ -76,6 +76,9 @@ class MemcacheDispatcher:
         }
         path.conversations.dispatcher = self
 
+    def set_member(self, is_member: bool) -> None:
+        self.context.is_member = is_member
+
     def serve_log(self, service: LogService) -> None:
         self._service = service
         self.context.broadcasts.handlers["copies"] = service.copies

@@ -1,4 +1,4 @@
-"""Looks at this node's datastore for a plan: whether it has keys, how many, and of which size."""
+"""Looks at this node's datastore for a plan: whether it has keys, how many, of which size, and its memory."""
 
 import asyncio
 import re
@@ -17,13 +17,19 @@ ANSWER_S: Final = 2.0
 PAGE_KEYS: Final = 1000
 KEYS: Final = re.compile(rb"(?m)^(?:db\d+:keys=|STAT curr_items )(\d+)")
 BYTES: Final = re.compile(rb"(?m)^(?:used_memory_dataset:|STAT bytes )(\d+)")
+USED: Final = re.compile(rb"(?m)^(?:used_memory:|STAT bytes )(\d+)")
+LIMIT: Final = re.compile(rb"(?m)^(?:maxmemory:|STAT limit_maxbytes )(\d+)")
+NO_EVICTION: Final = b"maxmemory_policy:noeviction"
 
 
 class Contents(NamedTuple):
     sample: list[bytes]
     """Some keys of clients; none only if it has none."""
-    keys: int
-    size_bytes: int
+    keys: int = 0
+    size_bytes: int = 0
+    used_bytes: int = 0
+    max_bytes: int = 0
+    evicts: bool = False
 
 
 async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -> Contents | None:
@@ -34,8 +40,9 @@ async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -
         while cursor and not sample:
             cursor, sample = yield from store.scan(cursor, PAGE_KEYS)
         (told,) = yield Exchange(LOG_STORES[context.config.data_store].statistics, 1)
-        keys, size_bytes = (sum(map(int, pattern.findall(told))) for pattern in (KEYS, BYTES))
-        return Contents(sample, max(keys, len(sample)), size_bytes) if sample else Contents([], 0, 0)
+        keys, size_bytes, used, limit = (sum(map(int, one.findall(told))) for one in (KEYS, BYTES, USED, LIMIT))
+        found = Contents(sample, used_bytes=used, max_bytes=limit, evicts=NO_EVICTION not in told)
+        return found._replace(keys=max(keys, len(sample)), size_bytes=size_bytes) if sample else found
 
     return await _run(context, path, job)
 

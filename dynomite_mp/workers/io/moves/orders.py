@@ -72,6 +72,8 @@ class Orders:
                 return await self._declare_lost(text.split(","))
             plan, wanted = await self._plan(Changes.parse(text))
             if verb == "apply" and wanted is not None:
+                if plan["refusal"]:
+                    raise TopologyError(plan["refusal"])
                 await self._agree(wanted)
                 if wanted.target not in (self._mover.map.target, self._mover.map.nodes):
                     raise TopologyError("another change has begun first", "see dynomite-mp topology status")
@@ -192,10 +194,11 @@ class Orders:
         elif config.io_workers > 1 and mover.is_member and self._service.log is None:
             objection = "a cluster with one rack needs io_workers: 1 for its first change"
         waiting = [address for address, report in mover.outsiders.items() if not report.was_removed]
+        own = contents or Contents([])
         return Facts(
             number, config.datacenter, config.rack, mover.is_member, review.places_of(mover.map),
-            {name: str(getattr(config, name)) for name in SETTINGS}, objection, *(contents or (0, 0, 0))[1:],
-            mover.store.stored.has_leftovers, waiting,
+            {name: str(getattr(config, name)) for name in SETTINGS}, objection, own.keys, own.size_bytes,
+            mover.store.stored.has_leftovers, waiting, own.used_bytes, own.max_bytes, own.evicts,
         )  # fmt: skip
 
 

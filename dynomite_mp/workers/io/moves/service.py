@@ -66,6 +66,7 @@ class MoveService:
         self._is_due = self._is_closed = False
         self._store_link: StoreLink | None = None
         self._held_s: float | None = None
+        self._excluded_s: float | None = None
         self._gate = OPEN
         self._next_peers: list[MapNode] = []
         self.sync_ms = 0 if context.config.datastore_persistence is DatastorePersistence.NONE else SYNC_MS
@@ -140,11 +141,14 @@ class MoveService:
             self._mesh.expect([node.node() for node in peers])
 
     def _set_gate(self) -> None:
-        gate = OPEN
-        if self.refuses or not self.mover.is_member:
+        gate, config, now_s = OPEN, self._context.config, self._loop.time()
+        self._excluded_s = (self._excluded_s or now_s) if self.mover.excluding else None
+        if self._excluded_s and config.enable_gossip and now_s < self._excluded_s + config.timeout / 1000:
+            gate = self._refusal if self.refuses else HELD  # gossip is about to tell the peers of this node
+        elif self.refuses or not self.mover.is_member:
             gate = self._refusal
         elif self._held_s is not None:
-            gate = HELD if self._loop.time() < self._held_s + self._context.config.timeout / 1000 else UNDECIDED
+            gate = HELD if now_s < self._held_s + config.timeout / 1000 else UNDECIDED
         if gate != self._gate:
             self._gate = gate
             self._path.answers.set_gate(gate)

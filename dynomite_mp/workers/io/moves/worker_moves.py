@@ -11,6 +11,7 @@ from dynomite_mp.config.values import SeedProvider
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.replication.moves.pinning import would_hide_keys
+from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import alerts_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
@@ -88,9 +89,15 @@ class WorkerMoves:
         self._placement.swap(topology, links, is_member=self._views.is_member)
         self._follow_placement()
 
+    def _stored(self) -> Stored:
+        return self._keeper.service.mover.store.stored if self._keeper else read_stored(self._context.data_dir)
+
+    def is_moving(self) -> bool:
+        cluster_map = self._stored().map
+        return cluster_map is not None and bool(cluster_map.target)
+
     def _has_keys(self) -> bool:
-        stored = self._keeper.service.mover.store.stored if self._keeper else read_stored(self._context.data_dir)
-        config = self._context.config
+        stored, config = self._stored(), self._context.config
         return stored.hashing == hashing_of(config) and stored.data_store in ("", config.data_store.name)
 
     def _follow_placement(self) -> None:

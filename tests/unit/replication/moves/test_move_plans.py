@@ -104,6 +104,20 @@ def test_an_unfit_node_is_not_added(changes, reason):
         review.reviewed(current, Changes(add=("new:1",)), facts_of(current, **changes), (), SPACE, 7)
 
 
+@pytest.mark.parametrize(
+    ("max_mib", "evicts", "outcome"),
+    [(0, False, ""), (300, False, ""), (210, False, "warning"), (150, True, "warning"), (150, False, "refusal")],
+)
+def test_a_plan_shows_that_the_remaining_node_has_too_little_memory(max_mib, evicts, outcome):
+    current = ClusterMap(1, 1, 0, even(1, 2))
+    memory = {"size_bytes": 100 << 20, "used_bytes": 100 << 20, "max_bytes": max_mib << 20, "evicts": evicts}
+    facts = {address: one._replace(**memory) for address, one in facts_of(current).items()}
+    wanted = review.reviewed(current, Changes(remove=("n0.1:1",)), facts, (), SPACE, 7)
+    plan, text = review.described(current, wanted, facts, SPACE), "n0.0:1 would need about 200.0 MiB of memory"
+    assert (text in plan["refusal"]) == (outcome == "refusal")
+    assert (text in " ".join(plan["warnings"])) == (outcome == "warning")
+
+
 def test_the_last_replica_of_a_shard_cannot_be_declared_lost():
     current = ClusterMap(1, 1, 0, even(2, 2))
     lost = planner.selected(current.nodes, ["n0.0:1", "n1.0:1"])

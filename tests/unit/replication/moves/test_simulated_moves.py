@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynomite_mp.replication.moves.status import status_of
 from dynomite_mp.replication.moves.transfer import Transfer
 from tests.sim.log import runs
 from tests.sim.log.move_losses import Loss
@@ -86,6 +87,22 @@ def test_clients_are_not_paused_until_the_future_peers_are_connected(monkeypatch
         assert not world.run(3, lambda: world.map != begun)
         assert mover.reports[mover.id].waits_for == "it is not connected to n9:1 yet"
     assert world.run(30, world.is_settled), described(world)
+
+
+def test_the_status_names_the_node_that_a_pause_has_waited_for(monkeypatch):
+    world = MovingWorld(1, 2)
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    first, second = world.members
+    monkeypatch.setattr(second.host, "has_requests", lambda: True)
+    world.change(add=[("dc1", "r0")])
+    assert world.run(10, lambda: first.mover.map.is_paused)
+    world.run(0.1)
+    why = "its clients' requests are not answered yet"
+    waiting = [(row["address"], row["waits_for"]) for row in status_of(first.mover)["nodes"] if row["waits_for"]]
+    assert waiting == [(second.address, why)]
+    assert world.run(10, lambda: first.mover.map.pauses)
+    assert status_of(first.mover)["last_pause"] == f"{second.address}: {why}"
 
 
 def test_the_next_page_is_asked_for_while_one_is_stored(monkeypatch):

@@ -1,0 +1,50 @@
+"""What a node that knows the cluster map and is no member tells its clients.
+
+The data path refuses requests with keys at such a node. This module covers the requests that would seem to succeed.
+
+Invariant: no client waits for a message, an element or an invalidation at a node that gets none.
+"""
+
+from typing import Final
+
+from dynomite_mp.protocol.redis.commands import Command
+from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.replies import error_line
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.workers.io.commands.blocking import BlockedClients
+from dynomite_mp.workers.io.commands.cluster_mode import ClusterCommands
+from dynomite_mp.workers.io.commands.context import CommandContext
+from dynomite_mp.workers.io.commands.sessions import Session
+
+WITH_CHANNEL: Final = frozenset({"publish", "spublish", "ssubscribe"})
+REFUSED: Final = WITH_CHANNEL.union(
+    ("subscribe", "psubscribe", "flushdb", "flushall", "dbsize", "keys", "scan", "randomkey")
+)
+
+
+class Outside:
+    def __init__(self, context: CommandContext, cluster: ClusterCommands, blocked: BlockedClients) -> None:
+        self._context = context
+        self._cluster = cluster
+        self._blocked = blocked
+
+    def refusal(self, session: Session, row: Command, words: list[bytes]) -> bytes:
+        """Return MOVED or an error, or empty bytes if the request takes its usual way."""
+        if not self._context.successors:
+            return b""
+        keys = words[1:2] if row.name in WITH_CHANNEL else ()
+        if not keys and row.key_spec != "none":
+            keys = frame_keys(request(*words)).keys
+        moved = self._cluster.moved(session, keys[0]) if keys else b""
+        return moved or (error_line("no_member") if row.name in REFUSED else b"")
+
+    def close_waiting_clients(self) -> None:
+        """Call it when the node has been removed. A blocked client still gets an element that is on its way."""
+        conversations = self._context.conversations
+        for session in conversations.open_sessions():
+            is_waiting = session.subscriptions or session.is_monitor or session.tracking
+            is_blocked = self._blocked.dismiss(session)
+            if session.conn is not None and not session.is_at_sentinel and (is_waiting or is_blocked):
+                session.is_closing = True
+                if not is_blocked:
+                    conversations.follow(session.conn)
