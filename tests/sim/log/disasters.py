@@ -17,6 +17,7 @@ from collections import Counter
 from random import Random
 
 from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.ports import Limits
 
 from . import runs
@@ -319,7 +320,14 @@ class Disaster:
                 self.ledger.excuse(lambda _: True)
                 return
         for machine in self.world.machines.values():
-            for replica in machine.node.replicas.values():
+            for name, replica in machine.node.replicas.items():
+                record = unsealed(machine.store.keys.values.get(RESERVED + name.encode()))
+                if record and 0 < record[1] != replica.copy.ballot.log_id and "FLUSHALL" in replica.trouble:
+                    self.note("the operator empties", machine.member)  # it has a snapshot of that earlier cluster
+                    self.switch_off(machine)
+                    self.damage(machine, _empty_datastore)
+                    self.switch_on(machine)
+                    return
                 if (stuck := replica.diagnosis()) and stuck.choices[0].leader and replica.trouble:
                     self.note("the operator chooses", stuck.choices[0])
                     self._has_chosen_leader = True
