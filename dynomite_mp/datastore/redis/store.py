@@ -19,7 +19,7 @@ from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
 from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.per_write import about_each, are_expected, split_name, steps_of, to_apply
-from dynomite_mp.datastore.redis.pieces import WHOLE_BYTES_MOST, Pieces, strings_in
+from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH, Watches
@@ -334,6 +334,8 @@ class RedisStore:
                 left.append(name)
             else:
                 writes += _as_writes(0, name, (yield from pieces.of_string(name, value, deadline)), deadline)
+                if len(value) > PIECE_BYTES:  # the receiver may evict the key between two pieces
+                    writes.insert(len(writes) - bool(deadline), _length_check(name, len(value)))
         return writes + (yield from self._dumps(left, False, now_ms, pieces))
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
@@ -369,6 +371,10 @@ class RedisStore:
 def _as_writes(database: int, name: bytes, commands: Sequence[bytes], deadline: int) -> list[Write]:
     first: Write = OVERWRITE, database, (name,), commands[0], b"", deadline
     return [first, *((MODIFY, database, (name,), command, b"", 0) for command in commands[1:])]
+
+
+def _length_check(name: bytes, size_bytes: int) -> Write:
+    return MODIFY, 0, (name,), request(b"STRLEN", name), b":%d\r\n" % size_bytes, 0
 
 
 def _take_single(

@@ -237,8 +237,9 @@ class Batches:
         work = self._executor.prepare_writes(writes)
         losing = self._overwrites.newer_among(work.keys, origin, since, timestamp)
         if since + 1 < self._copy.log.first:  # the log had no room for all that it has missed
-            changes = self._copy.log.changes.get(work.keys).items()
+            changes = self._copy.log.changes.get([*work.keys, ALL_KEYS]).items()
             losing |= {key for key, one in changes if one.seq > since and one.timestamp > timestamp}
+            losing = set(work.keys) if ALL_KEYS in losing else losing
             is_old = timestamp < batch.started_us - self._around.limits.timeout_ms * 1000
             if is_old and since < self._copy.log.known_after:  # it must not undo a write that nothing records
                 self._around.host.count("log_incomplete_merges")
@@ -252,10 +253,12 @@ class Batches:
         timestamp = min(timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         batch.add(work, origin, number, timestamp, b"", AT_ONE)
         self._overwrites.note_keys(work.keys, timestamp, origin)
+        sets_deadline = self._around.host.commands.sets_deadline
         for command, asked_us in unlogged_commands(later, origin):
-            if self._around.host.commands.sets_deadline(command):
-                again = self._executor.prepare(command, 2, asked_us // 1000)
-                if again.keys and again.keys[0] in work.keys and batch.admits(again):
+            if sets_deadline(command) and (again := self._executor.prepare(command, 2, asked_us // 1000)).keys:
+                own = [write for write in writes if write[2][0] == again.keys[0]]
+                # A change of the deadline that is in the log has found the key, so it is the later one.
+                if own and not any(sets_deadline(write[3]) for write in own) and batch.admits(again):
                     batch.add(again, origin, number, asked_us, b"", AT_ONE)
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:

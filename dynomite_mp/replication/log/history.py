@@ -11,7 +11,9 @@ from typing import Final
 from dynomite_mp.datastore.interface import Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
+    CREATE,
     EXPECT,
+    MODIFY,
     NO_DEADLINE,
     OVERWRITE,
     PUBLISHED,
@@ -129,6 +131,10 @@ class Overwrites:
 class KeyHistory:
     unread: list[tuple[int, Write, bool]] = field(default_factory=list)
     conflicts: Conflicts | None = None
+    existed: bool = False
+    """The leader had the key when the logs diverged, and the other side has not overwritten it."""
+    is_unshared: bool = False
+    """The other side did not have that key, for example because it had lost its datastore."""
 
 
 class Merge:
@@ -175,7 +181,9 @@ class Merge:
                 continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 for key in write[2] if write[0] < PUBLISHED else ():
-                    history = self._keys.get(key) or self._keys.setdefault(key, KeyHistory())
+                    if (history := self._keys.get(key)) is None:
+                        existed = write[0] == MODIFY and key not in entry.absent and source != self._source
+                        history = self._keys[key] = KeyHistory(existed=existed)
                     if source == self._source and not self._since:
                         self._merged.add(key)
                     history.unread.append((timestamp, write, source == self._source))
@@ -198,6 +206,16 @@ class Merge:
             history.conflicts.note(timestamp, write, is_merged)
         history.unread.clear()
         return history.conflicts
+
+    def _rules_for(self, write: Write, present: dict[bytes, int]) -> Conflicts:
+        """A SET NX goes underneath the leader's increments. That is wrong if those had built on an older value."""
+        key = write[2][0]
+        if history := self._keys.get(key):
+            history.existed &= write[0] != OVERWRITE
+            history.is_unshared = history.existed and (history.is_unshared or key not in present)
+            if history.is_unshared and write[0] == CREATE:
+                return self._copy.datastore.conflicts()
+        return self._conflicts_of(key)
 
     def is_concurrent(self, key: bytes) -> bool:
         """Whether the leader's side has written the key."""
@@ -228,7 +246,7 @@ class Merge:
             if write[0] == OVERWRITE and keys and self._is_outdated(keys[0], operation[2]):
                 continue
             deadline = write[5] if write[0] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
-            merged = self._conflicts_of(keys[0]).merge(operation[2], write, deadline, now_ms) if keys else []
+            merged = self._rules_for(write, present).merge(operation[2], write, deadline, now_ms) if keys else []
             if merged is None:
                 wanted += keys
             else:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from dynomite_mp.datastore.interface import Conflicts, Job
 from dynomite_mp.protocol.log.entries import Write, entry_of
 from dynomite_mp.protocol.log.messages import WRITE, Asked
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 KEPT_US: Final = 1_000_000
@@ -51,7 +52,7 @@ class LaterWrites:
         for page in self._copy.log.pages(since):
             for entry in (entry for entry in page if entry.seq <= self._older_after):
                 found = Transaction(max((one[2] for one in entry.operations), default=0), entry.seq, (), ())
-                for key in entry.keys:
+                for key in (*entry.keys, ALL_KEYS) if may_write_any_key(entry) else entry.keys:
                     self._older.setdefault(key, []).append(found)
             if page[-1].seq >= self._older_after:
                 break
@@ -60,6 +61,7 @@ class LaterWrites:
 
     def meeting(self, keys: Sequence[bytes], since: int, timestamp: int) -> list[Transaction]:
         """Return the later transactions that name one of these keys, oldest first."""
+        keys = [*keys, ALL_KEYS]
         later = takewhile(lambda one: one.started_us > timestamp, reversed(self.recent))
         found = {one.seq: one for one in later if any(map(one.keys.__contains__, keys))}
         for key in keys if self._older else ():
@@ -68,17 +70,22 @@ class LaterWrites:
 
     def on_top(self, writes: Sequence[Write], origin: int, timestamp: int, later: Sequence[Transaction]) -> list[Write]:
         """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
-        cannot be repeated."""
+        cannot be repeated, or if its database was flushed later."""
         datastore, now_ms = self._copy.datastore, later[-1].started_us // 1000
         newest = {write[2][0]: write for write in writes}
         conflicts: dict[bytes, Conflicts] = {}
+        flushed: set[int] = set()
         entries = (entry_of(packed) for one in later for packed in self._copy.log.read(one.seq, 0))
         for own, _, when, _, effects, _ in (operation for entry in entries for operation in entry.operations):
             for part in (part for whole in effects for part in datastore.by_key(whole)) if own != origin else ():
                 if part[2] and part[2][0] in newest and when > timestamp:
                     conflicts.setdefault(part[2][0], datastore.conflicts()).note(when, part, False)
-        merged = (own.merge(timestamp, newest[key], 0, now_ms) or () for key, own in conflicts.items())
-        return [*(write for write in writes if write[2][0] not in conflicts), *(one for own in merged for one in own)]
+                elif part[3] and not part[2] and when > timestamp:
+                    flushed.add(part[1])
+        found = [write for write in writes if write[2][0] not in conflicts]
+        for key, rules in conflicts.items():
+            found += rules.merge(timestamp, newest[key], 0, now_ms) or ()
+        return [write for write in found if write[1] not in flushed]
 
 
 def unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tuple[bytes, int]]:

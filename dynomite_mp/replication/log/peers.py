@@ -142,26 +142,25 @@ class Peers:
     def clock_error_us(self, own_offset_us: int) -> int:
         """By how much this node's clock is ahead of most others, or behind if negative; 0: it is within the limit.
 
-        A clock is right if no reachable node disagrees. Of only two nodes, the one whose clock has jumped since they
-        agreed is wrong. If they never agreed, the later clock is wrong, because it makes a datastore delete keys.
-        Neither is wrong if the other cannot take over.
+        A clock is right if no reachable node disagrees. Of two halves, the one whose clocks have jumped since they
+        agreed is wrong. If they never agreed, the later half is wrong, because it makes datastores delete keys.
+        Neither half is wrong if the other cannot take over.
         """
         skews = self.skews_us(own_offset_us)
         for member in (member for member, skew in skews.items() if not skew):
             self.all[member].agreed_us = own_offset_us
         if not any(skew for member, skew in skews.items() if member in self.routes):
             return 0
-        if len(skews) == 1:
-            ((member, skew),) = skews.items()
-            peer = self.all[member]
-            if not any(status.can_lead and status.position > START for status in peer.statuses.values()):
-                return 0
-            if peer.agreed_us is None:
-                return max(skew, 0)
-            return skew if abs(own_offset_us - peer.agreed_us) > self._limits.skew_ms * 1000 else 0
-        errors = sorted(skews.values())
-        lower, upper = errors[(len(errors) - 1) // 2], errors[len(errors) // 2]
-        return max(lower, 0) or min(upper, 0)
+        others = max(([one for one, skew in skews.items() if skew * sign > 0] for sign in (1, -1)), key=len)
+        error_us = min((skews[one] for one in others), key=abs)
+        if 2 * len(others) != len(skews) + 1:
+            return error_us if 2 * len(others) > len(skews) + 1 else 0
+        peers = [self.all[one] for one in others]
+        if not any(status.can_lead and status.position > START for one in peers for status in one.statuses.values()):
+            return 0
+        if not (moves_us := [abs(own_offset_us - one.agreed_us) for one in peers if one.agreed_us is not None]):
+            return max(error_us, 0)
+        return error_us if min(moves_us) > self._limits.skew_ms * 1000 else 0
 
     def skews_us(self, own_offset_us: int) -> dict[str, int]:
         """The same against each node that has been heard."""

@@ -2,8 +2,11 @@
 
 import pytest
 
+from dynomite_mp.datastore.redis.watches import FLUSH
+from dynomite_mp.protocol.log.messages import AT_MAJORITY
+from dynomite_mp.protocol.redis import transactions
 from tests.sim.log.datacenters import remote_differences, settle_all
-from tests.sim.log.runs import FAULTS, ask, differences, settle, started
+from tests.sim.log.runs import FAULTS, Asker, ask, differences, settle, started
 from tests.sim.log.scripts import leader_first, stored
 
 CASES = {
@@ -12,6 +15,7 @@ CASES = {
     "expiry": ("old", ["PEXPIRE k 100000"], b"5", True),
     "expiry of a new key": (None, ["PEXPIRE k 100000"], b"5", True),
     "both": (None, ["INCR k", "PEXPIRE k 100000", "APPEND k 0"], b"60", True),
+    "expiry that is undone": (None, ["PEXPIRE k 100000", "INCR k", "PEXPIRE k 200000", "PERSIST k"], b"6", False),
     "deletion": ("old", ["INCR k", "DEL k", "INCR k"], b"1", False),
 }
 
@@ -38,6 +42,16 @@ def test_later_writes_are_applied_on_top(old, commands, value, expires, remote):
     settle_all(world)
     assert (stored(leader, "k"), ask(leader, "PTTL", "k") > 0) == (value, expires)
     assert (remote_differences if remote else differences)(world) == []
+
+
+def test_a_later_flush_stays():
+    world = started()
+    leader, first, second = overtake(world, "old", [])
+    second.ask(transactions.unit([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, AT_MAJORITY, Asker(id))
+    assert world.run(1, lambda: stored(leader, "k") is None)
+    first.node.outboxes.is_delaying = False
+    settle(world)
+    assert stored(leader, "k") is None
 
 
 def test_a_new_leader_finds_the_later_writes_in_its_log():

@@ -88,6 +88,36 @@ def test_two_replicas_that_each_led_alone_have_different_epochs(racks):
     assert differences(world) == [] and b"1" in [stored(machine, one.member) for one in machines[:2]]
 
 
+@pytest.mark.parametrize("step_us", [3_000_000, -3_000_000])
+def test_two_racks_of_two_nodes_serve_when_the_clocks_of_one_rack_step(step_us):
+    world = started(racks=2, nodes_per_rack=2)
+    world.run(1)
+    machines = list(world.machines.values())
+    for machine in machines[:2]:
+        machine.clock_offset_us = step_us
+    world.run(2)
+    assert ask(machines[0], "INCR", "n", **QUORUM) == 1
+    assert ["clock" in replica_of(one).trouble for one in machines] == [True, True, False, False]
+
+
+@pytest.mark.parametrize("keeps_files", [False, True], ids=["new disk", "empty datastore"])
+def test_a_set_nx_at_a_replica_without_the_key_does_not_reset_a_counter(world, keeps_files):
+    leader, _, victim = leader_first(world)
+    ask(leader, "SET", "n", 1000, **QUORUM)
+    disks = victim.disks
+    replace_disk(victim)
+    victim.disks = disks if keeps_files else {}
+    heal = partition(world, [victim.member])
+    victim.start()
+    world.run(2)
+    for machine, level in ((victim, "DC_ONE"), (leader, "DC_QUORUM")):
+        ask(machine, "SET", "n", 0, "NX", level=level)
+        ask(machine, "INCR", "n", level=level)
+    heal()
+    settle(world)
+    assert stored(leader, "n") == b"1002"
+
+
 def test_of_two_replicas_the_one_whose_clock_falls_behind_does_not_lead():
     world = started(racks=2)
     _, follower = leader_first(world)
