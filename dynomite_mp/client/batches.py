@@ -19,6 +19,7 @@ from dynomite_mp.client.cluster import Cluster
 from dynomite_mp.client.errors import (
     LOGIN,
     TRANSPORT,
+    ConnectionLostError,
     DynoConnectError,
     NoAvailableHostsError,
     UnknownOutcomeError,
@@ -280,6 +281,8 @@ class Batches:
             return True
         if not may_resend or (config.retry_writes == "never" and not request.shape.is_read):
             return False
+        if request.shape.is_script and not isinstance(request.result, ConnectionLostError):
+            return False  # it may still be running, and an endless one would hang the next replica too
         return config.retry_writes == "always" or request.shape.is_repeatable(request.args)
 
     async def _back_off(self, failed: list[tuple[Lane, Exception]]) -> None:

@@ -30,6 +30,7 @@ class Shape:
     merge: str = "none"
     unless: LeaderIf | None = None
     """With these options it depends on what was there."""
+    is_script: bool = False
 
     @property
     def may_block(self) -> bool:
@@ -84,4 +85,5 @@ def _of_row(row: Command, shift: int) -> Shape:
     is_write = row.access == "write" or row.name in CHANGING
     may_resend = row.resend == "always" or row.name in HARMLESS
     name = row.name.replace("|", " ").upper()
-    return Shape(name, spec, may_resend and not is_write, is_write, may_resend, row.merge, row.leader_if)
+    is_read, is_script = may_resend and not is_write, row.resp3_shape == "script"
+    return Shape(name, spec, is_read, is_write, may_resend, row.merge, row.leader_if, is_script)

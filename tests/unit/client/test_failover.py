@@ -146,6 +146,25 @@ def test_what_a_node_says_of_its_own_failures(played, connect, row, is_sure):
     assert state_of(client, own) == "ACTIVE"
 
 
+@pytest.mark.parametrize(
+    ("command", "reply"),
+    [("EVAL_RO", SILENCE), ("FCALL_RO", WIRE_ERRORS["outcome_unknown"].line),
+     ("EVALSHA_RO", WIRE_ERRORS["datastore_timeout"].line)],
+)  # fmt: skip
+def test_a_script_that_may_still_be_running_goes_to_no_other_replica(played, connect, command, reply):
+    played.owners("k")[0].instead = at(command.encode(), reply)
+    with pytest.raises(UnknownOutcomeError):
+        connect(socket_timeout=1).execute_command(command, "endless", 1, "k")
+    assert len(played.asked()) == 1
+
+
+@pytest.mark.parametrize("reply", [CLOSE, WIRE_ERRORS["no_majority"].line])
+def test_a_read_only_script_leaves_a_node_that_has_crashed_or_refuses_it(played, connect, reply):
+    played.owners("k")[0].instead = at(b"EVAL_RO", reply)
+    assert connect().eval_ro("return 1", 1, "k")
+    assert len(played.asked()) == 2
+
+
 @pytest.mark.parametrize("retries", [0, 2])
 def test_retries_are_counted_as_by_redis_py(played, connect, retries):
     for node in played.nodes:
