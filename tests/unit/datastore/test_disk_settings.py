@@ -4,7 +4,7 @@ import pytest
 
 from dynomite_mp.config.reading import load
 from dynomite_mp.datastore import managed
-from dynomite_mp.datastore.engines import ENGINES, DiskOptions, EngineRow
+from dynomite_mp.datastore.engines import ENGINES, DiskOptions
 from dynomite_mp.errors import ConfigError, StoreError
 from tests.kit.nodes import REPO, conf_text
 
@@ -43,7 +43,7 @@ def test_each_has_its_file_and_its_extra(engine):
 
 
 def test_a_missing_package_names_the_command_that_installs_it(tmp_path, monkeypatch):
-    monkeypatch.setitem(ENGINES, "lmdb", EngineRow("no_such_package", ""))
+    monkeypatch.setitem(ENGINES, "lmdb", ENGINES["lmdb"]._replace(package="no_such_package"))
     with pytest.raises(StoreError, match=r'pip install "dynomite-mp\[lmdb\]"'):
         managed.find_workbench(tmp_path, "lmdb")
 
