@@ -112,6 +112,13 @@ def _cluster_nodes(server: RedisServer) -> list[list[str]]:
 def find_sources(endpoint: Endpoint, progress: Progress) -> list[Source]:
     """Return the server itself, or every primary if it is a node of a Redis Cluster."""
     first = Source(endpoint, (), progress)
+    about = first.server.info("server")
+    if about.get("server_mode", about.get("redis_mode")) == "sentinel":  # it would pass for an empty server
+        first.server.connection.close()
+        raise BackupError(
+            f"{first.server.connection.name} is a Sentinel, and has no keys",
+            "name the primary, which SENTINEL GET-MASTER-ADDR-BY-NAME gives, or one of its replicas",
+        )
     if first.server.info("cluster").get("cluster_enabled") != "1":
         return [first]
     with first.server.connection:

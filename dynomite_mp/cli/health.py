@@ -48,7 +48,7 @@ def health(address: tuple[str, ...], as_json: bool, wait_s: float, **options: An
 
 def named_or_local(addresses: tuple[str, ...], options: dict[str, Any]) -> AdminPorts:
     options["nodes"] += addresses
-    if not options["nodes"] and not options["conf"]:
+    if not options["nodes"] and options["conf"] is None:
         options["conf"] = _conf_of_a_running_node()
     return AdminPorts(options)
 

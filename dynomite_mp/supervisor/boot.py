@@ -91,6 +91,8 @@ class Boot:
 
 def read_config(options: StartOptions) -> Config:
     """The configuration file, or the defaults, under the command line. Raises BootError with every problem in it."""
+    if options.conf == "":  # the defaults would choose whichever node has the default address
+        raise BootError(ExitCode.CONFIG_INVALID, "--conf is empty; name the configuration file of the node")
     try:
         config = configuration.load(options.conf) if options.conf else configuration.defaults(os.environ)
     except ConfigError as error:

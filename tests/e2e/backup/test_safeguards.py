@@ -27,6 +27,7 @@ from tests.kit import rdb_values as kit
 from tests.kit.admin_port import get
 from tests.kit.cluster import LAYOUTS, contents, lead_first, running_cluster
 from tests.kit.faults import both_ways, running_stage
+from tests.kit.load.bare_store import Child, free_port, wait_for_ping
 from tests.kit.nodes import CLIENT_PORT, PRODUCT, REPO, STATS_PORT, conf_text, wait_for
 from tests.kit.transfers import Command, at, fails, succeeds, url_of
 
@@ -121,6 +122,8 @@ MISTAKES = [
     ("import unix://{socket} --replace --conf {conf}", "cannot be imported into itself"),
     ("import {folder}/empty.rdb --replace --conf {conf}", "the source has no keys"),
     ("import {folder}/empty.rdb --replace --dry-run --conf {conf}", "the source has no keys"),
+    ("import {folder}/dump.rdb --match= --conf {conf}", "the pattern is empty"),
+    ("restore {folder}/backups --match= --conf {conf}", "the pattern is empty"),
     ("export {folder}/dump.rdb --overwrite --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("export {folder}/dump.rdb --overwrite {production} --user viewer", "403"),
     ("export {folder}/damaged {folder}/dump.rdb --overwrite", "is damaged"),
@@ -240,6 +243,28 @@ def test_beside_node_conf_only_supplies_credentials(world, unchanged):
     result = succeeds("restore", world.folder / "backups", "--replace", *both)
     target = f"the cluster at {world.other.host}:{STATS_PORT} (2 nodes)"
     assert result["notes"] == [f"about to delete 2 keys of {target}, and write 2"]
+
+
+@pytest.mark.parametrize("line", ["restore {folder}/backups --replace", "repair"])
+def test_an_empty_conf_does_not_choose_the_default_address(world, unchanged, monkeypatch, line):
+    for key in ("stats_listen", "admin_token", "requirepass"):  # these replace the defaults
+        monkeypatch.setenv(f"DYNOMITE_MP_{key.upper()}", world.node.conf[key])
+    result = run(world, f"{line} --conf=")
+    assert result.exit_code == 3 and "--conf is empty" in result.output, result.output
+
+
+@pytest.mark.parametrize("binary", kit.servers())
+def test_a_sentinel_is_no_source_of_an_import(world, unchanged, tmp_path, binary):
+    host = world.redis.host
+    port = free_port(host, 26379)
+    (tmp_path / "sentinel.conf").write_text(f"bind {host}\nport {port}\ndir {tmp_path}\n")
+    sentinel = Child([binary, str(tmp_path / "sentinel.conf"), "--sentinel"], tmp_path / "log")
+    try:
+        wait_for_ping(host, port, 60, sentinel.process)
+        options = "--merge", "--verify", "--until-idle", 0, "--conf", world.node.conf_path
+        assert "is a Sentinel" in fails("import", f"redis://{host}:{port}", *options)
+    finally:
+        sentinel.stop()
 
 
 def test_keys_that_do_not_fit_are_found_before_any_is_deleted(world, nodes, tmp_path):
