@@ -60,12 +60,12 @@ def about_mode(report: bytes) -> bytes:
 
 
 def move_request(frame: bytes, part_bytes: int) -> bytes:
-    """A frame about the cluster map, cut into parts that the other node's parser accepts."""
+    """A frame about the cluster map, cut into parts as by `log_request`."""
     return request(b"DYNO", b"MOVE", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))
 
 
 def log_request(frame: bytes, part_bytes: int) -> bytes:
-    """A frame of the replication log, cut into parts that the other node's parser accepts."""
+    """A frame of the replication log, cut into parts. Releases before 0.4.0 refuse one above max_value_bytes."""
     if len(frame) <= part_bytes:
         return b"*3\r\n$4\r\nDYNO\r\n$3\r\nLOG\r\n$%d\r\n%b\r\n" % (len(frame), frame)
     return request(b"DYNO", b"LOG", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import signal
 import time
 from pathlib import Path
 
@@ -219,6 +220,18 @@ def test_racks_with_different_disk_engines_survive_a_kill_and_sync_from_each_oth
             wait_role(node, "follower")
             assert cluster.replica_problems() == []
             assert node.call("MGET", "n", "m") == [b"%d" % (number + 1)] * 2
+
+
+def test_a_reload_that_lowers_max_value_bytes_does_not_stop_replication():
+    with log_stage(**PATIENT) as stage:
+        for node in stage.cluster.nodes:
+            node.conf["max_value_bytes"] = 4096
+            node.write_conf()
+            node.signal(signal.SIGHUP)
+            wait_for(lambda node=node: is_error(node.call("ECHO", "x" * 5000)), 30, "the new limit")
+        leader, *_ = leader_first(stage.cluster)
+        write(leader, [("MSET", "a", "x" * 4000, "b", "x" * 4000)])
+        stage.cluster.wait_equal()
 
 
 @pytest.mark.slow
