@@ -423,12 +423,12 @@ def destroy_all(nodes: Sequence[Node]) -> None:
     for supervisor in supervisors:
         supervisor.kill()
     for supervisor in supervisors:
-        supervisor.wait(10)
+        supervisor.wait(60)  # a killed process needs a processor to end
     left = holders({str(node.lock_path) for node in nodes})
     for process in left:
         with contextlib.suppress(psutil.NoSuchProcess):
             process.kill()
-    wait_for(lambda: all(map(has_ended, left)), 10, "the end of what was killed", poll_s=0.005)
+    wait_for(lambda: all(map(has_ended, left)), 60, "the end of what was killed", poll_s=0.005)
     for node in nodes:
         forget(node.slab_name)
         shutil.rmtree(node.runtime_dir, ignore_errors=True)

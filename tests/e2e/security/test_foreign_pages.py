@@ -12,6 +12,7 @@ from tests.kit.nodes import CLIENT_PORT, STATS_PORT, wait_for
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="needs chromium")
 
+POLL_S = 0.1  # each look makes the browser lay out the page
 CHANGE = "/state/standby"
 LOGIN = "default:password"
 TRIES = """
@@ -52,9 +53,10 @@ def site(nodes):
 
 def visit(page, url, text):
     page.call("Page.navigate", url=url)
-    wait_for(lambda: text in page.text("body"), 60, f"{text!r} at {url}")
+    wait_for(lambda: text in page.text("body"), 60, f"{text!r} at {url}", POLL_S)
 
 
+@pytest.mark.timeout(600)  # Chromium needs minutes on a busy machine, and the limit includes the teardown
 def test_images_frames_scripts_links_and_redirects_change_nothing(nodes, site):
     local = nodes.start()
     guarded = nodes.start(requirepass="password", admin_token="token", admin_trusts_loopback=False)
@@ -75,7 +77,7 @@ def test_images_frames_scripts_links_and_redirects_change_nothing(nodes, site):
             visit(page, f"{site}/to/http://{origin}{CHANGE}", "a web browser cannot change this node")
             visit(page, site, "shop")
             page.value(f"location = 'http://{origin}{CHANGE}'")
-            wait_for(lambda: "a web browser cannot change this node" in page.text("body"), 60, "the refusal")
+            wait_for(lambda: "a web browser cannot change this node" in page.text("body"), 60, "the refusal", POLL_S)
             visit(page, f"http://{origin}/state/get_state", "NORMAL")  # the login is still saved
     assert local.call("GET", "kept") == b"1"
     assert "audit:" not in local.log() + guarded.log()

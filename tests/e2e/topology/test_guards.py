@@ -113,7 +113,9 @@ def test_a_node_with_a_mistyped_token_serves_no_keys(nodes):
         node.wait_ready(60)
     wait_for(lambda: refuses(members[1]) and not is_ready(members[1]), 30)
     wait_for(lambda: f"{address(members[1])} and this node disagree" in alerts(members[0]), 30)
-    assert is_ready(members[0])
+    # A node that has heard only the mistaken one is in a tie, and serves no keys until the third one reports.
+    wait_for(lambda: is_ready(members[0]) and is_ready(members[2]), 30)
+    assert refuses(members[1]) and not is_ready(members[1])
 
 
 @pytest.mark.slow
