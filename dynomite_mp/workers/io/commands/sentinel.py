@@ -45,12 +45,17 @@ Answer = Callable[[Session, Outlook, str], Reply]
 
 
 class SentinelHosts:
-    """The client hosts that have asked a Sentinel of this datacenter."""
+    """The client hosts that have asked a Sentinel of this datacenter.
+
+    Invariant: a broadcast follows every request, at once or after TELL_AGAIN_S. The node that a reply names may have
+    started after the last broadcast, and its client may never ask again.
+    """
 
     def __init__(self, context: CommandContext) -> None:
         self._context = context
         self._asked_for_replicas_s: dict[str, float] = {}  # of every such host, the least recent first
         self._told: dict[tuple[str, bool], tuple[float, asyncio.Future[list[None]]]] = {}
+        self._untold: set[tuple[str, bool]] = set()  # they have asked again since their broadcast
         context.broadcasts.handlers["sentinel_host"] = self._note
 
     def __contains__(self, host: str) -> bool:
@@ -64,7 +69,9 @@ class SentinelHosts:
 
     def add(self, host: str, *, wants_replicas: bool = False) -> asyncio.Future[list[None]]:
         """The future is done when the other nodes know it."""
-        if (host, wants_replicas) not in self._told:
+        if (host, wants_replicas) in self._told:
+            self._untold.add((host, wants_replicas))
+        else:
             told = self._context.broadcasts.ask(OWN_DATACENTER, "sentinel_host", host, wants_replicas)
             self._told[host, wants_replicas] = self._context.loop.time(), told
         return self._told[host, wants_replicas][1]
@@ -72,6 +79,10 @@ class SentinelHosts:
     def tick(self) -> None:
         since_s = self._context.loop.time() - TELL_AGAIN_S
         self._told = {key: told for key, told in self._told.items() if told[0] > since_s}
+        due = self._untold - self._told.keys()
+        self._untold -= due
+        for host, wants_replicas in due:
+            self.add(host, wants_replicas=wants_replicas)
 
     def _note(self, host: str, wants_replicas: bool) -> None:
         known = self._asked_for_replicas_s
