@@ -112,6 +112,9 @@ dyn_o_mite:
   # Size of the in-memory cache of a disk engine. Bytes.
   #datastore_cache_bytes: 268435456
 
+  # When LMDB or Berkeley DB is damaged and no other replica is known to be whole, drop and log the damaged keys.
+  #datastore_drop_damaged_keys: false
+
   # MySQL database for this node's keys. Each node needs its own.
   #datastore_database: dynomite
 

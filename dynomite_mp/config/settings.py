@@ -206,6 +206,10 @@ class Config:
     datastore_cache_bytes: int = setting(
         "datastore", read.size_bytes(low=16 * MIB), str(256 * MIB),
         "Size of the in-memory cache of a disk engine.", unit="bytes")
+    datastore_drop_damaged_keys: bool = setting(
+        "datastore", read.read_bool, "false",
+        "When LMDB or Berkeley DB is damaged and no other replica is known to be whole, drop and log the damaged keys.",
+        live="supervisor")
     datastore_database: str = setting(
         "datastore", read.read_text, "dynomite", "MySQL database for this node's keys. Each node needs its own.")
     memcached_memory_bytes: int = setting(

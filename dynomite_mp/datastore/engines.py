@@ -55,6 +55,8 @@ class DiskOptions:
     """Commands that add to a larger collection are refused."""
     has_replicas: bool = True
     """Other nodes have the keys, so the store may give up the writes behind a damaged part of its journal."""
+    drops_damaged_keys: bool = False
+    """This start checks every record, and drops the keys of the damaged ones."""
 
     @property
     def engine_directory(self) -> Path:

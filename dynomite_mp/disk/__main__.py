@@ -71,7 +71,7 @@ def main() -> None:
         serve(options)
         code = 0
     except Damaged as damage:  # the supervisor moves the files away if other nodes have the keys
-        alone = f", and no other node has its keys; restore a backup, or move {options.directory} away to start empty"
+        alone = ", and no other node has its keys"
         logging.critical("%s is damaged (%s)%s", options.engine, damage, "" if options.has_replicas else alone)
         code = DAMAGED_EXIT_CODE
     except (DynomiteError, OSError) as problem:

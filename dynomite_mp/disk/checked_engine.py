@@ -28,6 +28,7 @@ from dynomite_mp.disk.layout import STATE_ROW, Damaged
 MARK: Final = 0xFF
 HEAD: Final = struct.Struct("<BII")
 HEAD_BYTES: Final = HEAD.size
+CHECKED_AT_ONCE: Final = 64
 
 
 class CheckedEngine:
@@ -88,6 +89,23 @@ class CheckedEngine:
         self._next_row = found[-1][0] + b"\0"
         self._next_count = min(2 * count, ROWS_MOST) if is_small else max(count // 2, 1)
         return False
+
+    def damaged_rows(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows whose checksums are wrong, with their values. An engine's own checksums name no rows."""
+        position = b"\0"
+        while not self._kind.has_checksums:
+            with self._translating():
+                found = self._engine.after(position, CHECKED_AT_ONCE)
+            if not found:
+                return
+            intact = []
+            for row, stored in found:
+                try:
+                    self._value_in(row, stored)
+                    intact.append(row)
+                except Damaged:
+                    yield row, stored[HEAD_BYTES:]
+            position = max(position, (intact or found[-1][:1])[-1]) + b"\0"  # a damaged row may be out of order
 
     def compact(self) -> None:
         with self._translating():

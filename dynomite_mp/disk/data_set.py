@@ -23,7 +23,7 @@ from typing import Final
 
 from dynomite_mp import checked_files
 from dynomite_mp.datastore.engines import DiskOptions
-from dynomite_mp.disk import free_space, journal, layout, stored_positions
+from dynomite_mp.disk import damaged_keys, free_space, journal, layout, stored_positions
 from dynomite_mp.disk.checked_engine import CheckedEngine
 from dynomite_mp.disk.journal import Journal
 from dynomite_mp.disk.layout import Record, State
@@ -51,12 +51,16 @@ class DataSet:
         self._has_new_identity = False
         self._boot = boot
         replay = self._start_from_engine()
+        dropped = damaged_keys.drop_rows(self.engine, self.state) if options.drops_damaged_keys else []
         (begun,) = self.engine.get([layout.BEGUN_ROW])
         self._begun = None if begun is None else int.from_bytes(begun, "little")  # earlier releases have none
         place = self._replay(replay)
         if place is None or self.state.segment < (self._begun or 0):
             replay = self._start_from_engine()
             place = self._begin_journal()
+        if dropped:
+            damaged_keys.settle(self.engine, self.records, self.state, dropped)
+            self._is_another("damaged keys were dropped")
         if self.state.boot not in ("", boot):
             self._is_another("the machine has failed, and the last writes may be lost")
         functions = [request("FUNCTION", "RESTORE", self.state.functions)] if self.state.functions else []
@@ -185,9 +189,7 @@ class DataSet:
             for row, record in ((row, Record.of(data)) for row, data in rows):
                 if (void := stored_positions.voided(record)) is not None:
                     positions.append((row, void.packed()))
-                expiry_s = min(record.expires_ms // 1000, 1 << 33)
-                own = (1, bool(record.expires_ms), expiry_s, record.kind == layout.TIMED_HASH)
-                tally = [before + more for before, more in zip(tally, own, strict=True)]
+                tally = layout.counted(tally, record)
             position = rows[-1][0] + b"\0"
         return tally
 

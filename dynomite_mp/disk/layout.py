@@ -116,6 +116,12 @@ class State:
         return bytes(msgpack.packb(fields | {"crc32": zlib.crc32(msgpack.packb(fields))}))
 
 
+def counted(tally: list[int], record: Record) -> list[int]:
+    """Return one of State.tallies with this key added."""
+    own = (1, bool(record.expires_ms), min(record.expires_ms // 1000, 1 << 33), record.kind == TIMED_HASH)
+    return [before + more for before, more in zip(tally, own, strict=True)]
+
+
 def fields_in(record: bytes | None) -> int:
     """Return the number of fields in the record of a hash of the kind FIELDS, and 0 for any other."""
     if not record or record[0] != FIELDS:

@@ -21,6 +21,7 @@ from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.supervisor.restart_policy import Exit
 
+SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGTTIN, signal.SIGTTOU)
 _PR_SET_PDEATHSIG = 1
 _CAUGHT_IN_CHILD = ("SIGPIPE", "SIGXFSZ", "SIGINT", "SIGTERM", "SIGHUP", "SIGCHLD", "SIGTTIN", "SIGTTOU", "SIGUSR1")
 
@@ -134,3 +135,14 @@ def _run_and_exit(child_main: Callable[[], None]) -> None:
         traceback.print_exc()
     finally:
         os._exit(ExitCode.BOOT_FAILED)
+
+
+def catch_signals() -> int:
+    """From now on a signal is a byte to be read from the returned descriptor."""
+    reading, writing = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(writing, warn_on_full_buffer=False)
+    for number in SIGNALS:
+        signal.signal(number, lambda number, frame: None)
+    for number in (signal.SIGUSR1, signal.SIGUSR2):
+        signal.signal(number, signal.SIG_IGN)
+    return reading

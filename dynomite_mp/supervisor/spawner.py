@@ -34,6 +34,7 @@ class Spawner:
     def __init__(self, parts: Boot, fabric: Fabric, watch: CredentialWatch) -> None:
         self._watch = watch
         self._parts = parts
+        self.drops_damaged_keys = False  # at the next start of the disk store
         self._fabric = fabric
         # Nothing is written to this pipe. It becomes readable when its writing end closes, as the supervisor ends.
         self._lifeline_fd, self._lifeline_end = os.pipe()
@@ -87,7 +88,7 @@ class Spawner:
         try:
             return process.fork_program(
                 store.argv, directory=store.directory, output_fd=output_fd, inherit=self._parts.lock_fds,
-                prepare=lambda: datastore_files.prepare(self._parts),
+                prepare=lambda: datastore_files.prepare(self._parts, drops_damaged_keys=self.drops_damaged_keys),
             )  # fmt: skip
         finally:
             os.close(output_fd)

@@ -54,7 +54,6 @@ LATE_MS = 1_000
 PROBE_MS = 20  # how often a datastore that is starting is asked whether it answers: at first, and later
 PROBE_MAX_MS = 500
 RECORDS_PER_RING = 256
-SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGTTIN, signal.SIGTTOU)
 NOT_REPEATED = frozenset({"peer_reset", "repair", "election", "home", "recover"})  # of no use to a later process
 WORKERS = (Role.IO, Role.GOSSIP, Role.REPLICATION, Role.ADMIN)
 
@@ -79,7 +78,7 @@ class Supervisor:
         self._has_served = False
         self._said: dict[Endpoint, str] = {}  # why a worker said it fails, before it ended
         self._last_round_ms = self._last_publish_ms = self._last_watchdog_ms = now_ms()
-        self._wakeup_fd = catch_signals()
+        self._wakeup_fd = process.catch_signals()
         self.fabric, spill = make_memory(parts)
         self.port = self.fabric.port(Role.SUPERVISOR)
         self._slab = Slab.open(parts.paths.slab_name)
@@ -88,6 +87,7 @@ class Supervisor:
         self._credentials = CredentialWatch(parts.credentials, self._announce_credentials, now_ms(), self._try_out)
         self._spawner = Spawner(parts, self.fabric, self._credentials)
         self._probe = StoreProbe()
+        self._damage = datastore_files.EngineDamage(parts, self._slab)
         self.children = {
             endpoint: Child(endpoint.role, endpoint.index, policy.LIMITS[endpoint.role])
             for endpoint in start_order(parts)
@@ -169,6 +169,9 @@ class Supervisor:
         for pid, how in process.reap():
             if pid in by_pid:
                 self._on_exit(by_pid[pid], how)
+        store = self.children.get(Endpoint(Role.DATASTORE, 0))
+        if store is not None and not store.alive and self.shutdown is None and self._damage.give_up_engine():
+            policy.revive(store)
 
     def _feel_pulses(self) -> None:
         for endpoint, child in self.children.items():
@@ -225,6 +228,7 @@ class Supervisor:
         policy.ready(child)
         logger.info("%s is ready, pid %d", child.name, child.pid)
         if child.role is Role.DATASTORE:
+            self._damage.why = ""
             self._tell_role(Role.IO, "set", ["datastore_state", "running"])
         else:
             for key, value in self.settings.items():
@@ -258,8 +262,10 @@ class Supervisor:
             self._tell_role(Role.IO, "set", ["datastore_state", "down"])
             was_refused = how.code is not None and child.state is ProcessState.STARTING
             said = datastore_files.last_words(self.parts) if was_refused else said
-            starts_empty = datastore_files.give_up_if_damaged(self.parts, how, was_starting=was_refused)
-            if was_refused and not (starts_empty or child.was_ready):  # it cannot boot, whatever code it chose
+            may_heal = datastore_files.give_up_if_damaged(self.parts, how, was_starting=was_refused)
+            may_drop = self.config.datastore_drop_damaged_keys and not self._spawner.drops_damaged_keys
+            may_heal |= self._damage.on_exit(how, may_drop=may_drop)
+            if was_refused and not (may_heal or child.was_ready):  # it cannot boot, whatever code it chose
                 how = Exit(code=ExitCode.BOOT_FAILED)
         action = policy.exited(child, how, now_ms(), self.shutdown)
         if isinstance(action, policy.StopNode):
@@ -408,6 +414,8 @@ class Supervisor:
                 process.kill(child.pid, signal.SIGKILL)
 
     def _start(self, child: Child) -> None:
+        if child.role is Role.DATASTORE:
+            self._spawner.drops_damaged_keys = bool(self._damage.why) and self.config.datastore_drop_damaged_keys
         try:
             pid = self._spawner.start(child, self.config, self.settings)
         except OSError as error:
@@ -462,17 +470,6 @@ def now_ms() -> int:
 
 def key_of(child: Child) -> Endpoint:
     return Endpoint(child.role, child.index)
-
-
-def catch_signals() -> int:
-    """From now on a signal is a byte to be read from the returned descriptor."""
-    reading, writing = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-    signal.set_wakeup_fd(writing, warn_on_full_buffer=False)
-    for number in SIGNALS:
-        signal.signal(number, lambda number, frame: None)
-    for number in (signal.SIGUSR1, signal.SIGUSR2):
-        signal.signal(number, signal.SIG_IGN)
-    return reading
 
 
 def start_order(parts: Boot) -> list[Endpoint]:

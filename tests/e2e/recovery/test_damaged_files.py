@@ -10,6 +10,7 @@ import pytest
 
 from dynomite_mp.disk import journal
 from dynomite_mp.protocol.redis.requests import request
+from tests.kit import damage as harms
 from tests.kit.cluster import LAYOUTS, Cluster, figures, running_cluster
 from tests.kit.load.disk_store import checkpoint
 from tests.kit.nodes import Node, Nodes, wait_for
@@ -121,6 +122,51 @@ def test_a_lone_disk_store_refuses_a_damaged_engine_and_moves_nothing(nodes: Nod
         assert node.start(wait=False).wait() == 4
     wait_for(lambda: "no other node has its keys" in (data_dir(node) / "datastore.log").read_text(), 30, "the reason")
     assert not kept(node) and file_of(node, "journal.*")
+
+
+def allow_dropping(node: Node) -> None:
+    node.conf["datastore_drop_damaged_keys"] = True
+    node.write_conf()
+
+
+def test_a_lone_disk_store_drops_only_its_damaged_keys_when_told_to(nodes: Nodes) -> None:
+    node = nodes.start(datastore_engine="lmdb")
+    fields = [word for number in range(500) for word in (f"field{number}", "x" * 20)]
+    node.call("HSET", "whole", *fields)
+    node.call("HSET", "broken", *fields, "last", "amount=1")
+    store_amount(node)
+    node.call("SET", "only in the journal", 1)
+    node.stop()
+    ENGINE_HARMS["flipped bit"](file_of(node, "lmdb/data.mdb"))
+    allow_dropping(node)
+    node.start().call("GET", "amount")
+    wait_for(lambda: node.call("EXISTS", "amount", "broken") == 0, 60, "the keys to be dropped")
+    assert node.call("DBSIZE") == 2 and len(node.call("HVALS", "whole")) == 500
+    said = (data_dir(node) / "datastore.log").read_text()
+    assert "key b'amount'" in said and "key b'broken'" in said
+
+
+def test_the_only_whole_replica_keeps_a_damaged_engine_and_syncs_the_other_keys() -> None:
+    conf = {"datastore_engine": "lmdb", "datastore_persistence": None, "write_consistency": "DC_QUORUM"}
+    with running_cluster(LAYOUTS["1x3"], timeout=30_000, peer_silence_ms=5000, **conf) as own:
+        own.wait_leading()
+        survivor, *others = own.nodes
+        survivor.call("MSET", "a", 1, "b", 2)
+        store_amount(survivor)
+        for node in (*others, survivor):
+            node.stop()
+        ENGINE_HARMS["flipped bit"](file_of(survivor, "lmdb/data.mdb"))
+        for node in others:
+            harms.lose_disk(node)
+        for node in own.nodes:
+            node.start(timeout_s=60)
+        survivor.logged("no other replica is known to be whole", 60)
+        allow_dropping(survivor)
+        survivor.signal(signal.SIGHUP)
+        wait_for(lambda: "were dropped" in (data_dir(survivor) / "datastore.log").read_text(), 60, "the drop")
+        own.wait_leading()
+        own.wait_equal()
+        assert others[0].call("MGET", "a", "b", "amount") == [b"1", b"2", None] and not kept(survivor)
 
 
 @pytest.fixture(scope="module")
