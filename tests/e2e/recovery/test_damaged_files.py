@@ -153,6 +153,8 @@ def test_the_only_whole_replica_keeps_a_damaged_engine_and_syncs_the_other_keys(
         survivor, *others = own.nodes
         survivor.call("MSET", "a", 1, "b", 2)
         store_amount(survivor)
+        for _ in range(50):  # the log must not reach back to the first write
+            survivor.call("SET", "filler", bytes(500_000))
         for node in (*others, survivor):
             node.stop()
         ENGINE_HARMS["flipped bit"](file_of(survivor, "lmdb/data.mdb"))
@@ -160,10 +162,10 @@ def test_the_only_whole_replica_keeps_a_damaged_engine_and_syncs_the_other_keys(
             harms.lose_disk(node)
         for node in own.nodes:
             node.start(timeout_s=60)
-        survivor.logged("no other replica is known to be whole", 60)
+        survivor.logged("no other replica is known to be whole", 60)  # the full sync has read the key
         allow_dropping(survivor)
         survivor.signal(signal.SIGHUP)
-        wait_for(lambda: "were dropped" in (data_dir(survivor) / "datastore.log").read_text(), 60, "the drop")
+        wait_for(lambda: stored_amount(survivor) is None, 60, "the key to be dropped")
         own.wait_leading()
         own.wait_equal()
         assert others[0].call("MGET", "a", "b", "amount") == [b"1", b"2", None] and not kept(survivor)
