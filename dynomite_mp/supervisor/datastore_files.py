@@ -84,7 +84,7 @@ class EngineDamage:
         parts = self._parts
         if not (self.why and (directory := _disk_options(parts).engine_directory).exists()):  # MySQL has no folder
             return False
-        if not is_whole_elsewhere(read_cluster(self._slab), f"{parts.config.datacenter}/{parts.config.rack}"):
+        if not is_whole_elsewhere(read_cluster(self._slab)):
             return False
         try:
             kept = checked_files.move_away(directory, parts.paths.data_dir)  # the next start moves the journal
@@ -110,18 +110,17 @@ def _engine_damage(parts: Boot, how: Exit) -> str:
     return ""
 
 
-def is_whole_elsewhere(cluster: Bulletin, rack: str) -> bool:
+def is_whole_elsewhere(cluster: Bulletin) -> bool:
     """Return whether each shard of this node has another elected leader, or all its other replicas are in sync.
 
-    `rack` is "datacenter/rack". After an unclean election a leader may be empty, so it is no proof until an operator
-    has accepted the loss.
+    After an unclean election a leader may be empty, so it is no proof until an operator has accepted the loss.
     """
     rows = cluster.replicas
-    own_id = next((row.address for row in rows if row.address.startswith(f"{rack}/")), "")  # own shards come first
-    shards = {row.shard for row in rows if row.address == own_id}
+    own = {f"{host}:{one.port}" for one in cluster.members if one.is_local for host in (one.host, f"[{one.host}]")}
+    shards = {row.shard for row in rows if row.address in own}
     if not shards or any(row.state == LOSS and row.shard in shards for row in cluster.recoveries):
         return False
-    others = ({row.role for row in rows if row.shard == shard and row.address != own_id} for shard in shards)
+    others = ({row.role for row in rows if row.shard == shard and row.address not in own} for shard in shards)
     return all("leader" in roles or roles == {"follower"} for roles in others)
 
 
