@@ -116,10 +116,18 @@ def test_a_lone_disk_store_refuses_a_damaged_engine_and_moves_nothing(nodes: Nod
     store_amount(node)
     node.stop()
     ENGINE_HARMS[harm](file_of(node, "lmdb/data.mdb"))
-    if harm == "flipped bit":  # only a read finds it
-        assert isinstance(node.start().call("GET", "amount"), hiredis.ReplyError)
+    node.start(wait=False)
+    if harm == "flipped bit":  # only a read finds it, and the node's own first reads may come before it is ready
+
+        def is_refused() -> bool:
+            if node.process.poll() is not None:
+                return node.wait() == 4
+            assert isinstance(node.call("GET", "amount"), hiredis.ReplyError)
+            return "is damaged" in (data_dir(node) / "datastore.log").read_text()
+
+        wait_for(is_refused, 60)
     else:
-        assert node.start(wait=False).wait() == 4
+        assert node.wait() == 4
     wait_for(lambda: "no other node has its keys" in (data_dir(node) / "datastore.log").read_text(), 30, "the reason")
     assert not kept(node) and file_of(node, "journal.*")
 
