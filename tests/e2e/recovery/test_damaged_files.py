@@ -163,6 +163,7 @@ def test_the_only_whole_replica_keeps_a_damaged_engine_and_syncs_the_other_keys(
         store_amount(survivor)
         for _ in range(50):  # the log must not reach back to the first write
             survivor.call("SET", "filler", bytes(500_000))
+        wait_for(lambda: not harms.log_files(survivor, f"entries-{1:020d}"), 60, "the log to be trimmed")
         for node in (*others, survivor):
             node.stop()
         ENGINE_HARMS["flipped bit"](file_of(survivor, "lmdb/data.mdb"))
