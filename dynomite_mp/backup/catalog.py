@@ -1,6 +1,7 @@
 """The backups of a location: list, choose, verify and prune."""
 
 import itertools
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -10,7 +11,7 @@ from typing import Final
 from dynomite_mp.backup import scratch_server, values
 from dynomite_mp.backup.change_log import CURRENT_UNTIL, SEGMENT, ChangeLog, span_of
 from dynomite_mp.backup.identity import Identity
-from dynomite_mp.backup.location import Location, LocationError, Missing, Stored
+from dynomite_mp.backup.location import UNFINISHED, Location, LocationError, Missing, Stored
 from dynomite_mp.backup.manifest import (
     BACKUP_NAME,
     FILE_NAME,
@@ -25,6 +26,10 @@ from dynomite_mp.backup.rdb_file import decompressed, read_batches
 from dynomite_mp.errors import BackupError, StoreError
 
 ABANDONED_MS: Final = 86_400_000
+CLOCK_SKEW_MS: Final = 300_000
+OWN_FILE: Final = re.compile(
+    f"({FILE_NAME.pattern}|{SEGMENT.pattern}|{CURRENT_UNTIL.pattern})(\\.[0-9a-f]+{re.escape(UNFINISHED)})?"
+)
 RECORDING_INTERVALS: Final = 6  # a change log that grew within this many intervals is still being recorded
 SHRINK_FACTOR: Final = 10  # a cluster that has lost this much may have been flushed by mistake
 
@@ -41,7 +46,12 @@ class Listed:
 def _own_objects(location: Location, name: str) -> list[Stored]:
     """Return what a backup has written to its folder, but for the manifest. Nothing else there is ever deleted."""
     inner = ((one, one.path.partition("/")[2]) for one in location.objects(name))
-    return [one for one, path in inner if any(kind.match(path) for kind in (FILE_NAME, SEGMENT, CURRENT_UNTIL))]
+    return [one for one, path in inner if OWN_FILE.fullmatch(path)]
+
+
+def _is_from_future(manifest: Manifest) -> bool:
+    """Whether a clock was wrong, so that its place among the other backups is unknown."""
+    return manifest.started_ms > now_ms() + CLOCK_SKEW_MS
 
 
 def list_backups(location: Location) -> list[Listed]:
@@ -84,6 +94,8 @@ def choose(location: Location, name: str | None, at_ms: int | None = None, *, al
         manifests = [one.manifest for one in listed if one.manifest]
         if problem := next((one.problem for one in listed if one.problem), ""):  # it may be the newest
             raise BackupError(problem, "name the backup that you want")
+        if len(manifests) > 1 and at_ms is None and _is_from_future(manifests[-1]):
+            raise BackupError(f"{manifests[-1].name} is dated in the future", "name the backup that you want")
     if not manifests:
         raise BackupError(f"{location.url} has no complete backup")
     if len(set(_clusters(manifests).values())) > 1:
@@ -196,6 +208,9 @@ def prune(
     assert keep >= 1
     listed, surplus, doomed = list_backups(location), set[str](), []
     manifests = [one.manifest for one in listed if one.manifest]
+    for manifest in filter(_is_from_future, manifests):
+        progress.note(f"{manifest.name} is kept but not counted, because it is dated in the future; check the clocks")
+    manifests = list(itertools.filterfalse(_is_from_future, manifests))
     clusters = _clusters(manifests)
     for cluster in set(clusters.values()):
         surplus.update(_surplus(location, [one for one in manifests if clusters[one.name] == cluster], keep, progress))

@@ -25,6 +25,7 @@ from dynomite_mp.metrics.report import node_id
 from dynomite_mp.node import last_backup
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS
 from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.links.security import SECURITY
 from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 
 log = logging.getLogger(__name__)
@@ -127,8 +128,8 @@ class BackupService:
             "state": node_state(figures).name,
             "is_outside": bool(figures.total("outside_cluster")),
             "has_foreign_keys": bool(own) and all(row.trouble == HAS_FOREIGN_KEYS for row in own),
-            "cluster_name": config.cluster_names[0],
-            "cluster_names": config.cluster_names,
+            "cluster_name": SECURITY.identity.names[0],  # a reload may have changed it
+            "cluster_names": SECURITY.identity.names,
             "seeds": config.seed_addresses,
             "datastore_ids": usage.ids if usage else (),
             "memory_limit_bytes": usage.max_bytes if usage and not may_use_disk else 0,

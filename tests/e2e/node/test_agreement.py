@@ -136,3 +136,9 @@ def test_reload_says_which_settings_need_a_restart(node):
     assert result.returncode == 0, result.stderr
     assert "databases: 16 -> 4, takes effect at the next start" in result.stdout
     assert "-> 4321, in force now" in result.stdout
+
+
+def test_commands_learn_the_cluster_name_of_the_last_reload(node):
+    node.conf["cluster_name"] = "production"
+    assert node.command("reload", "--conf", str(node.write_conf()), timeout_s=60).returncode == 0
+    wait_for(lambda: document(node, "/backup/node")["cluster_names"] == ["production"], 30)

@@ -115,6 +115,21 @@ def test_prune_deletes_only_old_backups_and_only_their_own_files(location, monke
     assert states(location) == [("another", "complete"), ("day4", "complete"), ("damaged", "damaged")]
 
 
+def test_prune_leaves_files_that_an_operator_has_renamed(location, monkeypatch):
+    location.write(f"encrypted/{FILE}.gpg", [b"the only copy"])
+    location.write(f"killed/{FILE}.0123abcd.unfinished", [b"a part"])
+    monkeypatch.setattr(catalog, "now_ms", lambda: now_ms() + catalog.ABANDONED_MS + 60_000)
+    assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["killed"] and location.objects("encrypted")
+
+
+def test_a_backup_that_is_dated_in_the_future_does_not_count_as_the_newest(location):
+    for name, started_ms in (("old", 1), ("current", 2), ("future", now_ms() + 86_400_000)):
+        add_backup(location, name, started_ms)
+    assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["old"]
+    with pytest.raises(BackupError, match="future is dated in the future"):
+        catalog.choose(location, None)
+
+
 def test_prune_keeps_as_many_backups_as_can_be_restored(location):
     for number in range(1, 6):
         manifest = add_backup(location, f"day{number}", number)
