@@ -203,6 +203,14 @@ class Creation:
     def _choose_now(self, ranges: Ranges) -> tuple[dict[Member, Ranges], dict[Member, str]]:
         """Ask only the best nodes whether they are current, because each of them asks the whole cluster in turn."""
         reports = self._cluster.reports()
+        own = self._cluster.settings["databases"]
+        for member, report in reports.items():  # every replica has the keys of the databases that any node serves
+            if isinstance(report, dict) and report["databases"] > own:
+                raise BackupError(
+                    f"{member.address}: databases is {report['databases']} there, and {own} at"
+                    f" {self._cluster.contact.address}",
+                    "make the backup through that node",
+                )
         stale, asked = objections(reports), set[Member]()
         while unasked := (sources := self._best(ranges, reports, stale)).keys() - asked - stale.keys():
             stale |= doubts(self._cluster, unasked)
@@ -251,9 +259,8 @@ class Creation:
         The contact node's settings select the keys of every file.
         """
         own = self._cluster.settings
-        names = ["databases"] if report["databases"] > own["databases"] else []
-        if sum(other.rack == member.rack for other in self._members) > 1:
-            names += (name for name in ("hash", "hash_tag") if report[name] != own[name])
+        is_split = sum(other.rack == member.rack for other in self._members) > 1
+        names = [name for name in ("hash", "hash_tag") if is_split and report[name] != own[name]]
         here = self._cluster.contact.address
         return next((f"{name} is {report[name]!r} there, and {own[name]!r} at {here}" for name in names), "")
 
