@@ -37,6 +37,11 @@ def store_everywhere(cluster, client, key):
     wait_everywhere(cluster, b"mg %b v" % key, b"VA 1\r\n5\r\n".__eq__)
 
 
+def has_deadline_at_leader(cluster, key, least_s):
+    """memcached itself ignores the T of an ma while its LRU thread holds the item, so tests repeat that command."""
+    return int(at_store(cluster.leader_of(key, datacenter="dc1"), b"mg %b t u" % key).split()[1][1:]) > least_s
+
+
 def test_every_deadline_holds_in_every_memcached(cluster):
     commands = {
         b"add lock 0 60 1\r\n1": 60, b"touch lock 200": 200, b"gat 300 lock": 300, b"mg lock T400": 400,
@@ -45,6 +50,9 @@ def test_every_deadline_holds_in_every_memcached(cluster):
     with Text(cluster.nodes[0].host) as client:
         for text, seconds in commands.items():
             assert not client.call(text).startswith((b"N", b"EN", b"SERVER")), text
+            for _ in range(20 if text.startswith(b"ma ") else 0):
+                if not has_deadline_at_leader(cluster, b"lock", 650):
+                    assert client.call(text) == b"HD\r\n"
 
             def is_near(reply, seconds=seconds):
                 return reply.startswith(b"HD t") and seconds - 45 < int(reply.split()[1][1:]) <= seconds + 2
@@ -56,10 +64,15 @@ def test_every_deadline_holds_in_every_memcached(cluster):
 def test_an_increment_sets_its_deadline_in_a_datacenter_that_has_to_allocate_another_item(cluster):
     """memcached ignores the T of an ma if the item is being read, or if the number gets longer."""
     with Text(cluster.nodes[0].host) as client:
-        store_everywhere(cluster, client, b"hits")
-        with store_of(cluster.nodes[2]) as store:
-            assert store.set(b"hits", b"9") == b"STORED\r\n"
-        assert client.call(b"ma hits T700") == b"HD\r\n"
+
+        def increments():
+            store_everywhere(cluster, client, b"hits")
+            with store_of(cluster.nodes[2]) as store:
+                assert store.set(b"hits", b"9") == b"STORED\r\n"
+            assert client.call(b"ma hits T700") == b"HD\r\n"
+            return has_deadline_at_leader(cluster, b"hits", 650)
+
+        wait_for(increments, 30)
         wait_everywhere(cluster, b"mg hits t", lambda reply: reply.startswith((b"HD t6", b"HD t70")))
 
 
