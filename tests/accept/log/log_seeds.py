@@ -29,7 +29,7 @@ PLANS = {
     "short-log": (Plan(limits=SHORT_LOG), 100),
 }
 MUTANT_PLANS = {
-    "without fencing": Plan(faults=("pause", "partition", "one_way", "partial"), think_ms=15),
+    "without fencing": Plan(faults=("pause",), think_ms=15),  # a partitioned leader steps down by itself
     "without the stored position": Plan(),
     "without reconnecting": Plan(level="DC_ONE", overlap=1, faults=("kill", "term")),
 }
