@@ -24,7 +24,7 @@ PLANS = {
     # name: (plan, seeds)
     "quorum": (Plan(nodes_per_rack=2, clients_per_node=1), 1000),
     "one": (Plan(level="DC_ONE", overlap=1, faults=WITHOUT_CLOCK), 100),
-    "two-racks": (Plan(racks=2, overlap=1, faults=WITHOUT_CLOCK), 100),  # of two clocks, neither is known to be wrong
+    "two-racks": (Plan(racks=2, overlap=1, faults=WITHOUT_CLOCK), 100),  # two nodes may blame the wrong clock
     "five-racks": (Plan(racks=5, overlap=3, clients_per_node=1), 100),
     "short-log": (Plan(limits=SHORT_LOG), 100),
 }
