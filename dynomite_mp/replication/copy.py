@@ -15,7 +15,8 @@ Invariants:
 - a scan lists every key that exists throughout. Any other key is made by an entry, or by a reload at the source, which
   the source adds to the scan's last page;
 - values depend only on the entries before them. If an election drops some of those, their keys become dirty, so a scan
-  outlasts elections.
+  outlasts elections;
+- a copy lacks the keys that have expired by the source's clock. So that clock counts like one of the receiver's own.
 """
 
 import logging
@@ -293,6 +294,8 @@ class Copier:
         copy, (asked, values) = self._copy, self._arrived[0]
         keys = [key for write in values.writes for key in write[2] if write[2][0] != FUNCTIONS]
         self._own_source.note_reloaded(keys)
+        if values.clock_ms > self._around.wall_ms() + 2 * self._around.limits.skew_ms:
+            copy.note_early_expiry(values.clock_ms)
         refused = yield from copy.put(values.writes, values.origins, asked.fetch.keys)
         if self._arrived and self._arrived[0][0] is asked:
             self._arrived.popleft()
@@ -378,7 +381,7 @@ class Source:
         else:
             values = values._replace(is_void=True)
         if jumps == around.clock_jumps:  # else the datastore may have taken keys for expired that are not
-            yield from self._send(member, values)
+            yield from self._send(member, values._replace(clock_ms=around.wall_ms()))
         self._reading, self._answered[member] = 0, fetch.number
 
     def _send(self, member: str, values: Values) -> Job[None]:

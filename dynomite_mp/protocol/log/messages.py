@@ -275,6 +275,8 @@ class Values(NamedTuple):
     part: int = 0
     """A large answer is several messages, which count from 0."""
     has_more: bool = False
+    clock_ms: int = 0
+    """The source's clock, by which its datastore has expired keys."""
 
 
 class Part(NamedTuple):

@@ -100,6 +100,8 @@ class Ballot:
     """It was elected without writes that were known to be committed, and no operator has taken note of that."""
     clock_ms: int = 0
     """The highest reading around a jump of the machine's clock, until the Record has it."""
+    is_partly_synced: bool = False
+    """As in the Record, which the datastore can lose while it keeps the keys."""
 
     def stored(self) -> bytes:
         return sealed((FORMAT, *astuple(self)))
@@ -239,6 +241,7 @@ class LocalCopy:
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
         yield from self.datastore.save(self.record(self.log.term, self.log.last, (), self.origins), remove)
+        self.promise(is_partly_synced=self.remains is Remains.PART)
 
     def save_clock(self) -> Job[None]:
         """Move what the ballot says about the clock into the record."""
@@ -293,7 +296,8 @@ class LocalCopy:
             self.mark_lost(Remains.NOTHING, Contents.UNKNOWN)
         elif has_keys or self.log.last:
             log.warning("shard %s: the datastore has lost its keys or its position; it needs a full sync", self.name)
-            self.mark_lost(max(self.remains, Remains.KEYS) if has_keys else Remains.NOTHING)
+            remains = Remains.PART if self.ballot.is_partly_synced else Remains.KEYS
+            self.mark_lost(remains if has_keys else Remains.NOTHING)
         else:
             self.contents, self.dirty, self.origins, self._ahead = Contents.EXACT, {}, {}, START
 

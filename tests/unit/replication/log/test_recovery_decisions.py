@@ -4,7 +4,17 @@ import pytest
 
 from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
-from tests.unit.replication.log.test_recovery import QUORUM, SHORT_LOG, count_of, replace_disk, write
+from tests.sim.log.store_commands import Keys
+from tests.unit.replication.log.test_recovery import (
+    KEYS,
+    QUORUM,
+    SHORT_LOG,
+    count_of,
+    lose_position,
+    replace_disk,
+    until_half_synced,
+    write,
+)
 
 HOUR_US = 3_600_000_000
 
@@ -245,3 +255,39 @@ def test_writes_at_replicas_that_began_empty_are_added_to_the_survivors_values(w
     settle(world)
     assert stored(survivor, "text") == b"oldnew"
     assert (set(stored(survivor, "{s}all")), set(stored(survivor, "{s}own"))) == ({b"old"}, {b"x"})
+
+
+def test_a_partly_synced_replica_that_loses_its_position_does_not_lead_without_an_operator(world):
+    *others, victim = leader_first(world)
+    write(victim, KEYS)
+    lose_position(victim)
+    victim.start()
+    until_half_synced(world, victim)
+    for machine in others:
+        machine.kill()
+        machine.store.keys = Keys()
+    lose_position(victim)
+    for machine in (*others, victim):
+        machine.start()
+    world.run(3)
+    assert world.counts["log_elections"] == 1 and "recover" in replica_of(victim).trouble
+    replica_of(victim).decide(leader=victim.member)
+
+
+def test_a_copy_from_replicas_whose_clocks_were_ahead_gets_the_keys_that_had_expired_there():
+    world = started(racks=5, limits=SHORT_LOG)
+    holder, victim, *ahead = leader_first(world)
+    write(holder, 20, "PX", 100_000)
+    for machine in (holder, victim):
+        machine.kill()
+    victim.store.keys = Keys()
+    for machine in ahead:
+        machine.clock_offset_us = 120_000_000
+    victim.start()
+    assert world.run(5, lambda: world.counts["log_full_syncs"] and replica_of(victim).copy.has_position)
+    holder.start()
+    world.run(1)
+    for machine in ahead:
+        machine.clock_offset_us = 0
+    settle(world)
+    assert differences(world) == []
