@@ -2,12 +2,14 @@
 
     requests --> known already? its stored reply --> Work --> one datastore transaction --> Entry, and the replies
 
-Invariant: a write is executed only if its number is above the highest of its origin in the log.
+Invariants:
+- a write is executed only if its number is above the highest of its origin in the log;
+- a request that needs much of the log to be read delays only the later requests of its own origin.
 """
 
 import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -30,7 +32,7 @@ from dynomite_mp.replication.datacenters.exchange import Exchange
 from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, Overwrites, StoredReplies
-from dynomite_mp.replication.log.late_writes import LaterWrites, Transaction, unlogged_commands
+from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, unlogged_commands
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.surroundings import Surroundings
 
@@ -122,8 +124,10 @@ class Batches:
         self._term = term
         self._executor = copy.datastore.executor()
         self._stored = StoredReplies(copy)
-        self._overwrites = Overwrites(copy)
-        self._later = LaterWrites(copy, around.host.wall_us())
+        self._began_us = around.host.wall_us()
+        self._overwrites = Overwrites(copy, self._began_us)
+        self._later = LaterWrites(copy, self._began_us)
+        self._missed: dict[int, MissedWrites] = {}  # by origin
         self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
@@ -134,6 +138,9 @@ class Batches:
         self._overwrites.forget_old(self._around.host.wall_us())
         self._later.forget_old(self._around.host.wall_us())
         self._executor.forget_old(self._around.wall_ms())
+        self._missed = {origin: one for origin, one in self._missed.items() if one.scan.is_used}
+        for missed in self._missed.values():
+            missed.scan.is_used = False
         merges = self._merges.items()
         self._merges = {source: (merge, idle + 1) for source, (merge, idle) in merges if idle < MERGE_IDLE_ROUNDS}
 
@@ -173,7 +180,7 @@ class Batches:
         is_merge = waiting[0][2][1] >= MERGE
         first_origin = waiting[0][1]
         while waiting and batch.has_room:
-            _, origin, (number, kind, _, protocol, payload, since, timestamp) = asked = waiting[0]
+            _, origin, (number, kind, _, protocol, payload, since, _) = asked = waiting[0]
             if (kind >= MERGE) != is_merge or (is_merge and origin != first_origin):
                 break  # a merge must find all other writes in the log
             prepare: Any = self._executor.prepare if type(payload) is bytes else self._executor.prepare_run
@@ -181,6 +188,10 @@ class Batches:
             if work is not None and not batch.admits(work):
                 break
             if kind == BLIND and batch.has_commands and batch.meets(payload, origin):
+                break
+            if kind >= BLIND and number > copy.origins.get(origin, 0) and not self._has_read_log(origin, asked[2]):
+                self._postpone(origin)
+                yield from copy.datastore.pause()
                 break
             waiting.popleft()
             if kind <= BLIND:
@@ -200,10 +211,6 @@ class Batches:
             elif work is not None:
                 self._add_command(batch, work, origin, number, asked[2][2])
             elif kind == BLIND:
-                if not self._overwrites.covers(since, timestamp):
-                    yield from self._overwrites.extend(since)
-                if not self._later.covers(since, timestamp):
-                    yield from self._later.extend(since)
                 self._add_blind(batch, origin, asked[2])
             elif kind == MOVE_HOME:
                 moved = self._exchange.homes.move(payload, copy.origins | batch.origins) if self._exchange else {}
@@ -219,6 +226,39 @@ class Batches:
         yield from self._run(batch)
         self.running = None
         return batch
+
+    def _has_read_log(self, origin: int, request: Request) -> bool:
+        """Read a few more of the entries that a late write must be compared with. Return whether none is left."""
+        _, kind, _, _, payload, since, timestamp = request
+        if kind in (MERGE, VALUES):
+            return self._merge_of(request).read_some()
+        if kind != BLIND or self._is_recent(since, timestamp):
+            return True
+        missed = self._missed.get(origin)
+        if missed is None or not missed.covers(since, _keys_of(payload)):
+            outbox = [one for _, own, one in self.waiting if own == origin and one[1] == BLIND]
+            keys, oldest = _keys_of(write for one in outbox for write in one[4]), min(one[5] for one in outbox)
+            missed = self._missed[origin] = MissedWrites(self._copy, oldest, keys, self._began_us)
+        return missed.read_some()
+
+    def _is_recent(self, since: int, timestamp: int) -> bool:
+        return self._overwrites.covers(since, timestamp) and self._later.covers(since, timestamp)
+
+    def _postpone(self, origin: int) -> None:
+        """Move that origin's requests behind all others."""
+        ordered = sorted(self.waiting, key=lambda asked: asked[1] == origin)
+        self.waiting.clear()
+        self.waiting += ordered
+
+    def _merge_of(self, request: Request) -> Merge:
+        _, kind, _, _, (source, *payload), since, _ = request
+        if source in self._merges:
+            merge = self._merges[source][0]
+        else:
+            merge = Merge(self._copy, source, since, payload[0][0][2] if kind == MERGE else 0)
+            self._around.host.count("log_incomplete_merges", not merge.is_complete)
+        self._merges[source] = merge, 0
+        return merge
 
     def _is_elsewhere(self, command: bytes | Sequence[bytes]) -> bool:
         """A coordinator joins no command that has a home to others."""
@@ -236,16 +276,18 @@ class Batches:
         number, _, _, _, writes, since, timestamp = request
         work = self._executor.prepare_writes(writes)
         losing = self._overwrites.newer_among(work.keys, origin, since, timestamp)
-        if since + 1 < self._copy.log.first:  # the log had no room for all that it has missed
+        missed = None if self._is_recent(since, timestamp) else self._missed[origin]
+        if missed is not None:
+            losing |= missed.newer_among(work.keys, origin, since, timestamp)
+        if missed is not None and since + 1 < self._copy.log.first:  # the log had no room for all that it has missed
             changes = self._copy.log.changes.get([*work.keys, ALL_KEYS]).items()
             losing |= {key for key, one in changes if one.seq > since and one.timestamp > timestamp}
             losing = set(work.keys) if ALL_KEYS in losing else losing
-            is_old = timestamp < batch.started_us - self._around.limits.timeout_ms * 1000
-            if is_old and since < self._copy.log.known_after:  # it must not undo a write that nothing records
+            if since < self._copy.log.known_after and timestamp < missed.known_us:  # nothing records the later writes
                 self._around.host.count("log_incomplete_merges")
                 log.error("old writes from an outbox are dropped, since later ones may exist: %.200r", work.keys)
                 losing = set(work.keys)
-        later = self._later.meeting(work.keys, since, timestamp)
+        later = self._later.meeting([key for key in work.keys if key not in losing], since, timestamp, missed)
         if losing or later:
             writes = [write for write in writes if write[2][0] not in losing]
             writes = self._later.on_top(writes, origin, timestamp, later) if later else writes
@@ -262,13 +304,8 @@ class Batches:
                     batch.add(again, origin, number, asked_us, b"", AT_ONE)
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
-        number, kind, _, _, (source, *payload), since, _ = request
-        first_us = payload[0][0][2] if kind == MERGE else 0
-        merge = self._merges[source][0] if source in self._merges else Merge(self._copy, source, since, first_us)
-        if source not in self._merges and not merge.is_complete:
-            self._around.host.count("log_incomplete_merges")
-        self._merges[source] = merge, 0
-        yield from merge.read_log()
+        number, kind, _, _, (source, *payload), _, _ = request
+        merge = self._merge_of(request)
         wanted = batch.wanted[number] = []
         if kind == VALUES:
             writes, timestamps = payload
@@ -345,3 +382,7 @@ class Batches:
                 batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=False)
             elif self._around.remote:  # an isolated leader's entries are sent if it is elected later
                 batch.entry = batch.entry._replace(clock=batch.started_us, seen=remote_origins(origins), is_sent=True)
+
+
+def _keys_of(writes: Iterable[Write]) -> Iterator[bytes]:
+    return (key for write in writes for key in write[2])

@@ -1,11 +1,12 @@
 """What a leader looks up in its own log: stored replies, recent overwrites, and the writes that a merge meets.
 
-All three are read from the log on demand, so they need no replication of their own and any new leader has them.
+The log has all three, so they need no replication of their own, and any new leader can read them.
 """
 
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import repeat
+from itertools import islice, repeat
 from typing import Final
 
 from dynomite_mp.datastore.interface import Conflicts, Job
@@ -17,16 +18,18 @@ from dynomite_mp.protocol.log.entries import (
     NO_DEADLINE,
     OVERWRITE,
     PUBLISHED,
+    REPLAY,
     RESTATE,
     Entry,
     Operation,
     Write,
     pack,
 )
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 REPLY_BYTES_KEPT: Final = 1 << 20
+PAGES_AT_ONCE: Final = 2
 
 Overwrite = tuple[int, int, int]
 """Timestamp, origin and sequence number."""
@@ -39,6 +42,20 @@ class Scan:
     since: int
     seq: int
     is_used: bool = True
+
+    def next_entries(self, log: EntryLog) -> Iterator[Entry]:
+        """Yield a few more entries. They are more than one, so a reader gains on a log that grows by one meanwhile."""
+        self.is_used = True
+        for page in islice(log.pages(self.seq), PAGES_AT_ONCE):
+            yield from page
+            self.seq = page[-1].seq
+        if log.first > log.last:
+            self.seq = log.last
+
+
+def is_newer(last: Overwrite | None, origin: int, since: int, timestamp: int) -> bool:
+    """Whether an overwrite is later than a blind one, whose origin cannot have known it."""
+    return last is not None and last[0] > timestamp and last[1] != origin and last[2] > since
 
 
 class StoredReplies:
@@ -77,38 +94,24 @@ def _forget_restated(found: dict[int, Operation], keys: set[bytes]) -> None:
 
 
 class Overwrites:
-    """The last overwrite of each key, so that a blind overwrite that arrives late loses to a newer one."""
+    """The recent overwrites of each key, so that a blind overwrite that arrives late loses to a newer one."""
 
-    def __init__(self, copy: LocalCopy) -> None:
+    def __init__(self, copy: LocalCopy, now_us: int) -> None:
         self._copy = copy
         self.newer: dict[bytes, Overwrite] = {}
         self._older: dict[bytes, Overwrite] = {}
         self._latest: dict[int, int] = {}  # by origin: no timestamp in the two is higher
         self._newer_since = self._since = copy.log.last  # every overwrite behind `_since` is in one of the two
-        self._newer_since_us = self._since_us = 1 << 62  # and so is every one that is later than this
+        self._newer_since_us = self._since_us = now_us  # and so is every one that is later than this
 
     def covers(self, since: int, timestamp: int) -> bool:
         return since >= self._since or timestamp > self._since_us
 
-    def extend(self, since: int) -> Job[None]:
-        for page in self._copy.log.pages(since):
-            for entry in page:
-                if entry.seq <= self._since:
-                    for operation in entry.operations:
-                        self.note(operation, entry.seq, self._older)
-            if page[-1].seq >= self._since:
-                break
-            yield from self._copy.datastore.pause()
-        self._since = since
-
-    def note(self, operation: Operation, seq: int, table: dict[bytes, Overwrite] | None = None) -> None:
-        table = self.newer if table is None else table
+    def note(self, operation: Operation, seq: int) -> None:
         for write in operation[4]:
             if write[0] == OVERWRITE:
                 self._latest[operation[0]] = max(operation[2], self._latest.get(operation[0], 0))
-                for key in write[2]:
-                    if table.get(key, (0, 0, 0))[2] <= seq:
-                        table[key] = operation[2], operation[0], seq
+                self.newer.update(zip(write[2], repeat((operation[2], operation[0], seq))))
 
     def note_keys(self, keys: Sequence[bytes], timestamp: int, origin: int) -> None:
         """Takes overwrites that are about to become part of the next entry."""
@@ -120,7 +123,7 @@ class Overwrites:
         if not [other for other, latest in self._latest.items() if latest > timestamp and other != origin]:
             return set()
         lasts = zip(keys, map(self.newer.get, keys, map(self._older.get, keys)), strict=True)
-        return {key for key, last in lasts if last and last[0] > timestamp and last[1] != origin and last[2] > since}
+        return {key for key, last in lasts if last and is_newer(last, origin, since, timestamp)}
 
     def forget_old(self, now_us: int) -> None:
         self._older, self._since, self._since_us = self.newer, self._newer_since, self._newer_since_us
@@ -153,20 +156,21 @@ class Merge:
         self._keys: dict[bytes, KeyHistory] = {}
         self._merged: set[bytes] = set()
         self._requests: set[tuple[int, int]] = set()
+        self._shared: dict[bytes, list[int]] = {}  # commands that both sides have executed, with their times
         self._highest: dict[int, int] = {}  # the request number of each origin
         self._restated: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
         self._since, self._first = since, copy.log.first
         self._oldest_us = UNLIMITED  # of the writes in the log
         self.is_complete = since + 1 >= copy.log.first
 
-    def read_log(self) -> Job[None]:
-        self.scan.is_used = True
-        for at, page in enumerate(self._copy.log.pages(self.scan.seq)):
-            if at:
-                yield from self._copy.datastore.pause()
-            for entry in page:
-                self._read(entry)
-            self.scan.seq = page[-1].seq
+    def read_some(self) -> bool:
+        """Return whether it has reached the end of the log."""
+        log = self._copy.log
+        if self.scan.seq + 1 < log.first:  # the table of changed keys has taken the place of those entries
+            self._first, self.is_complete = log.first, False
+        for entry in self.scan.next_entries(log):
+            self._read(entry)
+        return self.scan.seq >= log.last
 
     def _read(self, entry: Entry) -> None:
         for origin, number, timestamp, _, writes, source in entry.operations:
@@ -223,7 +227,10 @@ class Merge:
 
     def has(self, operation: Operation) -> bool:
         """Whether the request was executed on both sides, because its coordinator sent it again."""
-        return (operation[0], operation[1]) in self._requests
+        is_shared = (operation[0], operation[1]) in self._requests
+        for write in operation[4] if is_shared else ():
+            self._shared.setdefault(write[3], []).append(operation[2])
+        return is_shared
 
     def _has_effect(self, operation: Operation) -> bool:
         """A leader's datastore can have executed a request that its log lacks. It has then restated those keys."""
@@ -241,19 +248,34 @@ class Merge:
             return [(CANCELLED, 0, (), b"", pack(operation[4]), 0)], []
         writes: list[Write] = []
         wanted: list[bytes] = []
+        replays: dict[tuple[bytes, ...], list[Write]] = {}
+        for write in (write for write in operation[4] if write[0] == REPLAY):
+            replays.setdefault(write[2], []).append(write)
         for write in (part for whole in operation[4] for part in self._copy.datastore.by_key(whole)):
             keys = write[2]
             if write[0] == OVERWRITE and keys and self._is_outdated(keys[0], operation[2]):
                 continue
+            is_late = write[0] == OVERWRITE and keys in replays
             deadline = write[5] if write[0] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
             merged = self._rules_for(write, present).merge(operation[2], write, deadline, now_ms) if keys else []
             if merged is None:
                 wanted += keys
             else:
-                writes += merged
+                repeated = self._repeated(replays.pop(keys, ()), operation[2]) if merged and is_late else []
+                writes += [*merged[:1], *repeated, *merged[1:]]
                 if merged and write[0] == OVERWRITE and keys[0] in self._was_here:
                     self._was_here[keys[0]] = False
         return writes, wanted
+
+    def _repeated(self, replays: Sequence[Write], timestamp: int) -> list[Write]:
+        """The other side has repeated these later writes on top of a late overwrite. Return those that the merge rules
+        do not repeat, because the leader has not executed them since the logs diverged."""
+        found, seen = list[Write](), Counter[bytes]()
+        for write in replays:
+            seen[write[3]] += 1
+            if seen[write[3]] > sum(when > timestamp for when in self._shared.get(write[3], ())):
+                found.append(write)
+        return found
 
     def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
         """Those of the other side's whole values that win."""

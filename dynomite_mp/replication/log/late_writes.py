@@ -8,14 +8,15 @@ no earlier than the leader's clock at the reply, so a write that had ended befor
 """
 
 from collections import deque
-from collections.abc import Collection, Iterator, Sequence
-from itertools import repeat, takewhile
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import chain, repeat, takewhile
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import Conflicts, Job
-from dynomite_mp.protocol.log.entries import Write, entry_of
+from dynomite_mp.datastore.interface import Conflicts
+from dynomite_mp.protocol.log.entries import OVERWRITE, Write, entry_of
 from dynomite_mp.protocol.log.messages import WRITE, Asked
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key
+from dynomite_mp.replication.log.history import Overwrite, Scan, is_newer
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 KEPT_US: Final = 1_000_000
@@ -30,42 +31,63 @@ class Transaction(NamedTuple):
     """Its requests, because the log has no trace of an EXPIRE that found no key."""
 
 
+class MissedWrites:
+    """The log's writes of an outbox's keys, for overwrites that are older than what the leader keeps in memory."""
+
+    def __init__(self, copy: LocalCopy, since: int, keys: Iterable[bytes], began_us: int) -> None:
+        self.scan = Scan(since, since)
+        self._copy = copy
+        self._transactions: dict[bytes, list[Transaction]] = {key: [] for key in (*keys, ALL_KEYS)}
+        self._overwrites: dict[bytes, Overwrite] = {}
+        self.known_us = began_us
+        """The log has every write from this time on."""
+
+    def covers(self, since: int, keys: Iterable[bytes]) -> bool:
+        return since >= self.scan.since and all(map(self._transactions.__contains__, keys))
+
+    def read_some(self) -> bool:
+        """Return whether it has reached the end of the log."""
+        for entry in self.scan.next_entries(self._copy.log):
+            times = [one[2] for one in entry.operations if one[2]] or [entry.clock]
+            self.known_us = min(self.known_us, max(times) or self.known_us)
+            keys = self._transactions.keys() & entry.keys
+            for key in keys | {ALL_KEYS} if may_write_any_key(entry) else keys:
+                self._transactions[key].append(Transaction(max(times), entry.seq, (), ()))
+            for origin, _, timestamp, _, writes, _ in entry.operations if keys else ():
+                replaced = keys.intersection(key for write in writes if write[0] == OVERWRITE for key in write[2])
+                self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq))
+        return self.scan.seq >= self._copy.log.last
+
+    def newer_among(self, keys: Iterable[bytes], origin: int, since: int, timestamp: int) -> set[bytes]:
+        return {key for key in keys if is_newer(self._overwrites.get(key), origin, since, timestamp)}
+
+    def meeting(self, keys: Iterable[bytes]) -> Iterator[Transaction]:
+        return chain.from_iterable(self._transactions[key] for key in (*keys, ALL_KEYS))
+
+
 class LaterWrites:
-    """The leader's transactions by time. It keeps the recent ones, and reads older ones from its log on demand."""
+    """The leader's recent transactions, by time."""
 
     def __init__(self, copy: LocalCopy, now_us: int) -> None:
         self._copy = copy
         self.recent: deque[Transaction] = deque()
         self._recent_us, self._recent_after = now_us, copy.log.last  # `recent` has all from that time and entry on
-        self._older: dict[bytes, list[Transaction]] = {}
-        self._older_after = self._recent_after
 
     def forget_old(self, now_us: int) -> None:
         while self.recent and self.recent[0].started_us < now_us - KEPT_US:
             self._recent_us, self._recent_after = self.recent.popleft()[:2]
-        self._older, self._older_after = {}, self._recent_after
 
     def covers(self, since: int, timestamp: int) -> bool:
-        return timestamp >= self._recent_us or since >= self._older_after
+        return timestamp >= self._recent_us or since >= self._recent_after
 
-    def extend(self, since: int) -> Job[None]:
-        for page in self._copy.log.pages(since):
-            for entry in (entry for entry in page if entry.seq <= self._older_after):
-                found = Transaction(max((one[2] for one in entry.operations), default=0), entry.seq, (), ())
-                for key in (*entry.keys, ALL_KEYS) if may_write_any_key(entry) else entry.keys:
-                    self._older.setdefault(key, []).append(found)
-            if page[-1].seq >= self._older_after:
-                break
-            yield from self._copy.datastore.pause()
-        self._older_after = since
-
-    def meeting(self, keys: Sequence[bytes], since: int, timestamp: int) -> list[Transaction]:
+    def meeting(
+        self, keys: Sequence[bytes], since: int, timestamp: int, missed: MissedWrites | None
+    ) -> list[Transaction]:
         """Return the later transactions that name one of these keys, oldest first."""
+        found = {one.seq: one for one in missed.meeting(keys) if one.started_us > timestamp} if missed else {}
         keys = [*keys, ALL_KEYS]
         later = takewhile(lambda one: one.started_us > timestamp, reversed(self.recent))
-        found = {one.seq: one for one in later if any(map(one.keys.__contains__, keys))}
-        for key in keys if self._older else ():
-            found |= {one.seq: one for one in self._older.get(key, ()) if one.started_us > timestamp}
+        found |= {one.seq: one for one in later if any(map(one.keys.__contains__, keys))}
         return [found[seq] for seq in sorted(found) if seq > since]
 
     def on_top(self, writes: Sequence[Write], origin: int, timestamp: int, later: Sequence[Transaction]) -> list[Write]:

@@ -5,9 +5,10 @@ import pytest
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.messages import AT_MAJORITY
 from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.replication.log.history import Scan
 from tests.sim.log.datacenters import remote_differences, settle_all
-from tests.sim.log.runs import FAULTS, Asker, ask, differences, settle, started
-from tests.sim.log.scripts import leader_first, stored
+from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
+from tests.sim.log.scripts import leader_first, replica_of, stored
 
 CASES = {
     "increments": ("old", ["INCR k", "INCRBY k 10"], b"16", False),
@@ -64,3 +65,33 @@ def test_a_new_leader_finds_the_later_writes_in_its_log():
     first.start()
     settle(world)
     assert stored(second, "k") == b"7" and differences(world) == []
+
+
+@pytest.mark.parametrize("absence", ["kill", "partition"])
+def test_clients_are_served_while_the_leader_reads_its_log_for_a_returning_node(absence, monkeypatch):
+    world = started()
+    leader, first, second = overtake(world, "old", ["INCR k"])
+    if absence == "kill":
+        end = FAULTS["kill"](world, first)
+    else:
+        first.node.outboxes.is_delaying, end = False, partition(world, [first.member])
+        world.run(2)
+        assert ask(first, "INCR", "n") == 1
+    for _ in range(400):
+        ask(second, "INCR", "missed", level="DC_QUORUM")
+    world.run(3)
+    progress, next_entries = [], Scan.next_entries
+    log = replica_of(leader).copy.log
+
+    def noted(scan, entries):
+        send(leader, (b"INCR", b"other"), "DC_ONE", lambda *_: None)
+        progress.append((scan.seq, log.last))
+        return next_entries(scan, entries)
+
+    monkeypatch.setattr(Scan, "next_entries", noted)
+    end()
+    settle(world)
+    monkeypatch.undo()
+    settle(world)
+    assert len({last for _, last in progress}) > 3
+    assert stored(second, "k") == b"6" and differences(world) == []
