@@ -5,8 +5,10 @@
 Each node tells the others at which address its clients reach it. Until it has, its ports are taken to be this node's.
 A node with an obstacle tells the others too, because they cannot see its state or its links.
 
-Invariant: an obstacle counts only after it has lasted longer than a failover. Until then the masters stay as they were,
-so a node that has just been partitioned never names itself.
+Invariants:
+- an obstacle counts only after it has lasted longer than a failover. Until then the masters stay as they were, so a
+  node that has just been partitioned never names itself;
+- the other io workers use an outlook only while the first one keeps confirming it.
 """
 
 import asyncio
@@ -39,9 +41,11 @@ ASK_AGAIN_S: Final = 5.0
 REPORT_VALID_S: Final = 3.0  # an obstacle is reported each second, and the report of its end may be lost
 START_S: Final = 10.0  # for the other nodes to start too
 ELECTION_SILENCES: Final = 4  # as long as a coordinator holds requests for a leader
+CONFIRMATIONS: Final = 4  # in `peer_silence_ms`
 STARTING: Final = "this node is starting"
 STOPPING: Final = "this node is stopping"
 OUTSIDE: Final = "this node is no member of the cluster"
+UNRESPONSIVE: Final = "the first io worker of this node does not respond"
 UNDECIDED: Final = "this node cannot learn the outcome of a topology change"
 
 
@@ -127,9 +131,11 @@ class ServiceWatch:
         self._shards: Sequence[Shard] = ()
         self._looked_s = -math.inf
         self._blocked_s = math.inf  # since when there is an obstacle
+        self._confirmed_s = -math.inf  # when the first io worker last sent, or this one last got, a sign of life
         self._has_started = self._is_stopping = self._is_synced = False
         broadcasts.handlers |= {"contact": lambda: asdict(own_contact(sources.config())), "outlook": self._receive}
         broadcasts.handlers["cannot_serve"] = self._note_report
+        broadcasts.handlers |= {"outlook_holds": self._note_confirmation, "outlook_wanted": self._share}
 
     def swap(self, topology: Topology) -> None:
         self._me, self._shards = member_of(topology.local), shards_of(topology.local_dc)
@@ -138,10 +144,36 @@ class ServiceWatch:
         """Call it once the node knows whether it runs the log. Before that, an empty node would look synced."""
         self._has_started = True
         self.look()
+        if not self._is_first:
+            self._broadcasts.ask(OWN_NODE, "outlook_wanted")
 
     def poll(self) -> None:
-        if self._loop.time() >= self._looked_s + LOOK_S:
+        now_s, config = self._loop.time(), self._sources.config()
+        silence_s = config.peer_silence_ms / 1000
+        if not self._is_first:
+            self._check_first_worker(now_s, silence_s)
+            return
+        if now_s >= self._looked_s + LOOK_S:
             self.look()
+        if config.io_workers > 1 and now_s >= self._confirmed_s + silence_s / CONFIRMATIONS:
+            self._confirmed_s = now_s
+            self._broadcasts.ask(OWN_NODE, "outlook_holds")
+
+    def _check_first_worker(self, now_s: float, silence_s: float) -> None:
+        """The other nodes fail over when the first io worker is silent. A single node has nowhere to send clients."""
+        patience_s = silence_s + 2 * LOOK_S
+        if now_s > self._looked_s + patience_s:  # this worker has not run, so confirmations may be unread
+            self._confirmed_s = now_s
+        self._looked_s = now_s
+        if now_s > self._confirmed_s + patience_s and len(self.outlook.peers) > 1 and not self.outlook.obstacle:
+            log.warning("this node cannot serve clients: %s", UNRESPONSIVE)
+            self._take(replace(self.outlook, obstacle=UNRESPONSIVE, masters=()))
+        self._slab.set_gauge("cannot_serve", self.outlook.obstacle == UNRESPONSIVE)
+
+    def _note_confirmation(self) -> None:
+        self._confirmed_s = self._loop.time()
+        if self.outlook.obstacle == UNRESPONSIVE:
+            self._broadcasts.ask(OWN_NODE, "outlook_wanted")
 
     def tick(self) -> None:
         """Call it once a second."""
@@ -203,6 +235,7 @@ class ServiceWatch:
 
     def _receive(self, document: dict[str, Any]) -> None:
         if not self._is_first:
+            self._confirmed_s = self._loop.time()
             self._take(restored(Outlook, document))
 
     def _take(self, outlook: Outlook) -> bool:

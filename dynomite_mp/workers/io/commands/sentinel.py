@@ -24,7 +24,7 @@ from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
-from dynomite_mp.workers.io.service_watch import STOPPING, Outlook, Peer, ServiceWatch
+from dynomite_mp.workers.io.service_watch import STOPPING, Outlook, Peer, ServiceWatch, own_contact
 
 SWITCH_MASTER: Final = b"+switch-master"
 NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
@@ -178,16 +178,14 @@ class Sentinel:
     def _master(self, session: Session, outlook: Outlook, name: str) -> Reply:
         """Without a master, this node is listed as one that is down. Clients then ask the next Sentinel."""
         master = self.master_of(session, outlook)
-        shown = master or outlook.peer(outlook.me)
-        if shown is None:
-            return NO_SUCH_MASTER
+        shown = master or outlook.peer(outlook.me) or Peer(outlook.me, own_contact(self._context.config))
         flags = "master" if master else "s_down,o_down,master"
         return self._instance(shown, self.address_of(session, shown), flags) | {
             "name": name,
             "role-reported": "master",
             "config-epoch": str(max((shard.epoch for shard in outlook.shards), default=0)),
             "num-slaves": str(len(self._readers(session, outlook))),
-            "num-other-sentinels": str(len(outlook.peers) - 1),
+            "num-other-sentinels": str(sum(peer.member != outlook.me for peer in outlook.peers)),
             "quorum": str(len(outlook.peers) // 2 + 1),
             "failover-timeout": str(self._context.config.timeout),
             "parallel-syncs": "1",
