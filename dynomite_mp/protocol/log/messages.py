@@ -27,6 +27,7 @@ REMOTE: Final = 5  # an entry of another datacenter: writes, `present`, `absent`
 AWAIT: Final = 6  # is answered when the shard has merged that origin up to that number
 MOVE_HOME: Final = 7  # a rule, the datacenter, and whether the move is forced
 WANT_KEYS: Final = 8  # a datacenter, and keys whose values a repair has found to be right there
+RECALL: Final = 9  # the number and `since` of an earlier write of this origin, whose stored reply is wanted
 
 MOVED: Final = b"\0"
 """The reply to a write whose home is another datacenter."""

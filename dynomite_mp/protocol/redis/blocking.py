@@ -64,6 +64,11 @@ class Blocking:
         return self.before[0] in (b"LMOVE", b"RPOPLPUSH")
 
     @property
+    def is_pop(self) -> bool:
+        """Whether its reply is the only copy of what it takes."""
+        return not (self.ids or self.is_move)
+
+    @property
     def is_of_group(self) -> bool:
         return self.before[0] == b"XREADGROUP"
 
@@ -86,7 +91,7 @@ class Blocking:
 
     def taking_back(self, answer: bytes) -> Words:
         """Return the command that undoes a pop for a client that has gone, or () if nothing would be lost."""
-        if self.ids or self.is_move:
+        if not self.is_pop:
             return ()
         key, *found = _leaves(answer)
         if self.kind == b"zset":

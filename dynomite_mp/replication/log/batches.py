@@ -21,6 +21,7 @@ from dynomite_mp.protocol.log.messages import (
     MERGE,
     MOVE_HOME,
     MOVED,
+    RECALL,
     REMOTE,
     VALUES,
     WANT_KEYS,
@@ -201,6 +202,11 @@ class Batches:
                 batch.add(work, origin, number, 0, None, AT_ONE)
             elif number <= batch.origins.get(origin, 0):
                 continue  # it was sent twice
+            elif kind == RECALL:  # its entry keeps the write from being executed later
+                stored = yield from self._stored.find(origin, *payload)
+                batch.origins[origin] = max(number, copy.origins.get(origin, 0))
+                batch.answers.append((asked[0], origin, asked[2][2], number, pack([stored])))
+                continue
             elif number <= copy.origins.get(origin, 0):
                 reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.find(origin, number, since))
                 batch.answers.append((asked[0], origin, asked[2][2], number, reply))

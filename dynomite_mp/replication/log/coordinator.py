@@ -33,6 +33,7 @@ from dynomite_mp.protocol.log.messages import (
 )
 from dynomite_mp.replication.datacenters.forwarding import Forwarding
 from dynomite_mp.replication.log.outboxes import Outboxes
+from dynomite_mp.replication.log.recalls import GivenUp
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.log.surroundings import Surroundings
@@ -88,6 +89,7 @@ class Coordinator:
         self._leaderless_ms: float | None = around.now_ms
         self._unmerged_at = ""  # the replica that has answered this node without a majority
         self.in_sync: Sequence[str] = ()
+        self.given_up = GivenUp()
         outboxes.coordinators.append(self)
 
     @property
@@ -425,6 +427,7 @@ class Coordinator:
             self.forwarding.tick()
         for one in (stream, *self._earlier[:1]):
             one.tick()
+        self.given_up.forget(now_ms - self._around.limits.timeout_ms)
         expired = []
         for pending in stream.sent.values():
             if pending.kind != BLIND:
@@ -464,6 +467,7 @@ class Coordinator:
 
     def _give_up(self, pending: Pending, error: str = "") -> None:
         del self._stream.sent[pending.number]
+        self.given_up.note(pending, self._around.now_ms)
         error = error or ("outcome_unknown" if pending.kind == WRITE else "no_leader")
         self._reply_all(pending, self._commands.error(error))
 

@@ -6,7 +6,7 @@
 The node has a Coordinator for every shard of its datacenter, and a Replica for each shard that it owns.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
 from types import MappingProxyType
@@ -36,6 +36,7 @@ from dynomite_mp.replication.log.coordinator import Coordinator
 from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.peers import Peers
 from dynomite_mp.replication.log.ports import Host, Limits
+from dynomite_mp.replication.log.recalls import Recall, Recalled
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending
@@ -189,6 +190,18 @@ class LogNode:
         pending = Pending(WANT_KEYS, AT_MAJORITY, 0, (datacenter, keys))
         pending.deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
         self.coordinators[list(self.shards).index(shard)].enqueue(pending)
+
+    def recall(self, command: bytes) -> Callable[[Recalled], None] | None:
+        """Claim a write that has just been given up. Return a function that asks for its reply; see Recall.request."""
+
+        def ask(coordinator: Coordinator, recall: Recall, then: Recalled) -> None:
+            if coordinator.leader:
+                coordinator.enqueue(recall.request(self._around.now_ms + self._around.limits.timeout_ms, then))
+            else:
+                then(None)
+
+        claims = ((one, one.given_up.claim(command)) for one in self.coordinators)
+        return next((partial(ask, one, recall) for one, recall in claims if recall), None)
 
     def homes(self) -> dict[str, set[str]]:
         """The home of each rule. There are several while it moves."""

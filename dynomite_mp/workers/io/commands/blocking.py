@@ -9,13 +9,12 @@ notification: after the loss of that replica, or after a write that bypassed the
 
 Invariants:
 - a client has one attempt in flight at a time, and its wait ends only between two attempts;
-- an element that was popped for a client that has disconnected is put back.
+- an element that was popped for a client that cannot get it is put back (workers.io.commands.undelivered).
 """
 
 import asyncio
 import heapq
 import itertools
-import logging
 from collections import OrderedDict
 from collections.abc import Awaitable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -34,11 +33,10 @@ from dynomite_mp.protocol.redis.replies import elements_of, error_line, is_error
 from dynomite_mp.protocol.redis.requests import integer_of, request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
+from dynomite_mp.workers.io.commands.undelivered import Undelivered
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 from dynomite_mp.workers.io.path.conversations import Asker
 from dynomite_mp.workers.io.path.log_path import LogPath
-
-log = logging.getLogger("dynomite_mp.io")
 
 LOOKS: Final = 50  # keys polled per second; more if a round of all keys would take longer than ROUND_S
 ROUND_S: Final = 20
@@ -117,6 +115,7 @@ class BlockedClients:
         self._waiters: dict[int, Waiter] = {}
         self._served: set[int] = set()  # the sessions within a blocking command, whether they wait or try
         self._is_draining = False
+        self._undelivered = Undelivered(context)
         self._changes, self._arrivals = itertools.count(), itertools.count()
         context.broadcasts.handlers |= {"changed": partial(self._stir, has_changed=True), "unblock": self._unblock}
         context.broadcasts.handlers["look"] = self.look_again
@@ -206,7 +205,8 @@ class BlockedClients:
         """Send the command without blocking. With CLAIM it goes as a transaction, which replicates what it claimed."""
         if form.claims_after_ms and not self._context.is_alone:
             return self._context.at_leader(session, request(*form.attempt(*keys)))
-        return self._context.ask(session, *form.attempt(*keys))
+        asked = request(*form.attempt(*keys))
+        return self._undelivered.attempt(session, form, asked, keys[0])
 
     async def _serve(self, session: Session, form: Blocking) -> bytes:
         self._served.add(session.id)
@@ -233,8 +233,8 @@ class BlockedClients:
 
     async def _put_back(self, session: Session, form: Blocking, reply: bytes) -> bytes:
         words = form.taking_back(reply)
-        if words and is_error(said := await self._context.ask(session, *words)):
-            log.error("what was taken from %.200r for a client that has gone may be lost: %r", words[1], said)
+        if words:
+            await self._undelivered.put_back(session, session.database, words)
         return b"" if words else reply
 
     async def _pop_any(self, session: Session, form: Blocking) -> bytes:
@@ -245,7 +245,10 @@ class BlockedClients:
         names = [named(session.database, key) for key in form.keys]
         if len(set(map(conversations.group_of, names))) > 1:
             return b""
-        reply = await context.send_transaction(session, names, transactions.PLAIN, [request(*form.of_all_keys())])
+        if conversations.has_older_nodes:
+            return error_line("older_nodes")
+        unit = context.unit(names, transactions.PLAIN, [request(*form.of_all_keys())])
+        reply = await self._undelivered.attempt(session, form, unit, None)
         reply = reply if is_error(reply) else elements_of(reply)[0]
         return b"" if reply.startswith((b"-EXECABORT", b"-WRONGTYPE")) else reply  # a full datastore refuses MULTI
 
@@ -253,7 +256,7 @@ class BlockedClients:
         if reply := await self._pop_any(session, form):
             return reply
         for key in form.keys:
-            found = await self._context.ask(session, *form.attempt(key))
+            found = await self._attempt(session, form, key)
             if found not in NOTHING:
                 return found if is_error(found) else form.answer(key, found)
         return no_array(session.protocol)

@@ -129,10 +129,14 @@ class CommandContext:
     async def send_transaction(
         self, session: Session, keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watch: bytes = b""
     ) -> bytes:
-        """Send a transaction to the owner of `keys`. A single node routes by the first key, as it has all keys."""
+        """Send a transaction to the owner of `keys`."""
         if self.conversations.has_older_nodes:
             return error_line("older_nodes")
-        return await self.send(session, transactions.unit(keys[:1] if self.is_alone else keys, how, requests, watch))
+        return await self.send(session, self.unit(keys, how, requests, watch))
+
+    def unit(self, keys: Sequence[bytes], how: bytes, requests: Sequence[bytes], watch: bytes = b"") -> bytes:
+        """Return the request for a transaction. A single node routes by the first key, as it has all keys."""
+        return transactions.unit(keys[:1] if self.is_alone else keys, how, requests, watch)
 
     async def at_leader(self, session: Session, asked: bytes) -> bytes:
         """Run a request unchanged at the leader of its keys, or at the leader of its database if it has no keys."""

@@ -48,6 +48,7 @@ POLL_S: Final = 0.002
 LEAVE_S: Final = 1.0
 STRANGER_S: Final = 3
 RELOAD_S: Final = 20.0
+RECALL_AGAIN_S: Final = 0.25
 SAMPLED_READS: Final = 16
 LEADER_DIFFERS: Final = (
     "shard %s: repair finds %d keys that differ at its leader, and too few replicas are in sync to outvote it. To "
@@ -273,6 +274,22 @@ class LogService:
         outboxes, coordinators = self.node.outboxes, self.node.coordinators
         serial = outboxes.serial if serial is None else serial
         return serial, min(len(one.in_sync) for one in coordinators) if outboxes.is_confirmed(serial) else 0
+
+    async def recall(self, command: bytes) -> bytes | None:
+        """Return the reply to a write that has just got "outcome unknown", once a leader with a majority is reachable.
+
+        None: the write was not executed, or its reply cannot be learned.
+        """
+        node = self.node
+        ask = node.recall(command)
+        while ask is not None and node is self.node and not self._is_closed:
+            answer: asyncio.Future[list[bytes] | None] = asyncio.get_running_loop().create_future()
+            ask(answer.set_result)
+            self._log_path.wake()
+            if (replies := await asyncio.shield(answer)) is not None:
+                return next(iter(replies), None)
+            await asyncio.sleep(RECALL_AGAIN_S)
+        return None
 
     async def reload(self, keys: Sequence[bytes]) -> list[bytes]:
         """Replaces this node's values by the leaders'. Returns the keys for which that has failed."""
