@@ -13,11 +13,12 @@ import yaml
 
 from tests.accept.deploy.containers import IMAGE, obstacle, running_engine
 from tests.accept.deploy.control_plane import program, running_control_plane
-from tests.accept.deploy.kubelet import running_kubelet
+from tests.accept.deploy.kubelet import PodRunner, running_kubelet
 from tests.accept.deploy.release import CHART, COUNTERS, NAMESPACE, Release, Tally
 from tests.kit.certificates import Authority
-from tests.kit.nodes import REPO, STATS_PORT, wait_for
+from tests.kit.nodes import CLIENT_PORT, REPO, STATS_PORT, wait_for
 from tests.kit.one_node import SKIPPED, Findings
+from tests.kit.sentinel import SERVICE
 
 TOPIC = "deploy"
 TITLE = "the chart installs, forms a cluster, upgrades one rack at a time, and scales"
@@ -80,9 +81,10 @@ def install(release: Release, findings: Findings) -> None:
         plane.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition_of(kind))
     plane.call("POST", f"/api/v1/namespaces/{NAMESPACE}/persistentvolumeclaims", BACKUP_CLAIM)
     racks = [{"name": f"rack{number}", "zone": f"zone{number}"} for number in (1, 2, 3)]
-    must(release.apply(racks=racks))
+    must(release.apply(racks=racks, sentinel={"enabled": True, "auth": True}))
     said = release.log("rollout").splitlines()[-1]
     findings.check(len(release.ready_pods()) == 3, f"installed under the Pod Security level `restricted`: {said}")
+    findings.check(release.hashes() == {"redis_slot"}, f"the pods of a new release have the hash {release.hashes()}")
 
 
 def tls_values(release: Release, authority: Authority) -> dict[str, str]:
@@ -98,7 +100,9 @@ def secure(release: Release, findings: Findings) -> None:
     tls = tls_values(release, Authority(release.plane.directory, "nodes-ca"))
     before, password = release.ready_pods(), release.secret("password")
     backup = {"enabled": True, "existingClaim": "backups", "keep": 1}
-    must(release.apply(tls=tls, backup=backup, serviceMonitor={"enabled": True}, prometheusRule={"enabled": True}))
+    monitoring = {"serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}
+    must(release.apply(tls=tls, backup=backup, initialHash="murmur", **monitoring))
+    findings.check(release.hashes() == {"redis_slot"}, f"an upgrade with another initialHash keeps {release.hashes()}")
     is_replaced = len(release.ready_pods()) == len(before) and not set(before) & set(release.ready_pods())
     racks_down = release.kubelet.most_racks_down
     findings.check(is_replaced and racks_down == 1, f"an upgrade to TLS replaces all pods, {racks_down} rack at a time")
@@ -127,6 +131,28 @@ def scrape(release: Release, endpoint: dict, headers: dict[str, str]) -> int:
         connection.sock = context.wrap_socket(connection.sock, server_hostname=endpoint["tlsConfig"]["serverName"])
         connection.request("GET", "/metrics", headers=headers)
         return connection.getresponse().status
+
+
+def sentinel(release: Release, findings: Findings) -> None:
+    """A Sentinel client finds the master by a pod's name, and is told of the next master when that pod is deleted."""
+    pods = {release.host_of(pod): pod for pod in release.ready_pods()}
+
+    def named_by(pod: PodRunner) -> str:
+        with release.connect(pod, at_sentinel=True) as client:
+            return b":".join(client.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE) or ()).decode()
+
+    wait_for(lambda: len(set(map(named_by, pods.values()))) == 1, 60, "one master")
+    address = named_by(release.ready_pods()[0])
+    findings.check(address in {f"{host}:{CLIENT_PORT}" for host in pods}, f"all Sentinels name {address}")
+    master = pods.pop(address.partition(":")[0])
+    with release.connect(next(iter(pods.values())), at_sentinel=True) as listener:
+        listener.call("SUBSCRIBE", "+switch-master")
+        release.kubectl("delete", f"pod/{master.name}", "--wait=false")
+        message = listener.reply()[2].decode()
+    with release.connect(pods[message.split()[3]]) as client:
+        replies = client.call("ROLE")[0], client.call("INCRBY", "counter:0", 0)
+    findings.check(replies[0] == b"master" and isinstance(replies[1], int), f"+switch-master {message}: {replies}")
+    wait_for(lambda: len(set(release.ready_pods()) - {master}) == len(pods) + 1, 120, "the pod's successor")
 
 
 def mistakes(release: Release, findings: Findings) -> None:
@@ -186,4 +212,4 @@ def datacenter(release: Release, findings: Findings) -> None:
     findings.check(keys == COUNTERS, f"a second datacenter has {keys} keys, and its writes reach the first")
 
 
-STEPS = {step.__name__: step for step in (secure, mistakes, scaling, lost_volume, datacenter)}
+STEPS = {step.__name__: step for step in (secure, sentinel, mistakes, scaling, lost_volume, datacenter)}

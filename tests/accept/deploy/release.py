@@ -12,11 +12,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import hiredis
+import yaml
 
 from tests.accept.deploy.control_plane import ControlPlane
 from tests.accept.deploy.kubelet import Kubelet, PodRunner
 from tests.kit.certificates import Authority
-from tests.kit.nodes import REPO, Resp
+from tests.kit.nodes import CLIENT_PORT, REPO, Resp
+from tests.kit.sentinel import SENTINEL_PORT
 
 CHART = REPO / "packaging/helm/dynomite-mp"
 NAMESPACE = "shop"
@@ -68,12 +70,19 @@ class Release:
         pods = [pod for pod in list(self.kubelet.runners.values()) if pod.name.startswith(self.prefix)]
         return sorted((pod for pod in pods if pod.is_ready and not pod.deleted.is_set()), key=lambda pod: pod.name)
 
-    def connect(self, pod: PodRunner) -> Resp:
-        client = Resp(pod.sandbox.address, timeout_s=60)
+    def host_of(self, pod: PodRunner) -> str:
+        return f"{pod.name}.{self.domain}"
+
+    def hashes(self) -> set[str]:
+        files = (pod.volumes["config"] / "node.yml" for pod in self.ready_pods())
+        return {yaml.safe_load(file.read_text())["dyn_o_mite"].get("hash") for file in files}
+
+    def connect(self, pod: PodRunner, *, at_sentinel: bool = False) -> Resp:
+        """With TLS, the certificate must carry the pod's name, which is the name that Sentinels give."""
+        client = Resp(pod.sandbox.address, SENTINEL_PORT if at_sentinel else CLIENT_PORT, 60)
         if "tls" in pod.volumes:
-            context = self.authority.client_context()
-            client.sock = context.wrap_socket(client.sock, server_hostname=f"{self.prefix}.{NAMESPACE}.svc")
-        assert client.call("AUTH", self.secret("password")) == b"OK"
+            client.sock = self.authority.client_context().wrap_socket(client.sock, server_hostname=self.host_of(pod))
+        assert client.call("AUTH", self.secret("sentinel-password" if at_sentinel else "password")) == b"OK"
         return client
 
     @contextlib.contextmanager
