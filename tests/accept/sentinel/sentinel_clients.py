@@ -45,6 +45,8 @@ class Program(NamedTuple):
     runner: str
     source: str
     is_queue: bool = False
+    worker_timeouts_s: float = 0.0
+    """The worker's own waits, beyond those of its producer."""
     timeouts_s: float = 2 * TIMEOUT_S
     """It may wait once for the master, and once for the Sentinel on the same machine."""
     fetchers: int = 0
@@ -64,16 +66,19 @@ class Outcome(NamedTuple):
 JOB_NUMBER = re.compile(rb'"argsrepr": "\D(\d+)|"args":\[(\d+)\]')
 OF_CELERY = ("LRANGE", "parked", "0", "-1"), ("LRANGE", "celery", "0", "-1"), ("HVALS", "unacked")
 OF_SIDEKIQ = ("LRANGE", "queue:parked", "0", "-1"), ("LRANGE", "queue:default", "0", "-1")
+CELERY_S = 1 + 2 * 1  # kombu drops a silent pop after `brpop_timeout` plus twice `health_check_interval`
+BULLMQ_S = 5 + 1  # BullMQ drops a silent pop one second after `drainDelay`
+SIDEKIQ_S = 2 + 1  # Sidekiq adds its pop's timeout to the socket's, and sleeps after an error
 PROGRAMS = {
     "redis_py": Program(PYTHON, "with_redis_py.py"),
     "ioredis": Program("node", "with_ioredis.js"),
     "redis_rb": Program("ruby", "with_redis_rb.rb"),
     "jedis": Program("java", "WithJedis.java"),
-    "celery": Program(PYTHON, "with_celery.py", True, fetchers=1, database=1, holds=OF_CELERY),
-    "bullmq": Program("node", "with_ioredis.js", True),
-    "sidekiq": Program("ruby", "with_redis_rb.rb", True, fetchers=2, database=4, holds=OF_SIDEKIQ),
+    "celery": Program(PYTHON, "with_celery.py", True, CELERY_S, fetchers=1, database=1, holds=OF_CELERY),
+    "bullmq": Program("node", "with_ioredis.js", True, BULLMQ_S),
+    "sidekiq": Program("ruby", "with_redis_rb.rb", True, SIDEKIQ_S, fetchers=2, database=4, holds=OF_SIDEKIQ),
     "dyno": Program(PYTHON, "with_dyno.py", timeouts_s=5.0),
-    "dyno_celery": Program(PYTHON, "with_celery.py", True, fetchers=1, database=2, holds=OF_CELERY),
+    "dyno_celery": Program(PYTHON, "with_celery.py", True, CELERY_S, fetchers=1, database=2, holds=OF_CELERY),
 }
 
 
@@ -184,14 +189,15 @@ def measure(system, names: Sequence[str], options: argparse.Namespace, folder: P
 
 def show(title: str, results: dict[str, dict], faults: Sequence[str]) -> None:
     def cell(one: Outcome) -> str:
-        return f"{one.pause_s:.1f} s{f' ({one.worker_pause_s:.1f} s)' if one.worker_pause_s else ''}, {one.lost}"
+        counts = f"{one.lost}{f' ({one.dropped})' if one.dropped else ''}"
+        return f"{one.pause_s:.1f} s{f' ({one.worker_pause_s:.1f} s)' if one.worker_pause_s else ''}, {counts}"
 
-    rows = [(title, *(f"{fault}: pause (worker), lost" for fault in faults), "writes, lost, dropped")]
+    rows = [(title, *(f"{fault}: pause (worker), lost (dropped)" for fault in faults), "writes, lost, dropped")]
     for name, row in results.items():
         totals = f"{row['writes']}, {row['all'].lost}, {row['all'].dropped}" + ", stopped" * row["has_stopped"]
         rows.append((name, *(cell(row[fault]) for fault in faults), totals))
     for name, *cells in rows:
-        print(f"{name:<13}" + "".join(f"{one:<33}" for one in cells).rstrip(), flush=True)
+        print(f"{name:<13}" + "".join(f"{one:<43}" for one in cells).rstrip(), flush=True)
     print(f"load average: {os.getloadavg()[0]:.1f}")
 
 
@@ -226,6 +232,10 @@ def main(argv: Sequence[str]) -> int:
             goes_on = pause_s <= FAILOVER_S + program.timeouts_s and not row["has_stopped"]
             findings.check(goes_on, f"{name} goes on after {pause_s:.1f} s")
             findings.check(not row["all"].lost, f"{name} has lost {row['all'].lost} of {row['writes']} writes")
+            if program.is_queue:
+                pause_s = max(row[fault].worker_pause_s for fault in options.faults)
+                most_s = FAILOVER_S + program.timeouts_s + program.worker_timeouts_s
+                findings.check(pause_s <= most_s, f"{name}'s worker goes on after {pause_s:.1f} s of {most_s:.0f} s")
             if program.fetchers:
                 dropped, strikes = row["all"].dropped, len(options.faults) * len(started.hosts)
                 line = f"{name}'s worker has dropped {dropped} jobs in {strikes} faults"
