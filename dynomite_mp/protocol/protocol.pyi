@@ -1,1 +1,3 @@
-"""The protocol interface of the data path. This module has no Python interface."""
+"""The protocol interface of the data path."""
+
+def max_value_bytes() -> int: ...

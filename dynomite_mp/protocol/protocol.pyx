@@ -3,12 +3,16 @@
     data_store: 0    REDIS       RESP2 and RESP3, protocol.redis
     data_store: 1    MEMCACHE    text and meta commands, protocol.memcache; between nodes they are arrays too
 
-This module has no state and makes no decisions. Callers go through DataPath.protocol and never name a protocol.
+This module's only state is max_value_bytes. Callers go through DataPath.protocol and never name a protocol.
 """
 
-from dynomite_mp.protocol.buffer cimport Buf, buf_append
+from libc.stdint cimport int64_t, uint16_t
+
+from dynomite_mp.protocol.buffer cimport Buf, buf_append, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport CONFLICT_OVERWRITE, EFFECT_KEYS, CommandRow, command_lookup
-from dynomite_mp.protocol.frames cimport RequestScan
+from dynomite_mp.protocol.frames cimport (
+    FRAME_ERROR, FRAME_MORE, FRAME_OK, ArgWalk, RequestScan, Span, request_scan_reset,
+)
 from dynomite_mp.protocol.memcache.client_notes cimport as_noted, note_request
 from dynomite_mp.protocol.memcache.client_text cimport limit_data, next_text, text_as_array
 from dynomite_mp.protocol.memcache.forms cimport (
@@ -28,7 +32,8 @@ from dynomite_mp.protocol.redis.reply_digest cimport digest_of
 from dynomite_mp.protocol.redis.reply_leaves cimport is_nothing
 from dynomite_mp.protocol.redis.request_writer cimport put_key_request
 from dynomite_mp.protocol.redis.resp cimport (
-    inline_to_array, next_reply, next_request, request_key, request_refusal, set_max_bulk, walk_key, walk_keys,
+    inline_to_array, next_reply, next_request, request_key, request_refusal, set_max_bulk, walk_args, walk_key,
+    walk_keys, walk_next,
 )
 from dynomite_mp.protocol.redis.wire_errors cimport (
     append_error, append_protocol_error, append_unknown_command, error_closes, error_text, row_of,
@@ -36,7 +41,54 @@ from dynomite_mp.protocol.redis.wire_errors cimport (
 from dynomite_mp.protocol.verdicts cimport EFFECT_FAILED, EFFECT_NOTHING, EFFECT_SAME, EFFECT_WRITTEN
 
 from dynomite_mp.enums import DataStore
+from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.protocol.memcache import effects as memcache_effects
+
+cdef int64_t PEER_BULK_MOST = 4294967298    # the highest max_value_bytes, and the CRLF of a memcached value
+cdef uint16_t E_BULK = WIRE_ERRORS["protocol_bulk_length"].code
+cdef int64_t value_most = 512 << 20
+
+
+cdef void limit_values(int64_t size_bytes) noexcept nogil:
+    """Limit clients only. A peer does not know this node's max_value_bytes, and many clients share its link."""
+    global value_most
+    value_most = size_bytes
+    limit_data(size_bytes)
+    set_max_bulk(PEER_BULK_MOST)
+
+
+def max_value_bytes():
+    """Return the limit that is in force in this process."""
+    return value_most
+
+
+cdef bint has_large_argument(const char* p, const RequestScan* s) noexcept nogil:
+    cdef ArgWalk walk
+    cdef Span arg
+    cdef Buf array
+    cdef RequestScan again
+    cdef bint found = False
+    if s.is_inline:
+        buf_init(&array)
+        request_scan_reset(&again)
+        if inline_to_array(p, s, &array) and next_request(buf_ptr(&array), buf_len(&array), &again) == FRAME_OK:
+            found = has_large_argument(buf_ptr(&array), &again)
+        buf_free(&array)
+        return found
+    walk_args(&walk, p, s)
+    while not found and walk_next(&walk, &arg):
+        found = <int64_t>arg.len > value_most
+    return found
+
+
+cdef int next_of_redis_client(const char* p, size_t n, RequestScan* s) noexcept nogil:
+    """Frame a request, and refuse an argument above max_value_bytes without waiting for its bytes."""
+    cdef int framed = next_request(p, n, s)
+    if (framed == FRAME_MORE and s.bulk_left - 2 > value_most) or (
+            framed == FRAME_OK and <int64_t>s.pos > value_most and has_large_argument(p, s)):
+        s.error_code = E_BULK
+        return FRAME_ERROR
+    return framed
 
 
 cdef size_t line_redis(const char* p, const RequestScan* s, Buf* out, RequestScan* whole) noexcept nogil:
@@ -59,7 +111,8 @@ cdef int effect_redis(const CommandRow* row, const char* p, RequestScan* s, cons
 
 
 cdef Protocol REDIS
-REDIS.next_request = REDIS.next_of_client = next_request
+REDIS.next_request = next_request
+REDIS.next_of_client = next_of_redis_client
 REDIS.next_reply = next_reply
 REDIS.line = line_redis
 REDIS.row_of = row_of
@@ -67,7 +120,7 @@ REDIS.refusal = request_refusal
 REDIS.first_key = request_key
 REDIS.walk_keys = walk_keys
 REDIS.walk_key = walk_key
-REDIS.limit_values = set_max_bulk
+REDIS.limit_values = limit_values
 REDIS.split = split_redis
 REDIS.append_error = append_error
 REDIS.append_broken = append_protocol_error
@@ -127,7 +180,6 @@ MEMCACHE.may_join, MEMCACHE.join = is_plain_get, join_gets
 MEMCACHE.cut_share, MEMCACHE.mend_share = cut_share, mend_share
 MEMCACHE.next_reply = next_answer
 MEMCACHE.row_of = own_row
-MEMCACHE.limit_values = limit_data
 MEMCACHE.split = split_memcache
 MEMCACHE.is_error = is_refusal
 MEMCACHE.digest_of = answer_digest

@@ -19,6 +19,7 @@ from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
 from dynomite_mp.datastore.redis.per_write import in_order, joins, plain_set, simple_writes, split_name
 from dynomite_mp.datastore.redis.stream_state import COMPLETED, StreamState
 from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
+from dynomite_mp.protocol.protocol import max_value_bytes
 from dynomite_mp.protocol.redis import blocking, fragment, group_claims
 from dynomite_mp.protocol.redis.categories import may_hang
 from dynomite_mp.protocol.redis.commands import COMMANDS, Command, command_of
@@ -171,13 +172,11 @@ class Effects:
             calls.database = int(words[1])
         elif row.access == "write":
             asked = request_of(words)
-            try:
-                command = absolute(asked, calls.now_ms)
-            except ValueError:  # a script has made a value that is larger than max_value_bytes
+            if len(asked) > max_value_bytes() and max(map(len, words)) > max_value_bytes():  # a script has made it
                 keys = keys_of(row, words, request(*(word[:KEY_BYTES_MOST] for word in words)), calls.database)
                 calls.writes.append((RELOAD, calls.database, keys, b"", b"", 0))
                 return
-            if command is not asked:
+            if (command := absolute(asked, calls.now_ms)) is not asked:
                 words = words_in(command)
             calls.writes.extend(self.writes_of(calls.database, row_of(words) or row, words, command, reply))
 

@@ -23,7 +23,7 @@ from dynomite_mp.protocol.memcache.replies cimport (
     packet_body,
 )
 from dynomite_mp.protocol.memcache.words cimport WORD_ROOM, copy_word, next_word, number_in, write_count, write_word
-from dynomite_mp.protocol.redis.resp cimport next_request, set_max_bulk
+from dynomite_mp.protocol.redis.resp cimport next_request
 
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.protocol.memcache import binary
@@ -82,7 +82,6 @@ _build_usual()
 cdef void limit_data(int64_t size_bytes) noexcept nogil:
     global data_most
     data_most = size_bytes + 2
-    set_max_bulk(data_most)
 
 
 # ---- the common forms; each function returns whether the line matches

@@ -72,7 +72,6 @@ cdef enum:
     NUMBER_BAD = -1
 
 cdef int64_t MAX_BULK = 512 * 1024 * 1024
-cdef int64_t MAX_NODE_BULK = 4294967296     # the highest max_value_bytes
 cdef int64_t MAX_REPLY_BULK = 1 << 40
 cdef int64_t MOST_VALUES = 1 << 60
 cdef int64_t MOST_COUNT = (1 << 32) - 1
@@ -206,12 +205,6 @@ cdef inline int open_request(const char* p, size_t n, RequestScan* s) noexcept n
     return FRAME_OK
 
 
-cdef inline bint is_node_frame(const char* p, const RequestScan* s, int64_t size) noexcept nogil:
-    # max_value_bytes must not limit the DYNO requests between nodes. One of them may carry many values, and the sender
-    # does not know the receiver's setting.
-    return s.argi >= 2 and size <= MAX_NODE_BULK and arg_is(p, &s.args[0], b"dyno")
-
-
 cdef int next_request(const char* p, size_t n, RequestScan* s) noexcept nogil:
     cdef size_t pos
     cdef int64_t size
@@ -243,7 +236,7 @@ cdef int next_request(const char* p, size_t n, RequestScan* s) noexcept nogil:
                 if got == NUMBER_BAD or s.negative:
                     return refuse(s, E_BULK)
                 size = <int64_t>s.number
-            if size > MAX_BULK and not is_node_frame(p, s, size):
+            if size > MAX_BULK:
                 return refuse(s, E_BULK)
             s.bulk_left = size + 2
             s.phase = AT_BYTES
