@@ -63,7 +63,7 @@ class Finding:
 
 def findings_of(survey: Survey) -> list[Finding]:
     """Return all findings, the most severe first."""
-    causes = [*_absent_nodes(survey), *_partitions(survey), *_clocks(survey)]
+    causes = [*_absent_nodes(survey), *_partitions(survey), *_clocks(survey), *_shared_datastores(survey)]
     for name, report in survey.reports.items():
         for check in NODE_CHECKS:
             causes += [
@@ -161,6 +161,19 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
             if error_ms > survey.skew_limit_ms:
                 text = f"{survey.address(name)}: its clock is {error_ms / 1000:.1f} s {side} {others}"
                 yield Finding(WARNING, "clock", text, "Set the clock, and run NTP on every machine.", (name,))
+
+
+def _shared_datastores(survey: Survey) -> Iterator[Finding]:
+    """Compare all ids, because a copy of a disk engine's files has the same run_id."""
+    by_ids: dict[tuple[str, ...], list[str]] = {}
+    for name, report in survey.reports.items():
+        if report.datastore and report.datastore.ids:
+            by_ids.setdefault(tuple(report.datastore.ids), []).append(name)
+    for names in by_ids.values():
+        if len(names) > 1:
+            text = f"{_named(survey, names)}: these nodes share one datastore, and overwrite each other's keys"
+            advice = "Stop all but one of them. Give each node its own server under `servers`, and run `repair`."
+            yield Finding(CRITICAL, "datastore", text, advice, tuple(names))
 
 
 # ---- one node

@@ -53,6 +53,11 @@ def test_a_cluster_without_problems_is_healthy() -> None:
     assert judged(survey({}, replicas=rows("leader", "follower", "catching up", lag_ms=30))) == ("healthy", [])
 
 
+def test_nodes_that_share_a_datastore_are_critical() -> None:
+    shared, copied = {"datastore": Usage(ids=("run", "stream"))}, {"datastore": Usage(ids=("run", "other"))}
+    assert judged(survey({A: shared, B: copied, C: shared})) == ("critical", [("datastore", (A, C))])
+
+
 ONE_NODE = {
     "hung datastore": ({"datastore": None, "datastore_error": "no reply"}, "degraded", "datastore"),
     "read-only datastore": ({"datastore": Usage(refusal="read-only")}, "degraded", "datastore"),
