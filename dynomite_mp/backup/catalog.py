@@ -1,7 +1,9 @@
 """The backups of a location: list, choose, verify and prune."""
 
+import functools
 import itertools
 import re
+import secrets
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -9,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp.backup import scratch_server, values
-from dynomite_mp.backup.change_log import CURRENT_UNTIL, SEGMENT, ChangeLog, span_of
+from dynomite_mp.backup.change_log import CURRENT_UNTIL, MOST_KEYS, SEGMENT, ChangeLog, span_of
 from dynomite_mp.backup.identity import Identity
 from dynomite_mp.backup.location import UNFINISHED, Location, LocationError, Missing, Stored
 from dynomite_mp.backup.manifest import (
@@ -28,7 +30,8 @@ from dynomite_mp.errors import BackupError, StoreError
 ABANDONED_MS: Final = 86_400_000
 CLOCK_SKEW_MS: Final = 300_000
 OWN_FILE: Final = re.compile(
-    f"({FILE_NAME.pattern}|{SEGMENT.pattern}|{CURRENT_UNTIL.pattern})(\\.[0-9a-f]+{re.escape(UNFINISHED)})?"
+    f"({FILE_NAME.pattern}|{SEGMENT.pattern}|{CURRENT_UNTIL.pattern}|{MOST_KEYS.pattern})"
+    f"(\\.[0-9a-f]+{re.escape(UNFINISHED)})?"
 )
 RECORDING_INTERVALS: Final = 6  # a change log that grew within this many intervals is still being recorded
 SHRINK_FACTOR: Final = 10  # a cluster that has lost this much may have been flushed by mistake
@@ -170,6 +173,25 @@ def try_loading(location: Location, manifest: Manifest, server: str | None, work
             progress.advance(sum(file.keys.values()))
 
 
+def _most_keys(location: Location, manifest: Manifest) -> int:
+    """Return about how many keys can be restored from the backup, at the best time of its change log."""
+    if not manifest.follow_interval_s:
+        return manifest.keys
+    return sum(ChangeLog(location, manifest, file).most_keys for file in manifest.files)
+
+
+def _time_at(location: Location) -> int:
+    """Return the time by the clock that dates the location's files, or by this machine's if no file can be written."""
+    folder = f".clock-{secrets.token_hex(4)}"
+    try:
+        location.write(f"{folder}/now", [b""])
+        (stored,) = location.objects(folder)
+        location.delete([stored.path])
+    except LocationError:
+        return now_ms()  # a full disk must not stop a prune, and a dry run needs no right to write
+    return stored.modified_ms
+
+
 def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progress: Progress) -> Iterator[str]:
     """Yield the backups of one cluster that have `keep` intact successors. A stale one succeeds only stale ones.
 
@@ -180,7 +202,8 @@ def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progr
     for manifest in reversed(manifests) if len(manifests) > keep else ():
         is_stale = any(file.is_stale for file in manifest.files)
         has_successors = sum(is_stale or not other for other in intact) >= keep
-        if has_successors and manifest.keys <= most_keys * SHRINK_FACTOR:
+        keys = _most_keys(location, manifest)
+        if has_successors and keys <= most_keys * SHRINK_FACTOR:
             yield manifest.name
             continue
         try:
@@ -189,11 +212,11 @@ def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progr
                 ChangeLog(location, manifest, file).check()
             if has_successors:
                 progress.note(
-                    f"{manifest.name} is kept, because it has {manifest.keys:,} keys and the newer backups have at most"
+                    f"{manifest.name} is kept, because it has {keys:,} keys and the newer backups have at most"
                     f" {most_keys:,}; if those keys were deleted on purpose, delete its folder"
                 )
             intact.append(is_stale)
-            most_keys = max(most_keys, manifest.keys)
+            most_keys = max(most_keys, keys)
         except BackupError as error:
             if isinstance(error, LocationError) and not isinstance(error, Missing):
                 raise
@@ -214,12 +237,13 @@ def prune(
     clusters = _clusters(manifests)
     for cluster in set(clusters.values()):
         surplus.update(_surplus(location, [one for one in manifests if clusters[one.name] == cluster], keep, progress))
+    location_ms = functools.cache(lambda: _time_at(location))
     for one in reversed(listed):
         if one.state == "damaged":
             progress.note(f"{one.name} is kept: {one.problem}")
         elif one.manifest is None or one.name in surplus:
             objects = _own_objects(location, one.name)
-            idle_ms = now_ms() - max((stored.modified_ms for stored in objects), default=0)
+            idle_ms = max(location_ms() - max((stored.modified_ms for stored in objects), default=0), 0)
             if one.manifest and idle_ms < one.manifest.follow_interval_s * RECORDING_INTERVALS * 1000:
                 progress.note(f"{one.name} is kept, because its change log is still being recorded")
             elif one.manifest or idle_ms > ABANDONED_MS:

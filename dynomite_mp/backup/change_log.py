@@ -2,6 +2,7 @@
 
     NAME/changes/FILE/START-END-FIRST-LAST.gz     a line of JSON with the marks, then the stream from START to END
     NAME/changes/FILE/current-until-TIME          empty; after this time, the source may have been missing keys
+    NAME/changes/FILE/most-keys-COUNT             empty; the source has grown to this many keys
 
 A mark is a time and the datastore's replication offset, read just before that time. So a restore that stops at a mark
 has no write from after it, and never half of a transaction. All marks come from this machine's clock. FIRST and LAST
@@ -40,6 +41,8 @@ LAST_MARK_S: Final = 5.0
 WATCH_S: Final = 5.0
 SEGMENT: Final = re.compile(r"changes/(\d+)/(\d{1,19})-(\d{1,19})-(\d{1,14})-(\d{1,14})\.gz")
 CURRENT_UNTIL: Final = re.compile(r"changes/\d+/current-until-(\d{1,14})")
+MOST_KEYS: Final = re.compile(r"changes/\d+/most-keys-(\d{1,19})")
+NOTED_GROWTH: Final = 1.1
 
 Mark = tuple[int, int]
 """Unix time in ms, and offset."""
@@ -66,6 +69,8 @@ class ChangeLog:
         stored = [one.path for one in location.objects(_folder(manifest, file))]
         ends = (CURRENT_UNTIL.fullmatch(path.partition("/")[2]) for path in stored)
         self.current_until_ms = min((int(end[1]) for end in ends if end), default=LAST_MS)
+        counts = (MOST_KEYS.fullmatch(path.partition("/")[2]) for path in stored)
+        self.most_keys = max([sum(file.keys.values()), *(int(count[1]) for count in counts if count)])
         matches = ((SEGMENT.fullmatch(path.partition("/")[2]), path) for path in stored)
         self.segments: list[Segment] = []
         self.gap = ""
@@ -141,6 +146,7 @@ class _Recorder(threading.Thread):
         self._replica = replica
         self._stream = bytearray()
         self._marks = deque[Mark]()
+        self._most_keys = self._stored_keys = sum(file.keys.values())
 
     def run(self) -> None:
         try:
@@ -174,6 +180,7 @@ class _Recorder(threading.Thread):
                 is_last = self.stopping.is_set()
                 offset = server.offset()
                 self._marks.append((now_ms() + 1, offset))
+                self._most_keys = max(self._most_keys, sum(server.sizes().values()))
                 until_s = time.monotonic() + (LAST_MARK_S if is_last else MARK_S)
                 while (left_s := until_s - time.monotonic()) > 0 and not (is_last and replica.offset >= offset):
                     self._stream += replica.receive(min(left_s, MARK_S))
@@ -189,6 +196,9 @@ class _Recorder(threading.Thread):
         end, marks = self._replica.offset, []
         while self._marks and self._marks[0][1] <= end:
             marks.append(self._marks.popleft())
+        if self._most_keys > self._stored_keys * NOTED_GROWTH + 1:  # the datastore also has a key for its position
+            self._location.write(f"{_folder(self._manifest, self._file)}/most-keys-{self._most_keys}", [b""])
+            self._stored_keys = self._most_keys
         if marks or self._stream:
             start, times = end - len(self._stream), (marks[0][0], marks[-1][0]) if marks else (0, 0)
             head = json.dumps({"file": self._file.name, "start": start, "marks": marks}).encode() + b"\n"
@@ -233,6 +243,7 @@ class ContinuousBackup:
         return True
 
     def _take_base(self, options: CreateOptions) -> None:
+        began_ms = now_ms()  # by the clock of the marks
         creation = Creation(self._cluster, self._location, options, self._progress)
         manifest = creation.run()
         recorders = [
@@ -245,7 +256,7 @@ class ContinuousBackup:
             self._check_if_recording()
         finally:
             self._stop_recorders()  # only now, so that the spans of the two backups meet
-            self._recorders, self._current_ms = recorders, manifest.started_ms
+            self._recorders, self._current_ms = recorders, began_ms
             self.manifests.append(manifest)
         record_time(self._cluster, manifest.started_ms, self._progress)
 
@@ -265,14 +276,14 @@ class ContinuousBackup:
             self._progress.advance(stored_bytes - counted_bytes)
             counted_bytes = stored_bytes
             self._progress.details = {"lag_s": round((now_ms() - stored_ms) / 1000, 1)} if stored_ms else {}
-            if now_ms() > manifest.started_ms + base_interval_s * 1000:
+            if self._cluster.now_ms() > manifest.started_ms + base_interval_s * 1000:
                 return f"that one is of {time_text(manifest.started_ms)}"
             reason = next((str(one.error) for one in self._recorders if not one.is_alive()), "")
             if reason or time.monotonic() >= checked_s + WATCH_S:
                 checked_s, objection = time.monotonic(), self._check()
                 reason = reason or objection
                 if stored_ms and not reason:
-                    record_time(self._cluster, stored_ms, self._progress)
+                    record_time(self._cluster, self._cluster.now_ms() - (now_ms() - stored_ms), self._progress)
             if reason:
                 self._stop_recorders()
                 return reason

@@ -59,6 +59,7 @@ class Checkpoint:
             PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
             CREATE TABLE IF NOT EXISTS state (name TEXT PRIMARY KEY, value BLOB);
             CREATE TABLE IF NOT EXISTS copied (source TEXT, offset INTEGER, database INTEGER, key BLOB);
+            CREATE TABLE IF NOT EXISTS imported (database INTEGER, key BLOB, PRIMARY KEY (database, key)) WITHOUT ROWID;
             CREATE INDEX IF NOT EXISTS copied_by_offset ON copied (source, offset);
         """)
 
@@ -101,6 +102,15 @@ class Checkpoint:
         """Store a value, together with the changes that `add_copied` and `drop_copied` have made."""
         with self._tables:
             self._tables.execute("INSERT OR REPLACE INTO state VALUES (?, ?)", (name, msgpack.packb(value)))
+
+    # ---- keys that an import with --merge has overwritten, or is about to
+
+    def add_imported(self, names: Iterable[Name]) -> None:
+        with self._tables:
+            self._tables.executemany("INSERT OR IGNORE INTO imported VALUES (?, ?)", names)
+
+    def is_imported(self, name: Name) -> bool:
+        return bool(self._tables.execute("SELECT 1 FROM imported WHERE database = ? AND key = ?", name).fetchone())
 
     # ---- keys that an import has read at a later offset than it has applied
 

@@ -1,11 +1,15 @@
 """The cluster as a command sees it: its nodes, their state, and connections to their datastores and client ports.
 
 Everything is discovered at the admin port (workers.admin.backup_service).
+
+Invariant: the clock of the command's machine never decides what has expired. `Cluster.now_ms` is the time for that.
 """
 
 import base64
 import json
 import ssl
+import statistics
+import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
@@ -67,6 +71,7 @@ class Cluster:
     def __init__(self, access: Access) -> None:
         self._access = access
         self._admins: dict[str, Destination] = {}
+        self._clock_offset_ms: int | None = None
         answers: list[tuple[Destination, Report]] = []
         errors = []
         for admin in filter(None, (*access.admins, access.spare_admin)):
@@ -118,7 +123,9 @@ class Cluster:
             raise BackupError(f"the admin port of {member.address} is not known", "name it with one more --node")
         return report
 
-    def reports(self) -> dict[Member, Report | BackupError]:
+    def reports(self, members: Sequence[Member] = ()) -> dict[Member, Report | BackupError]:
+        """Ask these nodes, or else all."""
+
         def ask(member: Member) -> Report | BackupError:
             try:
                 return self.report(member)
@@ -126,7 +133,27 @@ class Cluster:
                 return error
 
         with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
-            return dict(zip(self.members, pool.map(ask, self.members), strict=True))
+            return dict(zip(members or self.members, pool.map(ask, members or self.members), strict=True))
+
+    def now_ms(self) -> int:
+        """Return the time by the median clock of this datacenter's nodes. It is late by the time of one answer."""
+        if self._clock_offset_ms is None:
+            with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
+                offsets = [ms for ms in pool.map(self._clock_offset_of, self.neighbours()) if ms is not None]
+            if not offsets:
+                raise BackupError(f"no node of {self} tells its time", "check its admin ports, and run this again")
+            self._clock_offset_ms = statistics.median_low(offsets)
+        return _monotonic_ms() + self._clock_offset_ms
+
+    def _clock_offset_of(self, member: Member) -> int | None:
+        """Return the node's time minus this machine's monotonic time, or None if the node does not answer."""
+        try:
+            if "wall_ms" not in (report := self.report(member)):  # 0.3.0 has it only in the health report
+                health = admin_document(self._access, self._admin(member), "GET", "/health/cluster")
+                report = next(row["report"] for row in health["nodes"] if row["address"] == health["asked"])
+        except BackupError:
+            return None
+        return int(report["wall_ms"]) - _monotonic_ms()
 
     def evictions(self) -> dict[Member, int]:
         """Return how many keys each datastore has evicted, or nothing if the contact node's never evicts."""
@@ -187,6 +214,10 @@ class Cluster:
         return Destination(
             Address(member.host, member.stats_port), self._access.context if uses_tls else None, member.host
         )
+
+
+def _monotonic_ms() -> int:
+    return time.monotonic_ns() // 1_000_000
 
 
 def _login(access: Access) -> dict[str, str]:

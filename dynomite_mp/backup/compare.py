@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from dynomite_mp.backup import values
-from dynomite_mp.backup.progress import Problems, Progress, now_ms
+from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch
 from dynomite_mp.backup.target import Target
 from dynomite_mp.errors import StoreError
@@ -29,7 +29,7 @@ class Comparison:
         found = []
         for database, group in itertools.groupby(expected, lambda entry: entry.database):
             entries = list(group)
-            actual, now = self._target.fetch(database, [entry.key for entry in entries]), now_ms()
+            actual, now = self._target.fetch(database, [entry.key for entry in entries]), self._target.cluster.now_ms()
             found += [
                 (one, how) for one, other in zip(entries, actual, strict=True) if (how := self._how(one, other, now))
             ]
@@ -50,7 +50,8 @@ class Comparison:
 
     def _how(self, expected: RdbEntry, actual: RdbEntry, now: int) -> str:
         if not actual.dump:
-            has_expired = 0 < expected.expires_ms <= now + self._tolerance_ms
+            ends_ms = expected.expires_ms, values.last_field_expiry(expected.dump) if expected.dump else 0
+            has_expired = any(0 < ms <= now + self._tolerance_ms for ms in ends_ms)
             return "it is missing" if expected.dump and not has_expired else ""
         if not expected.dump:
             return "" if 0 < actual.expires_ms <= now + self._tolerance_ms else "the source does not have it"

@@ -25,10 +25,10 @@ from dynomite_mp.backup.connection import Connection
 from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.location import Location, LocationError
 from dynomite_mp.backup.manifest import FORMAT, BackupFile, Manifest, Ranges, check_name, write_manifest
-from dynomite_mp.backup.progress import Progress, now_ms
+from dynomite_mp.backup.progress import Progress
 from dynomite_mp.backup.rdb_file import Batch, RdbWriter, compressed, header_of, read_batches
 from dynomite_mp.backup.replica import PsyncRefused, Replica
-from dynomite_mp.backup.servers import Memcached, RedisServer, fetched
+from dynomite_mp.backup.servers import Clock, Memcached, RedisServer, fetched
 from dynomite_mp.errors import BackupError
 from dynomite_mp.membership.continuum import Continuum
 from dynomite_mp.membership.topology import LARGEST_TOKEN
@@ -121,8 +121,8 @@ class Creation:
         self._earlier_notes = len(progress.notes)
         settings = cluster.settings
         self._manifest = Manifest(
-            FORMAT, self._name(), settings["cluster_name"], now_ms(), 0, settings["data_store"], settings["databases"],
-            settings["hash"], settings["hash_tag"], settings["has_local_tags"], datacenter,
+            FORMAT, self._name(), settings["cluster_name"], cluster.now_ms(), 0, settings["data_store"],
+            settings["databases"], settings["hash"], settings["hash_tag"], settings["has_local_tags"], datacenter,
             {member.id: list(member.tokens) for member in cluster.members}, options.follow_interval_s, [], [],
             sorted(cluster.known_as.addresses),
         )  # fmt: skip
@@ -133,7 +133,7 @@ class Creation:
             if self._location.objects(name):
                 raise BackupError(f"{self._location.url}/{name} exists already", "choose another name")
             return name
-        stem = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        stem = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self._cluster.now_ms() // 1000))
         names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
         return next(name for name in names if not self._location.objects(name))
 
@@ -145,7 +145,8 @@ class Creation:
             while missing:
                 missing = self._round(missing)
             self._check_topology()
-            manifest = replace(self._manifest, ended_ms=now_ms(), notes=self._progress.notes[self._earlier_notes :])
+            notes = self._progress.notes[self._earlier_notes :]
+            manifest = replace(self._manifest, ended_ms=self._cluster.now_ms(), notes=notes)
             write_manifest(self._location, manifest)
         except BaseException:
             for _, replica in self.replicas.values():
@@ -289,11 +290,12 @@ class Creation:
         has_local_keys = manifest.has_local_tags and all(file.node != member.id for file in manifest.files)
         with contextlib.ExitStack() as stack:
             try:
-                source = _Source(stack.enter_context(self._cluster.open_datastore(member)), manifest, self._progress)
+                connection = stack.enter_context(self._cluster.open_datastore(member))
+                source = _Source(connection, manifest, self._progress, self._cluster.now_ms)
                 source.start(needs_snapshot=follows or self._options.pauses)
             finally:
                 started.release()
-            started_ms, digest, size_bytes = now_ms(), hashlib.sha256(), 0
+            started_ms, digest, size_bytes = self._cluster.now_ms(), hashlib.sha256(), 0
 
             def pieces() -> Iterator[bytes]:
                 nonlocal size_bytes
@@ -312,7 +314,7 @@ class Creation:
         return BackupFile(
             name, member.id, ranges, has_local_keys, "snapshot" if source.replica else "scan", source.label,
             {str(database): count for database, count in sorted(source.saved.items())}, size_bytes, digest.hexdigest(),
-            started_ms, now_ms(), source.replica.offset if source.replica else 0, is_stale,
+            started_ms, self._cluster.now_ms(), source.replica.offset if source.replica else 0, is_stale,
         )  # fmt: skip
 
     def _check_topology(self) -> None:
@@ -349,9 +351,9 @@ class _Unsuitable(BackupError):
 class _Source:
     """One datastore, as an RDB file of the keys that the backup wants from it."""
 
-    def __init__(self, connection: Connection, manifest: Manifest, progress: Progress) -> None:
+    def __init__(self, connection: Connection, manifest: Manifest, progress: Progress, clock: Clock) -> None:
         self._server = Memcached(connection) if manifest.data_store == "memcache" else RedisServer(connection)
-        self._manifest, self._progress = manifest, progress
+        self._manifest, self._progress, self._clock = manifest, progress, clock
         self._sizes = self._server.sizes()
         self.label = self._server.label()
         self.replica: Replica | None = None
@@ -400,4 +402,5 @@ class _Source:
         for database in sorted(number for number in {0, *self._sizes} if number < self._manifest.databases):
             with KeySet() as keys:
                 keys.update(self._server.keys(database))
-                yield from fetched(functools.partial(self._server.fetch, database), keys, self._progress.batch_keys)
+                fetch = functools.partial(self._server.fetch, database, clock=self._clock)
+                yield from fetched(fetch, keys, self._progress.batch_keys)

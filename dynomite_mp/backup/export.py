@@ -10,6 +10,7 @@ from pathlib import Path
 
 from dynomite_mp.backup import values
 from dynomite_mp.backup.key_set import KeySet
+from dynomite_mp.backup.libraries import library_name
 from dynomite_mp.backup.load import LoadOptions, Outcome, Part
 from dynomite_mp.backup.location import write_file
 from dynomite_mp.backup.progress import Progress
@@ -53,7 +54,7 @@ class _Exporter:
         for part in parts:
             reader = RdbReader()
             next(read_batches(part.name, part.pieces(), reader), None)  # header and libraries precede the first key
-            libraries |= {_library_name(code): code for code in reader.libraries}
+            libraries |= {library_name(code): code for code in reader.libraries}
             if is_native:
                 self._version = max(self._version, int(reader.header.lstrip(b"REDISVALKEY")))
         writer = RdbWriter()
@@ -61,7 +62,8 @@ class _Exporter:
         self._progress.begin("exporting", sum(part.keys.total() for part in parts))
         for part in parts:
             for batch in read_batches(part.name, part.pieces()):
-                selected = without_expired(self._options.selected(part.adapt(batch)), self.tally)
+                then_ms = self._manifest.started_ms  # the server that loads the file drops what has expired since
+                selected = without_expired(self._options.selected(part.adapt(batch), then_ms), self.tally, then_ms)
                 yield writer.add(self._converted(selected, is_native=is_native))
                 self._progress.advance(len(batch))
         if self.tally.failed.count:
@@ -89,10 +91,6 @@ class _Exporter:
             return False
         self._progress.note("some keys with an empty hash tag exist at several nodes; one node's value is exported")
         return True
-
-
-def _library_name(code: bytes) -> bytes:
-    return next((word for word in code.partition(b"\n")[0].split() if word.startswith(b"name=")), code)
 
 
 def _obstacle(dump: bytes) -> str:

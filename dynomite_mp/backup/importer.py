@@ -37,6 +37,7 @@ SAMPLE_S: Final = 0.25
 PASS_PAUSE_S: Final = 1.0
 FULL_SYNCS: Final = 3
 RELATIVE_EXPIRY_TOLERANCE_MS: Final = 1000
+CLOCK_SKEW_MS: Final = 5000
 CHECK_THE_SOURCE: Final = "it may have restarted, so check that it has all its keys; then begin again with"
 
 
@@ -79,6 +80,7 @@ class Importer:
             sizes = [source.ask(RedisServer.sizes) for source in self._sources]
             self._loader.check_databases(database for one in sizes for database in one)
             identity = str(self._endpoint.destination.address), *(source.name for source in self._sources)
+            self._compare_clocks()
             if self._options.writes:
                 self._import(identity)
             elif not self._options.verifies:
@@ -89,6 +91,17 @@ class Importer:
         finally:
             for source in self._sources:
                 source.server.connection.close()
+
+    def _compare_clocks(self) -> None:
+        """Expiries are copied as times, so a source whose clock is behind would have its keys expire early."""
+        for source in self._sources:
+            before_ms, source_ms = self._loader.now_ms(), source.ask(RedisServer.time_ms)
+            if source_ms is not None and (behind_ms := before_ms - source_ms) > CLOCK_SKEW_MS:
+                raise BackupError(
+                    f"the clock of {source.server.connection.name} is {behind_ms / 1000:,.0f} s behind the cluster's,"
+                    " so its keys would expire early",
+                    "set the clocks, and run NTP on every machine",
+                )
 
     def _import(self, identity: tuple[str, ...]) -> None:
         with self._loader.checkpoint(*identity) as checkpoint:
@@ -129,11 +142,16 @@ class Importer:
             def adapted(source: Source, batch: Batch) -> Batch:
                 return volatile.noted(source.owned(batch))
 
+            def note_imported(batch: Batch) -> None:
+                checkpoint.add_imported((entry.database, entry.key) for entry in batch)
+
             if not checkpoint.get("is_loaded"):
                 parts = [
                     checked_file(spool.snapshot, self._progress, functools.partial(adapted, source))
                     for source, spool in pairs
                 ]
+                if self._options.merges:
+                    parts = [replace(part, before_writing=note_imported) for part in parts]
                 if self._loader.first_key() and (self._options.replaces or not checkpoint.has_begun):
                     self._check_source_rights()
                 self._loader.load(parts, checkpoint)
@@ -147,7 +165,8 @@ class Importer:
         for source in self._sources:
             databases = self._options.databases(source.ask(RedisServer.sizes))[:1]
             groups = [(one, list(itertools.islice(self._keys_of(source, one), 1))) for one in databases]
-            source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups or [(0, [])]))
+            clock = self._loader.now_ms
+            source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups or [(0, [])], clock=clock))
 
     def _wait_for_snapshots(self, spools: list[Spool]) -> None:
         self._progress.begin("receiving the snapshot", unit="bytes")
@@ -209,7 +228,7 @@ class Importer:
         return Comparison(self._target, self._progress, 0 if is_exact else RELATIVE_EXPIRY_TOLERANCE_MS)
 
     def _fetch(self, source: Source, database: int, keys: Sequence[bytes]) -> Batch:
-        return self._options.selected(source.fetch(database, keys))
+        return self._options.selected(source.fetch(database, keys, self._loader.now_ms), self._loader.now_ms())
 
     def _keys_of(self, source: Source, database: int) -> Iterator[bytes]:
         cursor = b""

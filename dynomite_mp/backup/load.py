@@ -21,7 +21,7 @@ from dynomite_mp.backup import values
 from dynomite_mp.backup.checkpoint import Checkpoint, default_work_dir
 from dynomite_mp.backup.compare import Comparison
 from dynomite_mp.backup.key_set import KeySet
-from dynomite_mp.backup.progress import Problems, Progress, now_ms
+from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
 from dynomite_mp.backup.rehearsal import Rehearsal
 from dynomite_mp.backup.target import Tally, Target, without_expired
@@ -59,12 +59,12 @@ class LoadOptions:
     def databases(self, available: Iterable[int]) -> list[int]:
         return [number for number in sorted(available) if self.database in (None, number)]
 
-    def selected(self, batch: Batch) -> Batch:
+    def selected(self, batch: Batch, now_ms: int) -> Batch:
         """Return the selected entries, as they are to be written."""
         if not self.selects_all:
             batch = [entry for entry in batch if self.selects(entry.database, entry.key)]
         if self.drops_field_expiries:
-            dumps = ((e, e.dump and values.without_field_expiries(e.dump, now_ms())) for e in batch)
+            dumps = ((e, e.dump and values.without_field_expiries(e.dump, now_ms)) for e in batch)
             batch = [RdbEntry(e.database, e.key, dump or b"", e.expires_ms, e.flags) for e, dump in dumps]
         return batch
 
@@ -80,6 +80,7 @@ class Part:
     adapt: Callable[[Batch], Batch] = lambda batch: batch
     is_repeatable: bool = True
     """Whether the next run gets the same keys in the same order."""
+    before_writing: Callable[[Batch], None] = lambda _batch: None
 
 
 @dataclass(slots=True)
@@ -117,6 +118,7 @@ class Loader:
     ) -> None:
         self._confirm = confirm
         self.target, self.options, self.progress = target, options, progress
+        self.now_ms = target.cluster.now_ms
         self.is_resumed = False
         self._evictions = target.cluster.evictions() if options.writes else {}
 
@@ -203,7 +205,7 @@ class Loader:
         """Return what would be written, and the step that would cost keys of the cluster, or ""."""
         rehearsal, options, existing = Rehearsal(self.target), self.options, 0
         for batch in batches:
-            rehearsal.write(without_expired(batch, rehearsal.tally))
+            rehearsal.write(without_expired(batch, rehearsal.tally, self.now_ms()))
         rehearsal.load_libraries(libraries if options.selects_all else ())
         rehearsal.check_memory()
         self.progress.begin("counting the cluster's keys")
@@ -290,7 +292,8 @@ class Loader:
 
         def batches() -> Iterator[Batch]:
             for size, batch in self._batches(part, reader, skipped):
-                in_flight.append((size, alive := without_expired(batch, self.target.tally)))
+                in_flight.append((size, alive := without_expired(batch, self.target.tally, self.now_ms())))
+                part.before_writing(alive)
                 yield alive
 
         def on_written() -> None:
@@ -317,7 +320,7 @@ class Loader:
             for batch in (whole[at : at + most] for at in range(skipped, len(whole), most)):
                 if not self.target.keeps_flags and any(entry.flags for entry in batch):
                     self.progress.note("the flags of memcached items are left out, because Redis has none")
-                yield len(batch), self.options.selected(part.adapt(batch))
+                yield len(batch), self.options.selected(part.adapt(batch), self.now_ms())
             skipped = max(skipped - len(whole), 0)
 
     def _undo_changes(self, parts: Sequence[Part]) -> None:
@@ -326,7 +329,7 @@ class Loader:
         self.progress.begin("looking for changed keys", sum(part.keys.total() for part in parts))
         with KeySet() as names:
             for size, batch in itertools.chain.from_iterable(self._batches(part, RdbReader()) for part in parts):
-                alive = without_expired(batch, Tally())
+                alive = without_expired(batch, Tally(), self.now_ms())
                 names.update(b"%d %b" % (entry.database, entry.key) for entry in alive)
                 self.target.write([[entry for entry, _ in comparison.differing(alive)]])
                 self.progress.advance(size)
@@ -362,7 +365,7 @@ class Loader:
         comparison = Comparison(self.target, self.progress)
         self.progress.begin("verifying", sum(part.keys.total() for part in parts))
         for size, batch in itertools.chain.from_iterable(self._batches(part, RdbReader()) for part in parts):
-            comparison.check(without_expired(batch, Tally()))
+            comparison.check(without_expired(batch, Tally(), self.now_ms()))
             self.progress.advance(size)
         return comparison
 

@@ -6,6 +6,7 @@ requests that change no key:
     UNLINK of names that do not exist      the user may delete, and every shard has its quorum
     RESTORE of an invalid payload          the user may write that key; the rights are checked before the payload
     a value that has expired already       the datastore takes that kind of value; it is sent under a scratch name
+    a library that registers no function   its code runs, and no other library has one of its functions
 """
 
 import itertools
@@ -13,7 +14,7 @@ import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from dynomite_mp.backup import values
+from dynomite_mp.backup import libraries, values
 from dynomite_mp.backup.connection import Words, is_error
 from dynomite_mp.backup.progress import Problems
 from dynomite_mp.backup.rdb_file import Batch, version_of
@@ -61,8 +62,11 @@ class Rehearsal:
             self._check_rights(database, keys)
 
     def load_libraries(self, codes: Iterable[bytes]) -> None:
-        if list(codes) and (why := next(self._denied([("FUNCTION", "LOAD", "no library")]), "")):
+        if not (codes := list(dict.fromkeys(codes))) or not isinstance(self._target, RedisTarget):
+            return
+        if why := next(self._denied([("FUNCTION", "LOAD", "no library")]), ""):
             raise BackupError(f"the cluster refuses function libraries: {why}", OTHER_USER)
+        libraries.check(self._target.call, codes)
 
     def check_memory(self) -> None:
         """Refuse keys that cannot fit into some rack whose datastores all have a limit."""

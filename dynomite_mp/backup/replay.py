@@ -14,6 +14,8 @@ Invariants:
 - A command is sent only if the cluster has all of its keys as the source had them just before that command. The
   cluster expires keys by its own clock, so it may have lost a key that the source still had. So a batch first reads the
   time to live of each key that has had an expiry. If the key was absent or about to expire, it is copied afterwards.
+- With --merge, a key belongs to the cluster until the import has overwritten it. No command builds on such a key or
+  deletes it. It is copied by value, if the source has it.
 """
 
 import functools
@@ -28,7 +30,6 @@ import hiredis
 from dynomite_mp.backup.checkpoint import Checkpoint, Name
 from dynomite_mp.backup.connection import Words, is_error
 from dynomite_mp.backup.load import Loader
-from dynomite_mp.backup.progress import now_ms
 from dynomite_mp.backup.rdb_file import Batch
 from dynomite_mp.backup.servers import RedisServer
 from dynomite_mp.backup.source import Source, slot_of
@@ -208,21 +209,30 @@ class Replay:
     def _apply(self, changes: list[_Change]) -> None:
         if not changes:
             return
-        sent, by_value = list[_Change](), set[Name]()
+        sent, by_value, overwritten = list[_Change](), set[Name](), set[Name]()
         for change in changes:
             included = [self._copied.get(name, 0) >= change.end for name in change.names]
             if all(included):
                 continue
             if change.words is None or any(included) or not by_value.isdisjoint(change.names):
                 by_value.update(change.names)
-            else:
+            elif not any(name not in overwritten and self._is_clusters_own(name) for name in change.names):
                 sent.append(change)
+            elif _is_overwrite(change.words):
+                overwritten.update(change.names)
+                sent.append(change)
+            else:
+                by_value.update(change.names)
         self._save(list(by_value.union(name for change in sent for name in change.names)))
+        self._checkpoint.add_imported(overwritten)
         self._copy(by_value | self._send(sent))
         for name in list(itertools.takewhile(lambda name: self._copied[name] <= self.offset, self._copied)):
             del self._copied[name]
         self._checkpoint.drop_copied(self._source.name, self.offset)
         self._spool.release(self.offset)
+
+    def _is_clusters_own(self, name: Name) -> bool:
+        return self._loader.options.merges and not self._checkpoint.is_imported(name)
 
     def _save(self, in_doubt: list[Name]) -> None:
         if self._failures != self._target.tally.failed.count:
@@ -232,7 +242,7 @@ class Replay:
 
     def _send(self, changes: list[_Change]) -> set[Name]:
         """Return the keys that may now differ from the source's."""
-        commands, places, largest = list[Words](), [], self._target.cluster.settings["max_value_bytes"]
+        commands, places, largest = list[Words](), [], self._target.largest_bytes
         probes: dict[Name, int | None] = {}  # where the reply to PTTL is; None if the key's expiry cannot matter
         for database, group in itertools.groupby(changes, lambda change: change.names[0][0]):
             commands.append((b"SELECT", database))
@@ -244,11 +254,11 @@ class Replay:
                 fits = all(len(word) <= largest for word in change.words if isinstance(word, bytes))
                 places.append(len(commands) if fits else None)
                 commands += [change.words] if fits else []
-        sent_ms = now_ms()
+        sent_ms = self._loader.now_ms()
         replies = self._target.execute(commands) if commands else []
         if replies is None:
             return set(probes)  # copying them shows their expiries
-        unsure_ms, wrong = now_ms() + CLOCK_MARGIN_MS, set[Name]()
+        unsure_ms, wrong = self._loader.now_ms() + CLOCK_MARGIN_MS, set[Name]()
         ends_ms = {name: math.inf if at is None else _end_ms(replies[at], sent_ms) for name, at in probes.items()}
         for change, place in zip(changes, places, strict=True):
             assert change.words and isinstance(change.words[0], bytes)
@@ -275,8 +285,12 @@ class Replay:
         for at in range(0, len(ordered), COPIED_AT_ONCE):
             grouped = itertools.groupby(ordered[at : at + COPIED_AT_ONCE], group_of)
             groups = [(database, [key for _, key in group]) for (database, _), group in grouped]
-            found = self._source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups))
-            self._target.write([self._loader.options.selected([entry for batch, _ in found for entry in batch])])
+            clock, options = self._loader.now_ms, self._loader.options
+            found = self._source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups, clock=clock))
+            entries = options.selected([entry for batch, _ in found for entry in batch], clock())
+            if options.merges:
+                self._checkpoint.add_imported((entry.database, entry.key) for entry in entries if entry.dump)
+            self._target.write([[entry for entry in entries if not self._is_clusters_own((entry.database, entry.key))]])
             for batch, offset in found:
                 copied = [(entry.database, entry.key) for entry in self._volatile.noted(batch)]
                 self._checkpoint.add_copied(self._source.name, offset, copied)

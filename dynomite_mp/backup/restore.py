@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from dynomite_mp.backup import catalog, scratch_server
+from dynomite_mp.backup import catalog, scratch_server, values
 from dynomite_mp.backup.load import Loader, Outcome, Part, checked_file
 from dynomite_mp.backup.location import Location
 from dynomite_mp.backup.manifest import BackupFile, Manifest, checked_pieces
-from dynomite_mp.backup.progress import Progress, now_ms, time_text
+from dynomite_mp.backup.progress import Progress, time_text
 from dynomite_mp.backup.rdb_file import Batch
 from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
@@ -74,10 +74,14 @@ def restore(backup: Backup, loader: Loader, *, shifts_expiry: bool = False) -> O
     if manifest.cluster != settings["cluster_name"]:
         origin = f"the cluster {manifest.cluster!r}" if manifest.cluster else "a cluster without a name"
         loader.progress.note(f"the backup is of {origin}, and the target is {loader.target.cluster}")
-    shift_ms = now_ms() - manifest.started_ms
+    shift_ms = loader.target.cluster.now_ms() - manifest.started_ms
 
     def shifted(batch: Batch) -> Batch:
-        return [RdbEntry(e.database, e.key, e.dump, e.expires_ms and e.expires_ms + shift_ms, e.flags) for e in batch]
+        dumps = ((e, values.with_shifted_fields(e.dump, shift_ms)) for e in batch)
+        return [
+            RdbEntry(e.database, e.key, dump, e.expires_ms and max(e.expires_ms + shift_ms, 1), e.flags)
+            for e, dump in dumps
+        ]
 
     with contextlib.ExitStack() as stack:
 

@@ -17,6 +17,7 @@ from dynomite_mp.config.values import Address
 from dynomite_mp.datastore import managed
 from dynomite_mp.errors import BackupError
 from dynomite_mp.node.connections import Destination
+from dynomite_mp.protocol.redis.request_writer import request_of
 
 POLL_S: Final = 0.05
 PR_SET_PDEATHSIG: Final = 1
@@ -41,12 +42,16 @@ def find_server(wanted: str, path: str | None) -> str:
 
 @contextlib.contextmanager
 def loaded(binary: str, pieces: Iterable[bytes], work_dir: Path, progress: Progress) -> Iterator["ScratchServer"]:
-    """Start a server on the data as its append-only file: no key expires before all writes are applied."""
+    """Start a server on the data as its append-only file: no key expires while the writes are applied.
+
+    The file ends by turning off active expiry, because this machine's clock must not decide what has expired.
+    """
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=work_dir)))
         socket_path = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "socket"  # must be short
         with (directory / "appendonly.aof").open("wb") as file:
             file.writelines(pieces)
+            file.write(request_of((b"DEBUG", b"SET-ACTIVE-EXPIRE", b"0")))
         options = {**OPTIONS, "unixsocket": str(socket_path), "dir": str(directory)}
         prctl = ctypes.CDLL(None).prctl
         with (directory / "log").open("wb") as log:

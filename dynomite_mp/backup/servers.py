@@ -11,7 +11,6 @@ from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
 from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_error
-from dynomite_mp.backup.progress import now_ms
 from dynomite_mp.backup.rdb_file import Batch, is_reserved, packed_string, sealed, version_of
 from dynomite_mp.errors import BackupError, Fate
 from dynomite_mp.protocol.memcache import items
@@ -23,6 +22,9 @@ FETCH_BYTES: Final = 2 << 20
 OLDEST_RDB_VERSION: Final = 9
 CRAWLER_TRIES, CRAWLER_WAIT_S = 240, 0.25  # memcached runs one crawl at a time
 ITEM_KEY_BYTES: Final = 250
+
+Clock = Callable[[], int]
+"""Gives the Unix time in ms, for a server that tells only a key's time to live."""
 
 
 def is_temporary(error: object) -> bool:
@@ -84,6 +86,13 @@ class RedisServer:
         """Return how many bytes the replication stream has had."""
         return int(self.info("replication")["master_repl_offset"])
 
+    def time_ms(self) -> int | None:
+        """Return the server's time, or None if it does not tell it."""
+        (reply,) = self.connection.pipeline([("TIME",)])
+        if not is_error(reply):
+            return int(reply[0]) * 1000 + int(reply[1]) // 1000
+        return int(self.info("server").get("server_time_usec", 0)) // 1000 or None
+
     def libraries(self) -> list[bytes]:
         (listed,) = self.connection.pipeline([("FUNCTION", "LIST", "WITHCODE")])
         if is_error(listed) and "unknown command" in str(listed):
@@ -106,8 +115,8 @@ class RedisServer:
             cursor, keys = self.page(database, cursor or b"0", pattern)
             yield from keys
 
-    def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
-        return self._entries(database, keys, self.ask([("SELECT", database), *self._reads(keys)])[1:])
+    def fetch(self, database: int, keys: Sequence[bytes], clock: Clock) -> Batch:
+        return self._entries(database, keys, self.ask([("SELECT", database), *self._reads(keys)])[1:], clock)
 
     def absent(self, database: int, keys: Sequence[bytes]) -> Batch:
         """Return an empty entry for each key that does not exist."""
@@ -115,7 +124,7 @@ class RedisServer:
         found = [0] * len(keys) if is_error(selected) else self._checked(counts)  # it may have fewer databases
         return [RdbEntry(database, key, b"") for key, count in zip(keys, found, strict=True) if not count]
 
-    def fetch_at_offsets(self, groups: Sequence[tuple[int, Sequence[bytes]]]) -> list[tuple[Batch, int]]:
+    def fetch_at_offsets(self, groups: Sequence[tuple[int, Sequence[bytes]]], clock: Clock) -> list[tuple[Batch, int]]:
         """Read each group of keys in one transaction, with the replication offset of that moment."""
         commands, ends = list[Words](), []
         for database, keys in groups:
@@ -127,15 +136,15 @@ class RedisServer:
             offset = role[1] if role[0] == b"master" else role[4]
             if offset < 0:
                 raise Unavailable(f"{self.connection.name} is a replica that has lost its primary")
-            found.append((self._entries(database, keys, values), offset))
+            found.append((self._entries(database, keys, values, clock), offset))
         return found
 
     def _reads(self, keys: Sequence[bytes]) -> list[Words]:
         expiry = b"PEXPIRETIME" if self.has_exact_expiry else b"PTTL"
         return [words for key in keys for words in ((expiry, key), (b"DUMP", key))]
 
-    def _entries(self, database: int, keys: Sequence[bytes], replies: list[Any]) -> Batch:
-        base_ms = 0 if self.has_exact_expiry else now_ms()
+    def _entries(self, database: int, keys: Sequence[bytes], replies: list[Any], clock: Clock) -> Batch:
+        base_ms = 0 if self.has_exact_expiry else clock()
         return [
             RdbEntry(database, key, dump if dump and ms != -2 else b"", base_ms + ms if ms >= 0 else 0)
             for key, ms, dump in zip(keys, replies[::2], replies[1::2], strict=True)
@@ -192,10 +201,10 @@ class Memcached:
             hint = "start it without -X and -o no_lru_crawler"
             raise BackupError(f"{self.connection.name} does not list its keys: {line[:200]!r}", hint)
 
-    def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
+    def fetch(self, database: int, keys: Sequence[bytes], clock: Clock) -> Batch:
         lines = [item_line(b"mg", key, b"v f t u") for key in keys]
         self.connection.send(b"".join(filter(None, lines)))
-        found = ((key, self._item() if line else None) for key, line in zip(keys, lines, strict=True))
+        found = ((key, self._item(clock) if line else None) for key, line in zip(keys, lines, strict=True))
         return [
             RdbEntry(database, key, sealed(b"\0" + packed_string(item.value), 9), item.expiry * 1000, item.flags)
             if item
@@ -203,10 +212,10 @@ class Memcached:
             for key, item in found
         ]
 
-    def _item(self) -> items.Item | None:
+    def _item(self, clock: Clock) -> items.Item | None:
         line = self.connection.line()
         if line.startswith(b"EN"):
             return None
         if not line.startswith(b"VA "):
             raise Unavailable(f"{self.connection.name} answers mg with {line[:200]!r}")
-        return items.item_in(line + b"\r\n" + self.connection.exactly(int(line.split()[1]) + 2), int(time.time()))
+        return items.item_in(line + b"\r\n" + self.connection.exactly(int(line.split()[1]) + 2), clock() // 1000)

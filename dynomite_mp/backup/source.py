@@ -11,7 +11,7 @@ from dynomite_mp.backup.connection import Connection, Unavailable
 from dynomite_mp.backup.progress import Progress
 from dynomite_mp.backup.rdb_file import Batch, is_reserved
 from dynomite_mp.backup.replica import RECONNECT_S
-from dynomite_mp.backup.servers import RedisServer
+from dynomite_mp.backup.servers import Clock, RedisServer
 from dynomite_mp.config.values import Address
 from dynomite_mp.errors import BackupError
 from dynomite_mp.membership.token import hash_key, tagged
@@ -92,8 +92,8 @@ class Source:
                 failure = error
         raise BackupError(failure.detail, "run the same command again when the source is back")
 
-    def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
-        return self.ask(lambda server: server.fetch(database, keys))
+    def fetch(self, database: int, keys: Sequence[bytes], clock: Clock) -> Batch:
+        return self.ask(lambda server: server.fetch(database, keys, clock))
 
     def check_slots(self) -> None:
         if self.slots:

@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, TypeVar
 
-from dynomite_mp.backup import values
+from dynomite_mp.backup import libraries, values
 from dynomite_mp.backup.cluster import Cluster, Member
 from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_error
 from dynomite_mp.backup.create import doubts
 from dynomite_mp.backup.key_set import KeySet
-from dynomite_mp.backup.progress import Problems, Progress, now_ms
+from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, version_of
 from dynomite_mp.backup.servers import Memcached, RedisServer, is_temporary, item_line
 from dynomite_mp.errors import BackupError, StoreError
@@ -67,7 +67,9 @@ class Target(ABC):
         self.databases: int = cluster.settings["databases"]
         self.tally = Tally()
         self._consistency, self._progress = consistency, progress
-        self._largest: int = cluster.settings["max_value_bytes"]
+        reports = [one for one in cluster.reports(cluster.neighbours()).values() if isinstance(one, dict)]
+        self.largest_bytes: int = min(one["max_value_bytes"] for one in (cluster.settings, *reports))
+        """Of an argument. Any node of the datacenter may get the writes."""
         self._members = itertools.cycle(cluster.neighbours())
         self._member = next(self._members)
         self._connection: Connection | None = None
@@ -250,7 +252,7 @@ class RedisTarget(Target):
 
     def _encode(self, entry: RdbEntry, form: int) -> _Write:
         key, dump = entry.key, entry.dump
-        if len(key) > self._largest:
+        if len(key) > self.largest_bytes:
             raise _Unwritable("its name is longer than the cluster's max_value_bytes")
         if not dump:
             return _Write(entry, COMMANDS, [request_of((b"UNLINK", key))])
@@ -263,15 +265,15 @@ class RedisTarget(Target):
             payload = values.portable(dump)
             payload = plain_value(payload) if payload and form == PLAIN else payload
             form += payload is None
-        if payload is not None and len(payload) <= self._largest:
+        if payload is not None and len(payload) <= self.largest_bytes:
             return _Write(
                 entry, form, [request_of((b"RESTORE", key, entry.expires_ms, payload, b"REPLACE", b"ABSTTL"))]
             )
-        part_bytes = min(values.PART_BYTES, self._largest)
+        part_bytes = min(values.PART_BYTES, self.largest_bytes)
         commands = values.as_commands(key, dump, part_bytes, has_counters=self._server.has_exact_expiry)
         if commands is None:
             raise _Unwritable(f"the datastore does not accept values of RDB type {dump[0]} (an array or a module's)")
-        if any(isinstance(word, bytes) and len(word) > self._largest for words in commands for word in words):
+        if any(isinstance(word, bytes) and len(word) > self.largest_bytes for words in commands for word in words):
             raise _Unwritable("one of its elements is larger than the cluster's max_value_bytes")
         expiry: list[values.Words] = [(b"PEXPIREAT", key, entry.expires_ms)] if entry.expires_ms else []
         return _Write(entry, COMMANDS, [request_of(words) for words in ((b"UNLINK", key), *commands, *expiry)])
@@ -349,15 +351,14 @@ class RedisTarget(Target):
         return self._server.page(database, cursor, pattern)
 
     def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
-        return self._retrying(lambda: self._server.fetch(database, keys))
+        return self._retrying(lambda: self._server.fetch(database, keys, self.cluster.now_ms))
 
     def libraries(self) -> list[bytes]:
         return self._retrying(lambda: self._server.libraries())
 
     def load_libraries(self, codes: Iterable[bytes]) -> None:
-        for code in codes:
-            if is_error(reply := self.call("FUNCTION", "LOAD", "REPLACE", code)):
-                self.tally.failed.add(f"function library {code.splitlines()[0][:100]!r}: {reply}")
+        for code, error in libraries.load(self.call, list(codes)).items():
+            self.tally.failed.add(f"function library {code.splitlines()[0][:100]!r}: {error}")
 
 
 class MemcachedTarget(Target):
@@ -374,7 +375,7 @@ class MemcachedTarget(Target):
             line, data = item_line(b"md", entry.key), b""
         else:
             kind, content = values.decoded(entry.dump)
-            if kind != "string" or len(content) > self._largest:
+            if kind != "string" or len(content) > self.largest_bytes:
                 raise _Unwritable("memcached stores only strings, up to max_value_bytes")
             expiry_s = -(-entry.expires_ms // 1000)
             line, data = (
@@ -418,7 +419,7 @@ class MemcachedTarget(Target):
         return next((rack for rack in racks if len(racks) == 1 or not doubts(self.cluster, rack)), racks[0])
 
     def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
-        return self._retrying(lambda: self._server.fetch(database, keys))
+        return self._retrying(lambda: self._server.fetch(database, keys, self.cluster.now_ms))
 
     def load_libraries(self, codes: Iterable[bytes]) -> None:
         if list(codes):
@@ -429,8 +430,7 @@ def open_target(cluster: Cluster, consistency: str, progress: Progress) -> Targe
     return (MemcachedTarget if cluster.is_memcached else RedisTarget)(cluster, consistency, progress)
 
 
-def without_expired(batch: Batch, tally: Tally) -> Batch:
-    now = now_ms()
-    alive = [entry for entry in batch if not 0 < entry.expires_ms <= now]
+def without_expired(batch: Batch, tally: Tally, now_ms: int) -> Batch:
+    alive = [entry for entry in batch if not 0 < entry.expires_ms <= now_ms]
     tally.expired += len(batch) - len(alive)
     return alive

@@ -270,11 +270,39 @@ def portable(dump: bytes) -> bytes | None:
     return sealed(_stream_body(content), PORTABLE_VERSION) if kind == "stream" else None
 
 
+def _timed_fields(dump: bytes) -> list[tuple[bytes, bytes, int]]:
+    """Return all fields of a hash whose type can have expiring ones, or nothing for another value."""
+    decoder = (VALKEY_TYPES if version_of(dump) >= VALKEY_VERSIONS else REDIS_TYPES).get(dump[0], ("opaque",))
+    return decoded(dump).content if dump[0] not in SHARED_TYPES and decoder[0] == "hash" else []
+
+
+def last_field_expiry(dump: bytes) -> int:
+    """Return when a hash loses its last field, or 0 if the value does not end that way."""
+    expiries = [ms for _, _, ms in _timed_fields(dump)]
+    return max(expiries, default=0) if all(expiries) else 0
+
+
+def with_shifted_fields(dump: bytes, shift_ms: int) -> bytes:
+    """Move the expiries of a hash's fields. The result is type 22 of Valkey, or type 24 of Redis."""
+    rows = [
+        (packed_string(name) + packed_string(text), ms and max(ms + shift_ms, 1))
+        for name, text, ms in _timed_fields(dump)
+    ]
+    if not (first_ms := min((ms for _, ms in rows if ms), default=0)):
+        return dump
+    if version_of(dump) >= VALKEY_VERSIONS:
+        head, fields = b"\x16", (pair + struct.pack("<q", ms or -1) for pair, ms in rows)
+    else:
+        head = b"\x18" + struct.pack("<q", first_ms)
+        fields = (packed_length(ms and ms - first_ms + 1) + pair for pair, ms in rows)
+    return sealed(head + packed_length(len(rows)) + b"".join(fields), version_of(dump))
+
+
 def without_field_expiries(dump: bytes, now_ms: int) -> bytes | None:
     """Make the expiring fields of a hash permanent. Return None if all of its fields have expired."""
-    if dump[0] <= 21 or (value := decoded(dump)).kind != "hash":
+    if not (rows := _timed_fields(dump)):
         return dump
-    fields = [packed_string(name) + packed_string(text) for name, text, ms in value.content if not 0 < ms <= now_ms]
+    fields = [packed_string(name) + packed_string(text) for name, text, ms in rows if not 0 < ms <= now_ms]
     return sealed(b"\x04" + packed_length(len(fields)) + b"".join(fields), 9) if fields else None
 
 

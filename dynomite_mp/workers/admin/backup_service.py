@@ -116,6 +116,8 @@ class BackupService:
         self._relays: set[asyncio.Task[None]] = set()
         self._progress: tuple[int, ...] = ()
         self._progress_s = 0.0
+        self.max_value_bytes = context.config.max_value_bytes
+        """A reload may change it."""
 
     def report(self, view: ClusterView, figures: NodeMetrics, usage: Usage | None) -> dict[str, Any]:
         config, nodes = self._context.config, list(view.topology.nodes())
@@ -141,7 +143,8 @@ class BackupService:
             "has_local_tags": bool(config.hash_tag)
             and not (config.replicate_empty_tags or config.cluster_mode is ClusterMode.SLOTS),
             "has_slots": config.cluster_mode is ClusterMode.SLOTS,
-            "max_value_bytes": config.max_value_bytes,
+            "max_value_bytes": self.max_value_bytes,
+            "wall_ms": time.time_ns() // 1_000_000,
             "listen": _listed(config.listen if config.has_plain_listener else None),
             "tls_listen": _listed(config.tls_listen),
             "stats_host": config.stats_listen.host,

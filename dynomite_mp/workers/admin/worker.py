@@ -108,6 +108,7 @@ class AdminWorker(Worker):
     def __init__(self, context: WorkerContext) -> None:
         super().__init__(context)
         self.settings = LiveSettings.of(context.config)
+        self._backups = BackupService(context)
         io_workers = [proxy for _, proxy in self.proxies if isinstance(proxy, IoProxy)]
         self.link = SupervisorLink(self.proxies.supervisor, io_workers)
         self._views = ClusterViews(context.config, context.data_dir)
@@ -124,13 +125,12 @@ class AdminWorker(Worker):
         self._source = SlabSource(slab, identity, self._views.view)
         restart = partial(self.proxies.supervisor.command, "restart_datastore", request_id=0)
         self._pulse = DatastorePulse(self.context, self._source, restart)
-        backups = BackupService(self.context)
         self._watch = ClusterWatch(
-            self.context, self._source, backups, self.settings, self.proxies.replication,
+            self.context, self._source, self._backups, self.settings, self.proxies.replication,
             has_log=lambda topology: has_replicas(topology) and not stored_phase.read(self.context.data_dir).fans_out,
         )  # fmt: skip
         self._watch.datastore.start()
-        service = RestService(self._source, self.settings, self.link, backups, self._watch)
+        service = RestService(self._source, self.settings, self.link, self._backups, self._watch)
         service.ask_topology = self._topology.ask
         self._http = HttpServer(
             service,
@@ -178,6 +178,8 @@ class AdminWorker(Worker):
         super().on_control_set(setting)
         key, value = setting
         self.settings.put(key, value)
+        if key == "max_value_bytes":
+            self._backups.max_value_bytes = int(value)
 
     def on_command_result(self, request_id: int, ok: bool, detail: Any) -> None:
         self.link.result(request_id, ok, detail)

@@ -172,8 +172,7 @@ def test_the_log_position_of_a_datastore_is_not_a_key_of_the_cluster(source, emp
 def test_expired_keys_are_left_out_unless_their_expiry_is_shifted(empty, tmp_path, monkeypatch):
     empty.call("SET", "session", 1, "EX", 1000), empty.call("SET", "user", 1)
     succeeds("backup", "create", tmp_path / "b", *at(empty))
-    for module in ("restore", "target"):
-        monkeypatch.setattr(f"dynomite_mp.backup.{module}.now_ms", lambda: now_ms() + 5_000_000)
+    monkeypatch.setattr(Cluster, "now_ms", lambda _: now_ms() + 5_000_000)
     result = succeeds("restore", tmp_path / "b", "--replace", *at(empty))
     assert (result["written"], result["expired"]) == (1, 1)
     succeeds("restore", tmp_path / "b", "--replace", "--shift-expiry", *at(empty))

@@ -176,6 +176,20 @@ def test_a_key_that_expires_while_the_import_lags_is_not_recreated_without_its_e
     assert_equal(link, empty)
 
 
+def test_a_merge_neither_builds_on_nor_deletes_the_clusters_own_keys(source, empty, while_following):
+    store, link = source
+    with empty.connect(30) as own:
+        kit.run(own, [("SET", "counter", 100), ("RPUSH", "queue", "old"), ("HSET", "user", "old", 1)])
+        kit.run(own, [("EXPIRE", "user", 600), ("SET", "own", 1), ("SET", "text", "old"), ("SET", "gone", "old")])
+    link.call("SET", "gone", 1)
+    writes = [("INCR", "counter"), ("RPUSH", "queue", "new"), ("HSET", "user", "new", 1), ("DEL", "gone", "own")]
+    writes += [("SET", "text", "a"), ("APPEND", "text", "b"), ("SET", "brief", 1), ("DEL", "brief")]
+    while_following(lambda: kit.run(link, writes))
+    succeeds("import", url_of(store), "--merge", "--until-idle", 0, *at(empty))
+    assert empty.call("GETDEL", "own") == b"1"
+    assert_equal(link, empty)
+
+
 def test_keys_that_expire_do_not_keep_an_import_from_ending(source, empty):
     store, link = source
     kit.run(link, [("SET", f"session:{n}", 1, "PX", 100 * n) for n in range(1, 3000)])  # for five minutes

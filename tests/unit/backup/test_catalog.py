@@ -110,15 +110,23 @@ def test_prune_deletes_only_old_backups_and_only_their_own_files(location, monke
     assert catalog.prune(location, 2, Progress(), is_dry_run=True) == ["day1", "day2"] and states(location) == before
     assert catalog.prune(location, 2, Progress(), is_dry_run=False) == ["day1", "day2"]
     assert [one.path for one in location.objects("day1")] == ["day1/notes.txt"] and not location.objects("day2")
-    monkeypatch.setattr(catalog, "now_ms", lambda: now_ms() + catalog.ABANDONED_MS + 60_000)
+    monkeypatch.setattr(catalog, "_time_at", lambda _: now_ms() + catalog.ABANDONED_MS + 60_000)
     assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["day3", "recording", "running"]
     assert states(location) == [("another", "complete"), ("day4", "complete"), ("damaged", "damaged")]
+
+
+def test_a_fast_clock_does_not_make_prune_delete_what_is_being_written(location, monkeypatch):
+    add_backup(location, "recording", 1, follow_interval_s=600), add_backup(location, "newer", 2)
+    location.write(f"running/{FILE}", [b"no manifest"])
+    folders = location.folders()
+    monkeypatch.setattr(catalog, "now_ms", lambda: now_ms() + 30 * catalog.ABANDONED_MS)
+    assert catalog.prune(location, 1, Progress(), is_dry_run=False) == [] and location.folders() == folders
 
 
 def test_prune_leaves_files_that_an_operator_has_renamed(location, monkeypatch):
     location.write(f"encrypted/{FILE}.gpg", [b"the only copy"])
     location.write(f"killed/{FILE}.0123abcd.unfinished", [b"a part"])
-    monkeypatch.setattr(catalog, "now_ms", lambda: now_ms() + catalog.ABANDONED_MS + 60_000)
+    monkeypatch.setattr(catalog, "_time_at", lambda _: now_ms() + catalog.ABANDONED_MS + 60_000)
     assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["killed"] and location.objects("encrypted")
 
 
@@ -219,5 +227,5 @@ def test_a_time_at_which_the_source_may_have_been_stale_needs_allow_stale(locati
     with pytest.raises(BackupError, match="may have been missing keys"):
         catalog.choose(location, None, 30)
     add_backup(location, "b", 2)
-    monkeypatch.setattr(catalog, "now_ms", lambda: now_ms() + 60_000)
+    monkeypatch.setattr(catalog, "_time_at", lambda _: now_ms() + 60_000)
     assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["a"] and not location.objects("a")

@@ -1,0 +1,83 @@
+"""Loads function libraries into a cluster, and finds out beforehand whether the cluster will take them.
+
+A function's name must be unique among all libraries, so FUNCTION LOAD REPLACE fails if a function has moved to another
+library. Invariant: a library of the cluster is deleted only to be replaced by one of the same name.
+"""
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from dynomite_mp.backup.connection import is_error
+from dynomite_mp.errors import BackupError
+
+# Only the server can tell which functions a library registers. This runs the library's code with a `redis` that
+# collects their names. It then fails on purpose with an error that quotes them, so nothing is loaded.
+PROBE: Final = b"""#!lua name=dynomite_mp_probe
+local real, names = redis, ''
+local redis = {
+  register_function = function(name, callback) names = names .. ' ' .. (callback and name or name.function_name) end,
+  log = function() end, LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  REDIS_VERSION = real.REDIS_VERSION, REDIS_VERSION_NUM = real.REDIS_VERSION_NUM,
+}
+local server = redis
+local function library(...)
+%b
+end
+library()
+return real['functions:' .. names .. ';']
+"""
+PROBED: Final = re.compile(r"functions:([\w ]*);")
+WITHOUT_LIBRARIES: Final = "--match '*' leaves out the libraries"
+
+Call = Callable[..., Any]
+"""Sends one command, and returns its reply or its error."""
+
+
+def library_name(code: bytes) -> bytes:
+    words = code.partition(b"\n")[0].split()
+    return next((word[5:].strip(b"'\"") for word in words if word.lower().startswith(b"name=")), code)
+
+
+def check(call: Call, codes: Sequence[bytes]) -> None:
+    """Raise BackupError if the cluster would refuse one of these libraries. Change nothing."""
+    listed, replaced = call("FUNCTION", "LIST"), set(map(library_name, codes))
+    owners = {
+        _fields(function)[b"name"].decode().lower(): library[b"library_name"].decode()
+        for library in map(_fields, () if is_error(listed) else listed)
+        if library[b"library_name"] not in replaced
+        for function in library[b"functions"]
+    }
+    for code in codes:
+        name = library_name(code)[:100].decode(errors="replace")
+        error = str(call("FUNCTION", "LOAD", PROBE % code.partition(b"\n")[2]))
+        if "unknown command" in error or "Error compiling" in error:
+            raise BackupError(f"the cluster refuses the function library {name}: {error[:200]}", WITHOUT_LIBRARIES)
+        for function in probed[1].split() if (probed := PROBED.search(error)) else ():
+            if owner := owners.get(function.lower()):
+                raise BackupError(
+                    f"the function {function} of the library {name} is in the cluster's library {owner}",
+                    f"run FUNCTION DELETE {owner} first; or {WITHOUT_LIBRARIES}",
+                )
+
+
+def load(call: Call, codes: Sequence[bytes]) -> dict[bytes, str]:
+    """Replace the libraries of the same names. Return the error for each one that was refused."""
+    errors = _loaded(call, codes)
+    if clashing := [code for code, error in errors.items() if "already exists" in error]:
+        try:
+            check(call, codes)
+        except BackupError as error:
+            return errors | dict.fromkeys(clashing, str(error))
+        for code in clashing:  # they have exchanged functions
+            call("FUNCTION", "DELETE", library_name(code))
+        errors = _loaded(call, list(errors))
+    return errors
+
+
+def _loaded(call: Call, codes: Sequence[bytes]) -> dict[bytes, str]:
+    return {code: str(reply) for code in codes if is_error(reply := call("FUNCTION", "LOAD", "REPLACE", code))}
+
+
+def _fields(row: Sequence[Any]) -> dict[bytes, Any]:
+    return dict(zip(row[::2], row[1::2], strict=True))

@@ -1,0 +1,44 @@
+"""Nodes whose files differ by mistake, or half way through a change, lose no keys and disturb no other client."""
+
+import json
+import signal
+
+from tests.kit import rdb_values as kit
+from tests.kit.admin_port import get
+from tests.kit.cluster import running_cluster
+from tests.kit.nodes import wait_for
+from tests.kit.transfers import at, fails, succeeds
+
+LIMIT = 4096
+
+
+def is_refused(node, data):
+    with node.connect(30) as link:
+        link.sock.sendall(data)
+        return b"invalid bulk length" in link.sock.recv(100)
+
+
+def test_max_value_bytes_limits_clients_and_not_peers():
+    with running_cluster({"dc1": {"r1": "oo"}}) as cluster:
+        sender, owner = cluster.nodes
+        owner.conf["max_value_bytes"] = LIMIT
+        owner.write_conf()
+        owner.signal(signal.SIGHUP)
+        word = b"x" * (LIMIT + 1)
+        wait_for(lambda: is_refused(owner, b"*2\r\n$4\r\nECHO\r\n$%d\r\n%b\r\n" % (len(word), word)), 30, "the limit")
+        wait_for(lambda: json.loads(get(owner, "/backup/node")[1])["max_value_bytes"] == LIMIT, 30, "the report")
+        assert is_refused(owner, b"*3\r\n$4\r\nDYNO\r\n$3\r\nLOG\r\n$%d\r\n" % len(word))
+        assert is_refused(owner, b"ECHO %b\r\n" % word)
+        assert owner.call("ECHO", word[1:]) == word[1:]
+        key = cluster.key_of(owner)
+        assert sender.call("SET", key, word * 100) == b"OK" and owner.call("GET", key) == word * 100
+
+
+def test_a_backup_through_a_node_with_fewer_databases_is_refused(tmp_path):
+    layout = {"dc1": {"r1": "o", "r2": "o"}}
+    with running_cluster(layout, prepare=lambda nodes: nodes[1].conf.update(databases=1)) as cluster:
+        whole, narrow = cluster.nodes
+        with whole.connect(30) as link:
+            kit.run(link, [("SET", "key", 1), ("SELECT", 3), ("SET", "key", 3)])
+        assert "make the backup through that node" in fails("backup", "create", tmp_path, *at(narrow))
+        assert succeeds("backup", "create", tmp_path, *at(whole))["keys"] == 2
