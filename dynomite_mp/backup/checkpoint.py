@@ -8,7 +8,7 @@ import hashlib
 import os
 import shutil
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -111,6 +111,9 @@ class Checkpoint:
 
     def is_imported(self, name: Name) -> bool:
         return bool(self._tables.execute("SELECT 1 FROM imported WHERE database = ? AND key = ?", name).fetchone())
+
+    def imported(self, database: int) -> Iterator[bytes]:
+        return (key for (key,) in self._tables.execute("SELECT key FROM imported WHERE database = ?", (database,)))
 
     # ---- keys that an import has read at a later offset than it has applied
 

@@ -1,6 +1,6 @@
 """Joins the files of a backup into one RDB file that Redis 7.0, later Redis releases and Valkey load.
 
-Invariant: the file appears only if it has every selected key.
+Invariant: the file appears only if it has every selected key. The server that loads it decides which have expired.
 """
 
 import contextlib
@@ -24,7 +24,7 @@ from dynomite_mp.backup.rdb_file import (
     version_of,
 )
 from dynomite_mp.backup.restore import Backup
-from dynomite_mp.backup.target import Tally, without_expired
+from dynomite_mp.backup.target import Tally
 from dynomite_mp.membership.token import tagged
 from dynomite_mp.protocol.redis.snapshot import RdbEntry, RdbReader
 
@@ -47,6 +47,7 @@ class _Exporter:
     def __init__(self, backup: Backup, options: LoadOptions, progress: Progress, local_keys: KeySet) -> None:
         self.tally = Tally()
         self._manifest, self._options, self._progress, self._local_keys = backup.manifest, options, progress, local_keys
+        self._state_ms = backup.at_ms or backup.manifest.started_ms
         self._version = values.PORTABLE_VERSION
 
     def rdb(self, parts: Sequence[Part], *, is_native: bool) -> Iterator[bytes]:
@@ -62,8 +63,7 @@ class _Exporter:
         self._progress.begin("exporting", sum(part.keys.total() for part in parts))
         for part in parts:
             for batch in read_batches(part.name, part.pieces()):
-                then_ms = self._manifest.started_ms  # the server that loads the file drops what has expired since
-                selected = without_expired(self._options.selected(part.adapt(batch), then_ms), self.tally, then_ms)
+                selected = self._options.selected(part.adapt(batch), self._state_ms)
                 yield writer.add(self._converted(selected, is_native=is_native))
                 self._progress.advance(len(batch))
         if self.tally.failed.count:

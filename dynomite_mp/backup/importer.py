@@ -240,14 +240,14 @@ class Importer:
             yield from filter(source.owns, keys)
 
     def _scanned(self) -> Iterator[Batch]:
-        return (batch for _, batch in self._expected("checking", with_extra_keys=False))
+        return (batch for _, batch in self._expected("checking", None))
 
     def _libraries(self) -> list[bytes]:
         sources = self._sources if self._options.selects_all else []
         return [code for source in sources for code in source.ask(RedisServer.libraries)]
 
-    def _expected(self, phase: str, *, with_extra_keys: bool = True) -> Iterator[tuple[Source, Batch]]:
-        """Yield the source's keys. Then yield an empty entry for each extra key of the cluster, unless we merge."""
+    def _expected(self, phase: str, present: Callable[[int], Iterator[bytes]] | None) -> Iterator[tuple[Source, Batch]]:
+        """Yield the source's keys. Then yield an empty entry for each other key that `present` lists in a database."""
         sizes = [source.ask(RedisServer.sizes) for source in self._sources]
         self._loader.check_databases(database for one in sizes for database in one)
         total, most = sum(one[n] for one in sizes for n in self._options.databases(one)), self._progress.batch_keys
@@ -259,16 +259,19 @@ class Importer:
                 ):
                     yield source, batch
                     self._progress.advance(len(batch))
-        if self._options.merges or not with_extra_keys:
+        if present is None:
             return
         self._progress.begin(f"{phase}: looking for extra keys", total)
         for database in self._options.databases(range(self._target.databases)):
-            keys = self._target.keys(database, self._options.pattern)
+            keys = present(database)
             while page := [key for _, key in zip(range(most), keys, strict=False)]:
                 yield from (
                     (source, batch) for source in self._sources if (batch := self._absent(source, database, page))
                 )
                 self._progress.advance(len(page))
+
+    def _cluster_keys(self, database: int) -> Iterator[bytes]:
+        return self._target.keys(database, self._options.pattern)
 
     def _absent(self, source: Source, database: int, keys: list[bytes]) -> Batch:
         owned = list(filter(source.owns, keys))
@@ -276,7 +279,7 @@ class Importer:
 
     def _verify(self) -> Comparison:
         comparison = self._comparison()
-        for source, batch in self._expected("verifying"):
+        for source, batch in self._expected("verifying", None if self._options.merges else self._cluster_keys):
             comparison.check(batch, functools.partial(self._fetch, source))
         if self._options.selects_all:
             for code in sorted(set(self._libraries()).difference(self._target.libraries())):
@@ -291,15 +294,19 @@ class Importer:
         run_ids = {source: self._run_id(source) for source in self._sources}
         self._loader.prepare_cluster(checkpoint, self._scanned(), self._libraries())
         comparison, changed_s, is_last = self._comparison(), time.monotonic(), False
+        merges = self._options.merges
         while not is_last:
             began_s, idle_s = time.monotonic(), self._cut_over.idle_s
             is_last = self._cut_over.requested.is_set() or (idle_s is not None and began_s - changed_s >= idle_s)
             self._target.tally.failed.count, self._target.tally.failed.first = 0, []  # each pass tries them again
             differing = 0
-            for source, batch in self._expected("copying"):
+            for source, batch in self._expected("copying", checkpoint.imported if merges else self._cluster_keys):
+                if merges:  # the import deletes only keys that the source has had
+                    checkpoint.add_imported((entry.database, entry.key) for entry in batch if entry.dump)
+                    batch = [entry for entry in batch if checkpoint.is_imported((entry.database, entry.key))]
                 entries = [entry for entry, _ in comparison.differing(batch)]
                 if entries and self._run_id(source) != run_ids[source]:
-                    again = "--merge" if self._options.merges else "--replace"
+                    again = "--merge" if merges else "--replace"
                     name = source.server.connection.name
                     raise BackupError(f"{name} has a new run_id", f"{CHECK_THE_SOURCE} {again}")
                 self._target.write([entries])

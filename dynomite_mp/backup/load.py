@@ -116,6 +116,12 @@ class Loader:
     def __init__(
         self, target: Target, options: LoadOptions, progress: Progress, confirm: Callable[[str], None] = lambda _: None
     ) -> None:
+        if options.replaces and options.database is None and target.most_databases > target.databases:
+            raise BackupError(
+                f"{target.cluster.contact.address} has {target.databases} of the cluster's {target.most_databases}"
+                " databases, so --replace would leave the keys of the others",
+                "name a node that has them all",
+            )
         self._confirm = confirm
         self.target, self.options, self.progress = target, options, progress
         self.now_ms = target.cluster.now_ms

@@ -70,6 +70,7 @@ class Target(ABC):
         reports = [one for one in cluster.reports(cluster.neighbours()).values() if isinstance(one, dict)]
         self.largest_bytes: int = min(one["max_value_bytes"] for one in (cluster.settings, *reports))
         """Of an argument. Any node of the datacenter may get the writes."""
+        self.most_databases: int = max(one["databases"] for one in (cluster.settings, *reports))
         self._members = itertools.cycle(cluster.neighbours())
         self._member = next(self._members)
         self._connection: Connection | None = None

@@ -312,6 +312,6 @@ def test_a_flushall_is_undone_to_the_moment_before(empty, tmp_path):
     succeeds("export", location, tmp_path / "then.rdb.gz", "--at", before)
     assert sum(map(len, read_batches("then", file_pieces(tmp_path / "then.rdb.gz")))) == 3
     succeeds("backup", "verify", location)
-    min(location.glob("*/changes/0/*"), key=lambda path: int(path.name.split("-")[1])).write_bytes(b"other")
+    min(location.glob("*/changes/0/*.gz"), key=lambda path: int(path.name.split("-")[1])).write_bytes(b"other")
     assert "damaged" in fails("backup", "verify", location)
     assert json.loads(next(location.glob("*/manifest.json")).read_text())["files"][0]["method"] == "snapshot"

@@ -81,6 +81,13 @@ def recorded_until(place):
     return span["to"] if span else ""
 
 
+def test_the_time_of_a_node_of_an_earlier_release_comes_from_its_health_report(node, tmp_path, monkeypatch):
+    report = Cluster.report
+    monkeypatch.setattr(Cluster, "report", lambda *given: {k: v for k, v in report(*given).items() if k != "wall_ms"})
+    before = time_text(now_ms() - 60_000)
+    assert before < succeeds("backup", "create", tmp_path, *at(node))["time"] < time_text(now_ms() + 60_000)
+
+
 def test_a_source_whose_clock_is_behind_is_refused(node, monkeypatch):
     monkeypatch.setattr(Cluster, "now_ms", lambda _: now_ms() + 3_600_000)
     with kit.server() as store:

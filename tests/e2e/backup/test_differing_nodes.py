@@ -42,3 +42,4 @@ def test_a_backup_through_a_node_with_fewer_databases_is_refused(tmp_path):
             kit.run(link, [("SET", "key", 1), ("SELECT", 3), ("SET", "key", 3)])
         assert "make the backup through that node" in fails("backup", "create", tmp_path, *at(narrow))
         assert succeeds("backup", "create", tmp_path, *at(whole))["keys"] == 2
+        assert "name a node that has them all" in fails("restore", tmp_path, "--replace", *at(narrow))

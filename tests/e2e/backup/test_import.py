@@ -307,6 +307,17 @@ def test_a_source_that_forbids_psync_is_copied_by_scans(source, empty):
     assert_equal(link, empty)
 
 
+def test_a_merge_by_scans_deletes_the_keys_that_the_source_has_deleted(source, empty):
+    store, link = source
+    kit.run(link, [("SET", "gone", 1), ("ACL", "SETUSER", "default", "-psync", "-sync")])
+    empty.call("SET", "own", 1)
+    with Command("import", url_of(store), "--merge", *at(empty)) as importer:
+        importer.wait_for("following")
+        assert empty.call("GET", "gone") == b"1" and link.call("DEL", "gone", "own") == 1
+        assert importer.stop()["ok"]
+    assert empty.call("MGET", "gone", "own") == [None, b"1"]
+
+
 def test_a_redis_cluster_is_imported(empty, while_following):
     with redis_cluster() as stores:
         with Writer([(store.host, store.port) for store in stores], 2000) as writer:
