@@ -8,6 +8,7 @@ No peer can supply these files, because they describe this node. So each is stor
 the checksum nor the copy, and ignore both.
 """
 
+import errno
 import json
 import logging
 import os
@@ -24,15 +25,43 @@ log = logging.getLogger("dynomite_mp.supervisor")
 
 CHECKSUM: Final = "crc32"
 DAMAGED: Final = "damaged"
+UNREADABLE: Final = errno.EIO, errno.EBADMSG, errno.EUCLEAN  # the last two come from a file system's own checks
+
+
+def content_of(path: Path) -> bytes:
+    """Return the bytes of a small file. An unreadable sector is damage like any other, so it gives zeros."""
+    with UntilUnreadable():
+        return path.read_bytes()
+    log.error("%s has an unreadable sector, and counts as damaged; check the disk of data_dir", path)
+    return bytes(8)
+
+
+def is_readable(path: Path) -> bool:
+    """Read a whole file. A process that maps an unreadable sector is killed."""
+    with UntilUnreadable(), path.open("rb", buffering=0) as file:
+        while file.read(1 << 20):
+            pass
+        return True
+    return False
+
+
+class UntilUnreadable:
+    """Ends a `with` block at an unreadable sector."""
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, failure: BaseException | None, _trace: object) -> bool:
+        return isinstance(failure, OSError) and failure.errno in UNREADABLE
 
 
 def read(path: Path) -> dict[str, Any]:
     """Return the fields of the file, or of its copy. Raise ValueError if both are damaged, or OSError."""
     try:
-        return _fields_in(path.read_bytes())
+        return _fields_in(content_of(path))
     except ValueError as problem:
         try:
-            return _fields_in(_copy_of(path).read_bytes())
+            return _fields_in(content_of(_copy_of(path)))
         except (ValueError, FileNotFoundError):
             raise problem from None
 
@@ -50,7 +79,7 @@ def heal(path: Path, data_dir: Path) -> None:
         fields = read(path)
     except (ValueError, FileNotFoundError, NotADirectoryError):
         return
-    found = {one: one.read_bytes() for one in (path, _copy_of(path)) if one.exists()}
+    found = {one: content_of(one) for one in (path, _copy_of(path)) if one.exists()}
     if len(found) == 2 and len(set(found.values())) == 1:
         return
     try:
@@ -81,8 +110,9 @@ def keep_tail(path: Path, offset: int, data_dir: Path) -> Path:
     try:
         with path.open("rb") as source, kept.open("wb") as target:
             source.seek(offset)
-            while part := source.read(1 << 20):
-                target.write(part)
+            with UntilUnreadable():
+                while part := source.read(1 << 20):
+                    target.write(part)
             target.flush()
             os.fsync(target.fileno())
     except OSError:

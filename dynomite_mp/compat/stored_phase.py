@@ -42,7 +42,7 @@ def prepare(data_dir: Path, *, is_pinned: bool) -> None:
 
 def read(data_dir: Path) -> Phase:
     path = data_dir / FILE
-    word = path.read_text(errors="replace").strip().upper() if path.exists() else Phase.UNDECIDED.name
+    word = _word_in(path).strip().upper() if path.exists() else Phase.UNDECIDED.name
     if word not in Phase.__members__:
         raise ConfigError(f"{path} is damaged", "restart the node")
     return Phase[word]
@@ -52,15 +52,19 @@ def write(data_dir: Path, phase: Phase) -> None:
     """Store a phase durably. READY and PAUSED end with the process, so they are stored as FANOUT."""
     path = data_dir / FILE
     word = (Phase.FANOUT if phase in (Phase.READY, Phase.PAUSED) else phase).name.lower() + "\n"
-    if path.exists() and path.read_text(errors="replace") == word:
+    if path.exists() and _word_in(path) == word:
         return
     if phase >= Phase.SWITCHED:
         (data_dir / ADDRESSES).unlink(missing_ok=True)
     write_atomically(path, word)
 
 
+def _word_in(path: Path) -> str:
+    return checked_files.content_of(path).decode(errors="replace")
+
+
 def _known_nodes(data_dir: Path) -> int:
     try:
-        return len(json.loads((data_dir / ADDRESSES).read_bytes()))
+        return len(json.loads(checked_files.content_of(data_dir / ADDRESSES)))
     except (FileNotFoundError, ValueError, TypeError):
         return 0

@@ -4,6 +4,7 @@
     a torn or zeroed tail                       cut it off                     cut it off
     damage within the newest file               cut from the damage on         refuse to start
     damage in another file, or in the manifest  move all files away            refuse to start
+    an unreadable sector                        move all files away            refuse to start
 
 The server cuts a torn tail too, but only back to the last complete command. A MULTI then stays open in the file, and
 the next EXEC that is appended executes half a transaction at the following start.
@@ -47,6 +48,8 @@ def check(directory: Path, *, has_replicas: bool) -> None:
     try:
         if not (files := _files_in_order(directory)):
             return
+        if unreadable := next((path for path in files if not checked_files.is_readable(path)), None):
+            raise Damaged(f"{unreadable} has an unreadable sector")
         *sealed, newest = files
         for path in sealed:
             if _scan(path, has_replicas)[0] < path.stat().st_size:
@@ -111,7 +114,7 @@ def _files_in_order(directory: Path) -> list[Path]:
 
 def _listed(manifest: Path) -> dict[str, tuple[str, int]]:
     """Return the type and the number of each file in use. Lines that a later server has extended are accepted."""
-    lines = manifest.read_text(errors="replace").splitlines()
+    lines = checked_files.content_of(manifest).decode(errors="replace").splitlines()
     rows = [MANIFEST_LINE.match(line) for line in lines if not line.startswith("#")]
     if not rows or not all(rows):
         raise Damaged(f"{manifest} is damaged")

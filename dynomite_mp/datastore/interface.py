@@ -38,6 +38,8 @@ class StoreOptions(NamedTuple):
     """The node's wall clock, for a datastore whose own clock may differ from it."""
     own_flushes: Callable[[], int] | None = None
     """How many flushes the node has sent to the datastore outside the log; None: unknown."""
+    has_run_alone: bool = False
+    """The datastore may have been running before the node started."""
 
 
 class InterruptedRecord(bytes):
@@ -178,6 +180,9 @@ class Datastore(Protocol):
     def check(self) -> Job[None]:
         """Verifies that the record is still there."""
 
+    def may_expire_early(self, skew_ms: int) -> Job[bool]:
+        """Whether it may be expiring keys early, or may have done so before the node started, by a clock of its own."""
+
     def touch(self, keys: Iterable[bytes]) -> Job[None]:
         """Marks keys as recently used."""
 
@@ -197,6 +202,9 @@ class Datastore(Protocol):
 
     def positions(self) -> Job[list[str]]:
         """The shards that have a record in this datastore, if it can return to an earlier state."""
+
+    def fitting(self, keys: Sequence[bytes], size_bytes: int) -> Job[int]:
+        """About how many of the first keys have values of that size together."""
 
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         """Those of the keys that do not exist."""

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp.atomic_file import sync_directory
+from dynomite_mp.checked_files import UntilUnreadable
 from dynomite_mp.disk.free_space import FULL
 from dynomite_mp.errors import StoreError
 
@@ -64,7 +65,8 @@ def frames_of(path: Path) -> Iterator[tuple[bytes, int]]:
 
     A truncated last frame is ignored. The process was killed while writing it, so none of it was acknowledged.
     """
-    with path.open("rb") as file:
+    end = 0
+    with UntilUnreadable(), path.open("rb") as file:
         while len(head := file.read(HEAD_BYTES)) == HEAD_BYTES:
             at, (size, checksum) = file.tell() - HEAD_BYTES, SIZE_AND_SUM.unpack_from(head)
             is_sound = head == head_of(size, checksum)
@@ -73,7 +75,9 @@ def frames_of(path: Path) -> Iterator[tuple[bytes, int]]:
             if not is_sound or zlib.crc32(notes) != checksum:
                 file.seek(-1, os.SEEK_CUR)
                 raise Damaged(path, at, is_tail=not file.read().strip(b"\0"))
-            yield notes, file.tell()
+            yield notes, (end := file.tell())
+        return
+    raise Damaged(path, end, is_tail=False)
 
 
 class Journal:

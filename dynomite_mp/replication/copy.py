@@ -39,6 +39,7 @@ from dynomite_mp.replication.log.surroundings import Surroundings
 log = logging.getLogger("dynomite_mp.io")
 
 PAGE_BYTES: Final = 1 << 20
+PAGE_BYTES_MOST: Final = 8 * PAGE_BYTES  # the source enforces it, because the last page does not predict the next
 PAGE_KEYS_FIRST, PAGE_KEYS_MOST = 16, 4096
 SKIPPED_MOST: Final = 64
 TOGETHER_MOST: Final = DIRTY_KEYS_STORED // 2
@@ -374,7 +375,7 @@ class Source:
         values = Values(fetch.epoch, fetch.number, copy.log.last, (), None, copy.origins, copy.log.term)
         if fetch.cursor is None:
             values = values._replace(writes=(yield from self._values(fetch)))
-        elif page := (yield from self._page(member, fetch)):
+        elif page := (yield from self._small_page(member, fetch)):
             keys = [key for key in page[1] if key not in fetch.skip] if fetch.skip else page[1]
             writes = yield from copy.datastore.page_values(keys, fetch.is_portable, around.wall_ms())
             values = values._replace(writes=writes, cursor=page[0])
@@ -400,10 +401,25 @@ class Source:
         datastore, keys = self._copy.datastore, [key for key in fetch.keys if not key.startswith(RESERVED)]
         if fetch.only_missing:
             keys = yield from datastore.missing(keys)
+        elif fetch.scan:  # the others stay dirty, and the receiver asks for them again
+            keys = keys[: (yield from self._fitting(keys))]
         writes = yield from datastore.page_values(keys, fetch.is_portable, self._around.wall_ms())
         if self._copy.expired_ms:  # the other followers may still have these keys, so the log restates them
             self._copy.mark_dirty(keys, self._copy.log.last + 1)
         return writes + (yield from datastore.functions()) if FUNCTIONS in fetch.keys else writes
+
+    def _fitting(self, keys: Sequence[bytes]) -> Job[int]:
+        if len(keys) <= PAGE_KEYS_FIRST:
+            return len(keys)
+        return max(PAGE_KEYS_FIRST, (yield from self._copy.datastore.fitting(keys, PAGE_BYTES_MOST)))
+
+    def _small_page(self, member: str, fetch: Fetch) -> Job[tuple[Cursor | None, list[bytes]] | None]:
+        """List fewer keys from the same cursor until their values are small enough."""
+        while (page := (yield from self._page(member, fetch))) and fetch.page_keys > PAGE_KEYS_FIRST:
+            if (count := (yield from self._fitting(page[1]))) == len(page[1]):
+                break
+            fetch = fetch._replace(page_keys=min(count, fetch.page_keys // 2))
+        return page
 
     def _page(self, member: str, fetch: Fetch) -> Job[tuple[Cursor | None, list[bytes]] | None]:
         """Return the next cursor and the keys, or None if the scan is void."""

@@ -3,9 +3,23 @@
 import os
 import random
 import shutil
+import subprocess
 from pathlib import Path
 
 from tests.kit.nodes import Node
+
+FAILING_READ = """
+#include <errno.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+ssize_t read(int fd, void *p, size_t n) {
+    struct stat file;
+    if (!fstat(fd, &file) && S_ISREG(file.st_mode) && file.st_mtime == MARK) return errno = EIO, -1;
+    return syscall(SYS_read, fd, p, n);
+}
+"""
+UNREADABLE_MARK_S = 12345
 
 
 def data_dir(node: Node) -> Path:
@@ -24,6 +38,16 @@ def flip_bit(path: Path, at: int) -> None:
     with path.open("r+b") as file:
         at %= path.stat().st_size
         os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, at)[0] ^ 8]), at)
+
+
+def make_unreadable(node: Node, paths: list[Path]) -> None:
+    """From the node's next start on, reads of these files fail until they are written again."""
+    library = node.directory / "unreadable.so"
+    command = ["gcc", "-shared", "-fPIC", f"-DMARK={UNREADABLE_MARK_S}", "-x", "c", "-", "-o", str(library)]
+    subprocess.run(command, input=FAILING_READ.encode(), check=True)
+    node.environ["LD_PRELOAD"] = str(library)
+    for path in paths:
+        os.utime(path, (UNREADABLE_MARK_S, UNREADABLE_MARK_S))
 
 
 def note_power_failure(node: Node) -> None:

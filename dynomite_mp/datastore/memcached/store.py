@@ -86,6 +86,11 @@ class MemcacheStore:
         evictions, used, limit = (int(told.get(name, 0)) for name in (b"evictions", b"bytes", b"limit_maxbytes"))
         self.evicts = evictions > 0 or 2 * used >= limit
 
+    def may_expire_early(self, skew_ms: int) -> Job[bool]:
+        """memcached counts time by a monotonic clock."""
+        yield from ()
+        return False
+
     # ---- entries
 
     def apply(
@@ -133,6 +138,11 @@ class MemcacheStore:
     def positions(self) -> Job[list[str]]:
         yield from self.pause()
         return []
+
+    def fitting(self, keys: Sequence[bytes], size_bytes: int) -> Job[int]:
+        """A listing cannot be asked for a smaller page, and item_size_max bounds each value."""
+        yield from ()
+        return len(keys)
 
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         replies = yield from self._transactions.read([line_of(b"mg", key, b"u") for key in keys])

@@ -12,7 +12,10 @@ from dynomite_mp.protocol.redis.requests import request
 
 PIECE_BYTES: Final = 4 << 20
 WHOLE_BYTES_MOST: Final = 8 * PIECE_BYTES  # of a DUMP that is restored with one command
-RESTORE_JOINED: Final = b"return redis.call('RESTORE',KEYS[1],ARGV[1],redis.call('GET',KEYS[1]),'REPLACE','ABSTTL')"
+RESTORE_JOINED: Final = (
+    b"local dump = redis.call('GET',KEYS[1]) redis.call('UNLINK',KEYS[1]) "
+    b"return redis.call('RESTORE',KEYS[1],ARGV[1],dump,'ABSTTL')"
+)
 
 
 def strings_in(reply: bytes, at: int = 0) -> Iterator[memoryview | None]:
@@ -43,7 +46,7 @@ class Pieces:
         return [*commands, request(b"PEXPIREAT", key, deadline)] if deadline else commands
 
     def of_dump(self, key: bytes, reply: bytes, deadline: int) -> Job[list[bytes]]:
-        """The key holds its own DUMP as a string meanwhile, so that a failure leaves no other key behind."""
+        """The key holds its own DUMP as a string meanwhile. If that cannot be restored, the key is missing."""
         (dump,) = strings_in(reply)
         assert dump is not None
         return [*(yield from self.of_string(key, dump, 0)), request(b"EVAL", RESTORE_JOINED, 1, key, deadline)]

@@ -9,7 +9,7 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
 
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
-from itertools import chain, compress
+from itertools import accumulate, chain, compress
 from typing import Any, Final
 
 import hiredis
@@ -18,6 +18,7 @@ from dynomite_mp.datastore.interface import FUNCTIONS, Applied, DatastoreTrouble
 from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
 from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
+from dynomite_mp.datastore.redis.own_clock import OwnClock
 from dynomite_mp.datastore.redis.per_write import about_each, are_expected, split_name, steps_of, to_apply
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
@@ -36,6 +37,7 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 CURSOR_BITS: Final = 4  # the database
 ELEMENTS_AT_ONCE: Final = 1000
+MEASURED_MOST: Final = 64
 PERSISTENT: Final = b":-1\r\n"
 MSET_KEYS: Final = 2048  # a full datastore gets the command through a script, which takes 8,000 arguments
 JOINED_BYTES, PAGE_BYTES = 64 << 10, 2 << 20
@@ -62,6 +64,7 @@ class RedisStore:
         self._transactions = Transactions(shard)
         self._owns = owns
         self._options = options
+        self._own_clock = OwnClock(options)
         self._rights = Rights(options.secret, options.user, options.password)
         self._has_expiretime = self._creates_consumers = True
         self._is_near_limit = False
@@ -135,6 +138,9 @@ class RedisStore:
         self._transactions.full_checks = max(self._transactions.full_checks - 1, 0)
         yield from self._transactions.check()
         yield from self._read_policy()
+
+    def may_expire_early(self, skew_ms: int) -> Job[bool]:
+        return self._own_clock.is_in_doubt(skew_ms, evicts=self.evicts)
 
     def _write(self, steps: Sequence[Step], record: bytes) -> Job[list[bytes]]:
         try:
@@ -235,6 +241,14 @@ class RedisStore:
             found += [key.removeprefix(RESERVED).decode(errors="replace") for key in keys if key.startswith(RESERVED)]
             if cursor == b"0":
                 return found
+
+    def fitting(self, keys: Sequence[bytes], size_bytes: int) -> Job[int]:
+        """Measures a sample, because measuring a small value costs more than reading it."""
+        step = -(-len(keys) // MEASURED_MOST)
+        steps = [(database, request(b"MEMORY", b"USAGE", key)) for database, key in map(split_name, keys[::step])]
+        replies = yield from self._transactions.one_by_one(steps, 2)
+        sums = accumulate(step * int(reply[1:]) if reply.startswith(b":") else 0 for reply in replies)
+        return next((at * step for at, total in enumerate(sums) if total > size_bytes), len(keys))
 
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         replies = yield from self._about_each(b"EXISTS", keys)

@@ -9,6 +9,7 @@ script that has written before, which Redis lets finish whatever it allocates.
 """
 
 from collections.abc import Sequence
+from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Job
@@ -37,6 +38,8 @@ end
 return replies"""
 UNUSED_KEY: Final = RESERVED + b"unused"
 FULL_CHECKS: Final = 10
+EXCHANGE_BYTES: Final = 8 << 20
+COMMAND_OF: Final = itemgetter(1)  # a step
 
 
 class Full(Exception):
@@ -91,11 +94,16 @@ class Transactions:
     ) -> Job[list[bytes]]:
         """One reply for each step. `is_stored`: a step stores the record. Raises Full or Rejected."""
         storing = request(b"SET", self.key, record, b"NX") if record and is_stored else self._storing(record)
-        payload, count, selects = in_turn(self._fitted(steps), MULTI, storing + self._end)
+        steps = self._fitted(steps)
         while True:
             if protocol and protocol != self._protocol:
                 yield from self._speak(protocol)
-            replies = yield Exchange(payload, count + (4 if record else 3))
+            if sum(map(len, map(COMMAND_OF, steps))) <= EXCHANGE_BYTES:
+                payload, count, selects = in_turn(steps, MULTI, storing + self._end)
+                replies = yield Exchange(payload, count + (4 if record else 3))
+            else:
+                replies, selects = yield from self._queue_in_parts(steps)
+                replies += yield Exchange(storing + self._end, 3 if record else 2)
             if replies[-2] not in NULLS:
                 break
             yield from self._require_eviction()
@@ -111,6 +119,22 @@ class Transactions:
         if record:
             results.pop()
         return _without(results, selects) if selects else results
+
+    def _queue_in_parts(self, steps: Sequence[Step]) -> Job[tuple[list[bytes], list[int]]]:
+        """Begin a transaction in several exchanges, so that the io worker copies only one of them in each turn. Return
+        the replies, and the places of the SELECTs among the commands."""
+        replies, selects = (yield Exchange(MULTI, 1)), list[int]()
+        if is_error(replies[0]):
+            raise trouble(replies[0])
+        start = size_bytes = 0
+        for end, (_, command) in enumerate(steps, 1):
+            size_bytes += len(command)
+            if size_bytes >= EXCHANGE_BYTES or end == len(steps):
+                payload, count, own = in_turn(steps[start:end], b"", b"")
+                selects += [len(replies) - 1 + at for at in own]
+                replies += yield Exchange(payload, count)
+                start, size_bytes = end, 0
+        return replies, selects
 
     def check(self) -> Job[None]:
         """Verify that no other client has touched the record. An evicted one is stored again."""

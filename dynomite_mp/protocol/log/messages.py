@@ -341,6 +341,8 @@ class Held(NamedTuple):
     """The unanswered requests that the leader has, each with the time since it last made progress."""
     stuck: Sequence[int]
     """Those that may be the reason why its datastore does not answer."""
+    interrupted: Sequence[int] = ()
+    """Those that were running when its datastore's connection ended. Such a message is no answer to an Inquiry."""
 
 
 class Decide(NamedTuple):

@@ -38,7 +38,8 @@ def one_line(code: bytes) -> bytes:
 
 
 BEFORE: Final = b"local redis, server local body = function(...) "
-# error() with a level gives the line.
+# error() with a level gives the line. set_repl has no effect, because the append-only file must have every write that
+# the replicas get.
 AFTER: Final = b"\n" + one_line(
     b"""
 end
@@ -55,7 +56,10 @@ local function note(r, ...)
 end
 %(noting)b
 local own = setmetatable({}, {
-  __index = setmetatable({call = noting(real.call), pcall = noting(real.pcall)}, {__index = real, __metatable = false}),
+  __index = setmetatable({
+    call = noting(real.call), pcall = noting(real.pcall),
+    set_repl = function(...) real.set_repl(...) real.set_repl(real.REPL_ALL) end},
+    {__index = real, __metatable = false}),
   __newindex = function() error('%(read_only)b', 2) end})
 redis, server = own, own
 %(globals)b

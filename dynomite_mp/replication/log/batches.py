@@ -150,6 +150,14 @@ class Batches:
         running = [asked for asked, _, _ in self.running.asked] if self.running else []
         return [request[0] for _, own, request in (*running, *self.waiting) if own == origin]
 
+    def running_by_origin(self) -> dict[tuple[str, int], list[int]]:
+        """Return the numbers of the clients' requests that are being executed, by sender and origin."""
+        found: dict[tuple[str, int], list[int]] = {}
+        for (sender, origin, (number, kind, *_)), _, _ in self.running.asked if self.running else ():
+            if kind < BLIND:
+                found.setdefault((sender, origin), []).append(number)
+        return found
+
     def hanging(self, origin: int) -> list[int]:
         """Return those of them that are being executed, and that can keep a datastore busy for long."""
         found, may_hang = [], self._around.host.commands.may_hang

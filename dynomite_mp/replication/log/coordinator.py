@@ -6,7 +6,7 @@
 Invariants:
 - a request that is refused was never sent. One that was sent and is given up gets "outcome unknown";
 - this node reads directly only from replicas that have every write that it has been answered;
-- a request that may have hung one leader's datastore is not sent to another leader;
+- a request that may have hung or crashed one leader's datastore is not sent to another leader;
 - no request fails over to another datacenter ahead of a write of its key that is in the outbox or in flight, and no
   write ahead of such a read.
 """
@@ -356,7 +356,10 @@ class Coordinator:
 
     def on_held(self, sender: str, message: Held) -> None:
         for stream in (self._stream, *self._earlier):
-            if stream.origin == message.origin and (sender, message.term) == (stream.leader, stream.term):
+            if stream.origin == message.origin and message.interrupted:  # that leader has stepped down by now
+                for pending in stream.suspects(message):
+                    self._give_up(pending, "outcome_unknown")
+            elif stream.origin == message.origin and (sender, message.term) == (stream.leader, stream.term):
                 stream.on_held(message)
 
     def _done(self, pending: Pending, reply: bytes | None) -> None:

@@ -149,9 +149,10 @@ class Follower:
             copier.start(Goal.MERGE, [Pass()])
         if copier.goal is Goal.EXPIRY and (self._expiry_doubts != copy.expiry_doubts or not copy.expired_ms):
             copier.stop()
-        if copy.expired_ms and copier.goal is Goal.NONE and not self._around.clock_error_us():
+        is_due = copy.expired_ms and copier.goal is Goal.NONE
+        if is_due and not (copy.expires_early or self._around.clock_error_us()):
             self._expiry_doubts = copy.expiry_doubts
-            copier.start(Goal.EXPIRY, [Pass(is_own, Keys.EXPIRING, copy.expired_ms) for is_own in (False, True)])
+            copier.start(Goal.EXPIRY, [Pass(own, Keys.EXPIRING, copy.expired_ms, own) for own in (False, True)])
         if copier.is_done:
             return self._finish()
         return copier.next_job(may_scan=self.is_admitted or copier.goal is not Goal.SYNC)

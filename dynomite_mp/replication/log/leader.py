@@ -214,7 +214,7 @@ class Leader:
     def _accept_expiry(self) -> Job[None]:
         """No reachable replica has the keys that expired early here. The followers compare theirs with these."""
         copy, doubts = self._copy, self._copy.expiry_doubts
-        log.warning("shard %s: a clock was ahead, so keys with deadlines may have expired early", self._shard.name)
+        log.warning("shard %s: no replica is sure to have all keys with deadlines; this one's count", self._shard.name)
         yield from self._restate([EXPIRED + b"%d" % copy.expired_ms])
         if doubts == copy.expiry_doubts:
             copy.expired_ms = 0
@@ -346,6 +346,12 @@ class Leader:
         stuck = self._batches.hanging(origin) if is_stuck else []
         idle_ms = {number: int(around.now_ms - own_ms) for number, own_ms in since_ms.items()}
         around.send(sender, self._shard.name, Held(self.term, origin, inquiry.through, idle_ms, stuck))
+
+    def report_interrupted(self) -> None:
+        """The datastore's connection has ended. One of the requests that were running may have crashed it."""
+        for (sender, origin), numbers in self._batches.running_by_origin().items():
+            held = Held(self.term, origin, 0, {}, self._batches.hanging(origin), numbers)
+            self._around.send(sender, self._shard.name, held)
 
     def on_ack(self, member: str, ack: Ack) -> None:
         progress = self._followers[member]

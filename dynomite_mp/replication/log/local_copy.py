@@ -10,6 +10,7 @@ a new leader puts its own values of them into the log.
 Invariants:
 - the datastore holds the result of the log up to `clean`, and apart from dirty keys up to `log.last`;
 - a stored record never claims more than that, whenever the process is killed;
+- a dirty key holds a value that some leader had, or none, unless the contents are MIXED;
 - a replica that may have forgotten what it has acknowledged says so, and still keeps the position that it can verify;
 - keys are UNKNOWN only if neither the record nor the files show that they are of this log. Nothing is written to them.
 """
@@ -27,7 +28,7 @@ from dynomite_mp.datastore.interface import (
     Job,
     JournalledRecord,
 )
-from dynomite_mp.protocol.log.entries import RESERVED, RESET, START, Entry, Position, Write, entry_of, pack
+from dynomite_mp.protocol.log.entries import OVERWRITE, RESERVED, RESET, START, Entry, Position, Write, entry_of, pack
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
 from dynomite_mp.replication.log.checksums import checksum_of, sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key
@@ -41,7 +42,8 @@ ORIGINS: Final = RESERVED + b"origins"
 EXPIRED: Final = RESERVED + b"expired:"
 """Among an entry's keys, before a time: the leader may lack keys with deadlines up to then, and its keys count."""
 DIRTY_KEYS_STORED: Final = 1000
-PUT_BYTES: Final = 8 << 20  # of one message or transaction; the io worker copies it in one turn
+PUT_BYTES: Final = 8 << 20  # of one message; the io worker copies it in one turn
+TRANSACTION_BYTES_MOST: Final = 768 << 20  # Redis closes a connection that has queued 1 GiB
 PAGE_KEYS: Final = 1000
 FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
@@ -124,6 +126,7 @@ class LocalCopy:
         self.refusal = ""  # the datastore's last reason not to apply a write
         self.clock_ms = self.expired_ms = 0  # see Record
         self.expiry_doubts = 0  # counts the reasons for `expired_ms`
+        self.expires_early = False  # at the last reading of the datastore's clock, so a reload would be in vain
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
         self.needs_full_scan = False  # during a sync, an entry has moved keys that it does not name
         self.ballot = self._load_ballot()
@@ -221,6 +224,12 @@ class LocalCopy:
 
     def note_early_expiry(self, until_ms: int) -> None:
         self.expired_ms, self.expiry_doubts = max(self.expired_ms, until_ms), self.expiry_doubts + 1
+
+    def read_datastore_clock(self, skew_ms: int) -> Job[None]:
+        self.expires_early = yield from self.datastore.may_expire_early(skew_ms)
+        if self.expires_early:
+            self.note_early_expiry(UNLIMITED)
+            yield from self.save()
 
     # ---- the record
 
@@ -388,10 +397,11 @@ class LocalCopy:
         """Takes the values of the end of this log. Returns the keys that the datastore has refused."""
         term, seq = self.log.term, self.log.last
         keys = [key for write in writes for key in write[2]] if self.has_position or self.dirty else []
-        if self.has_position:
-            self.mark_dirty(keys, seq + 1)
         refused: Dirty = {}
-        for part in in_parts(writes):
+        for part, is_whole in in_transactions(writes):
+            if self.has_position:
+                self.mark_dirty((key for write in part for key in write[2]), seq + 1)
+                self.contents = self.contents if is_whole else Contents.MIXED
             entry = Entry(term, seq, 0, [(0, 0, 0, None, part, 0)])
             applied = yield from self.datastore.apply([entry], (), self.record(term, seq, (), self.origins), False)
             refused, self.refusal = refused | applied.dirty, applied.refusal or self.refusal
@@ -431,6 +441,18 @@ def in_parts(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
         size_bytes += len(write[3])
         if size_bytes >= PUT_BYTES or at == len(writes):
             yield writes[start:at]
+            start, size_bytes = at, 0
+
+
+def in_transactions(writes: Sequence[Write]) -> Iterator[tuple[Sequence[Write], bool]]:
+    """Yield parts that end between two values, so that a crash leaves the old value or the new one. Only a value that
+    no transaction can hold is divided. With each part comes whether it ends a value."""
+    start = size_bytes = 0
+    for at, write in enumerate(writes, 1):
+        size_bytes += len(write[3])
+        is_whole = at == len(writes) or writes[at][0] == OVERWRITE
+        if size_bytes >= (PUT_BYTES if is_whole else TRANSACTION_BYTES_MOST) or at == len(writes):
+            yield writes[start:at], is_whole
             start, size_bytes = at, 0
 
 

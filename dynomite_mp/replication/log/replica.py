@@ -139,7 +139,7 @@ class Replica:
         if own := self._trouble or (isinstance(self.role, Follower) and self.role.trouble) or self._copier.trouble:
             return own
         if self.copy.expired_ms:
-            return "a clock was ahead, so it is reloading the keys with deadlines; wait"
+            return "a clock may have been ahead, so it is reloading the keys with deadlines; wait"
         others = (one for one in self._around.peers.routes if one in self.shard.members and self._is_other_log(one))
         if not self._leader and (other := next(others, "")):
             return HAS_OTHER_LOG % other
@@ -167,6 +167,8 @@ class Replica:
 
     def on_connection(self, is_connected: bool) -> None:
         self._is_connected, self._open_ms = is_connected, 0.0
+        if isinstance(self.role, Leader):
+            self.role.report_interrupted()
         self._close("")
         self._set_readable(False)
 
@@ -256,6 +258,7 @@ class Replica:
         self._source.end_scans()
         try:
             yield from copy.open(self._around.wall_ms() + self._around.limits.skew_ms)
+            yield from self._read_datastore_clock()
         finally:
             if copy.position != before or copy.contents is not Contents.EXACT:
                 self._set_readable(False)
@@ -265,11 +268,17 @@ class Replica:
         """Notices that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""
         if self.copy.contents is not Contents.UNKNOWN:
             yield from self.copy.datastore.check()
+            yield from self._read_datastore_clock()
             if self._clock_error_us or self.copy.ballot.clock_ms:
                 yield from self.copy.save_clock()
         elif not (yield from self.copy.has_keys()):
             self._is_open = False
             self._set_role(None)
+
+    def _read_datastore_clock(self) -> Job[None]:
+        if len(self.shard.members) > 1 and self.copy.contents is not Contents.UNKNOWN:  # else no peer has its keys
+            yield from self.copy.read_datastore_clock(self._around.limits.skew_ms)
+            self._around.has_news |= bool(self.copy.expired_ms)
 
     def reload(self, keys: Sequence[bytes]) -> None:
         """Its datastore's values of these keys are in doubt. A follower takes the leader's, and a leader sends its

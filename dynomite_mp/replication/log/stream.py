@@ -37,6 +37,8 @@ class Pending:
     """Given when it is first sent, unless it has one."""
     barrier: int = 0
     """The serial number of the last blind overwrite that its node had acknowledged when it came."""
+    interruptions: int = 0
+    """How many datastores have failed while they executed it."""
     then: Callable[[bytes, Sequence[int]], None] | None = None
     """Gets the reply and Replies.after, in place of the askers."""
 
@@ -91,6 +93,13 @@ class Stream:
         """Return the requests that may have hung the datastore of an earlier leader, and could hang this one's too."""
         holder, numbers = self._stuck
         return [self.sent[one] for one in numbers if one in self.sent] if leader not in ("", holder) else []
+
+    def suspects(self, message: Held) -> list[Pending]:
+        """Return the requests that may have crashed a datastore: slow ones at the first time, and any at the second."""
+        interrupted = [self.sent[number] for number in message.interrupted if number in self.sent]
+        for pending in interrupted:
+            pending.interruptions += 1
+        return [one for one in interrupted if one.number in message.stuck or one.interruptions > 1]
 
     def take(self, pending: Pending) -> None:
         """Takes a request out of `unsent`, or one that was never there, into the numbered sequence."""

@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.checked_files import content_of
 from dynomite_mp.config.values import DatastorePersistence
 from dynomite_mp.workers.base import WorkerContext
 
@@ -51,7 +52,7 @@ class FileSync:
     def begin(self) -> bool:
         """Record the boot id. Return whether the machine has failed since the node last ran."""
         now = BOOT_ID.read_text()
-        before = self._mark.read_text(errors="replace") if self._mark.exists() else now
+        before = content_of(self._mark).decode(errors="replace") if self._mark.exists() else now
         try:
             self._mark.write_text(now)
         except OSError as problem:  # a full disk: one repair too many runs, or none after the next failure

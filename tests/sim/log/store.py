@@ -77,6 +77,10 @@ class Store:
         keys.now_ms = now_ms
         if name == b"PING":
             return b"+PONG\r\n"
+        if name == b"TIME":
+            return array([b"%d" % (now_ms // 1000), b"0"])
+        if name == b"MEMORY":
+            return number(len(repr(keys.get(words[2]))))
         if name == b"TOUCH":
             self.touched.append(words[1])
             return number(int(keys.get(words[1]) is not None))

@@ -381,7 +381,7 @@ class Machine:
         return self.disks.setdefault(shard.name, MemoryDisk())
 
     def datastore(self, shard):
-        return RedisStore(shard.name, self.keys_in(shard), StoreOptions())
+        return RedisStore(shard.name, self.keys_in(shard), StoreOptions(clock_ms=lambda: self.wall_us() // 1000))
 
     def keys_in(self, shard):
         return self.world.keys_in(shard)

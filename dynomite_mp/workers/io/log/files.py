@@ -2,6 +2,7 @@
 
     running                    the machine's boot id while the node runs; another one at the start means a power failure
     members                    the nodes of the datacenter, so that a restart under gossip does not shrink a majority
+    members.checked            the same with a checksum
     SHARD/ballot, SHARD/terms  see replication.log.local_copy and entry_log
     SHARD/identity             its own inode and birth time, which no copy of it has
     SHARD/changes              see changed_keys
@@ -28,6 +29,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.checked_files import UNREADABLE, content_of
 from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
 
@@ -81,7 +83,7 @@ def _content_of(path: Path, start: int = 0, size_bytes: int = -1) -> bytes:
             file.seek(start)
             return file.read(size_bytes)
     except OSError as failure:
-        if failure.errno not in (errno.ENOENT, errno.EIO):
+        if failure.errno not in (errno.ENOENT, *UNREADABLE):
             raise
         return b""
 
@@ -276,7 +278,7 @@ class ShardFiles:
     @property
     def is_copy(self) -> bool:
         path = self._directory / "identity"
-        return path.exists() and unsealed(path.read_bytes()) != _identity_of(path)
+        return path.exists() and unsealed(content_of(path)) != _identity_of(path)
 
     def claim(self) -> None:
         """A new file at every start tells apart even an earlier copy that was written over the old one."""
@@ -307,7 +309,7 @@ class ShardFiles:
 
     def load(self, name: str) -> bytes | None:
         try:
-            return (self._directory / name).read_bytes() or None
+            return content_of(self._directory / name) or None
         except FileNotFoundError:
             return None
 

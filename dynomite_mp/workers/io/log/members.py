@@ -9,13 +9,16 @@ import logging
 from pathlib import Path
 from typing import Any, Final
 
+from dynomite_mp.checked_files import content_of
 from dynomite_mp.errors import TopologyError
 from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.workers.io.log.files import ShardFiles
 
 log = logging.getLogger("dynomite_mp.io")
 
 NAME: Final = "members"
+CHECKED: Final = "members.checked"  # release 0.3.0 reads only the other one, which is the second copy
 
 
 def with_remembered(topology: Topology, directory: Path) -> Topology:
@@ -33,16 +36,19 @@ def with_remembered(topology: Topology, directory: Path) -> Topology:
 
 def remember(topology: Topology, directory: Path) -> None:
     rows = [[node.dc, node.rack, node.host, node.port, list(node.tokens)] for node in topology.nodes()]
-    if rows != _rows(directory):
+    files, content = ShardFiles(directory), json.dumps(rows).encode()
+    for name, own in ((CHECKED, sealed((content,))), (NAME, content)):
         try:
-            ShardFiles(directory).save(NAME, json.dumps(rows).encode(), sync=True)
+            if files.load(name) != own:
+                files.save(name, own, sync=True)
         except OSError as failure:
-            log.error("%s cannot be written: %s; check the disk of data_dir", directory / NAME, failure.strerror)
+            log.error("%s cannot be written: %s; check the disk of data_dir", directory / name, failure.strerror)
 
 
 def _rows(directory: Path) -> list[list[Any]]:
     try:
-        stored = json.loads((directory / NAME).read_bytes())
+        checked = unsealed(content_of(directory / CHECKED)) if (directory / CHECKED).exists() else None
+        stored = json.loads(checked[0] if checked else content_of(directory / NAME))
         return [[dc, rack, host, port, list(tokens)] for dc, rack, host, port, tokens in stored]
     except FileNotFoundError:
         return []

@@ -1,0 +1,78 @@
+"""Faults that no process reports: a clock that only a datastore reads, unreadable sectors, and writes that a script
+keeps out of the append-only file."""
+
+import contextlib
+import os
+import subprocess
+
+import pytest
+
+from tests.e2e.log.stage import PATIENT, leader_first, log_stage, stored
+from tests.kit import damage
+from tests.kit.cluster import many
+from tests.kit.nodes import Resp, wait_for
+from tests.kit.wall_clock import give_own_clock, set_clock
+
+pytestmark = pytest.mark.slow
+EXTERNAL_PORT = 6390
+
+
+@pytest.fixture(scope="module")
+def external():
+    """Each node has an external Redis, and only that server has a clock of its own."""
+    with contextlib.ExitStack() as stack:
+
+        def prepare(nodes):
+            for node in nodes:
+                give_own_clock(node)
+                environ = {**os.environ, "LD_PRELOAD": node.environ.pop("LD_PRELOAD")}
+                options = "--bind", node.host, "--port", str(EXTERNAL_PORT), "--protected-mode", "no", "--save", ""
+                server = subprocess.Popen(
+                    ["redis-server", *options], env=environ, cwd=node.directory, stdout=subprocess.DEVNULL
+                )
+                stack.enter_context(server)
+                stack.callback(server.kill)
+                node.conf["servers"] = [f"{node.host}:{EXTERNAL_PORT}:1"]
+
+        with log_stage(prepare=prepare, **PATIENT) as stage:
+            yield stage.cluster
+
+
+def sessions_at(node):
+    with Resp(node.host, EXTERNAL_PORT) as store:
+        return len(store.call("KEYS", "session*"))
+
+
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["at the leader", "while its node is stopped"])
+def test_keys_that_a_datastore_has_expired_by_its_own_clock_are_reloaded(external, is_stopped):
+    external.wait_leading()
+    victim = leader_first(external)[0]
+    with victim.connect(30) as client:
+        many(client, [("SET", f"session{number}", number, "NX", "EX", 1000) for number in range(50)])
+    wait_for(lambda: [sessions_at(node) for node in external.nodes] == [50] * 3, 30, "the keys")
+    if is_stopped:
+        victim.stop()
+    set_clock(victim, 2000)
+    wait_for(lambda: not sessions_at(victim), 30, "the datastore's clock to be ahead")
+    if not is_stopped:
+        wait_for(lambda: leader_first(external)[0] is not victim, 30, "another leader")
+    set_clock(victim, 0)
+    if is_stopped:
+        victim.start()
+    wait_for(lambda: [sessions_at(node) for node in external.nodes] == [50] * 3, 30, "the keys to be reloaded")
+
+
+def test_a_node_heals_files_with_unreadable_sectors_and_keeps_writes_that_a_script_did_not_propagate():
+    with log_stage(datastore_persistence=None, **PATIENT) as stage:
+        victim = leader_first(stage.cluster)[0]
+        assert victim.call("EVAL", "redis.set_repl(redis.REPL_NONE) return redis.call('INCR', KEYS[1])", 1, "n") == 1
+        victim.stop()
+        victim.start()
+        assert stored(victim, "GET", "n") == b"1"
+        victim.stop()
+        patterns = "node.json", "replication", "log/*/ballot", "log/*/terms", "log/*/identity", "datastore/*/*.incr.aof"
+        damage.make_unreadable(victim, [max(damage.data_dir(victim).glob(pattern)) for pattern in patterns])
+        victim.start()
+        stage.cluster.wait_leading()
+        wait_for(lambda: stored(victim, "GET", "n") == b"1", 30, "the full sync")
+        assert "unreadable sector" in victim.log()

@@ -1,0 +1,62 @@
+"""Datastores that crash in a request or in a copy, and values that are large."""
+
+import pytest
+
+from dynomite_mp.replication.copy import PAGE_BYTES_MOST, Source
+from dynomite_mp.replication.log.ports import Limits
+from tests.kit.operations import Outcome
+from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
+from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.unit.replication.log.test_recovery import QUORUM, write
+
+
+@pytest.mark.parametrize(("words", "crashes"), [((b"SUNIONSTORE", b"fatal", b"fatal"), 1), ((b"INCR", b"fatal"), 2)])
+def test_a_request_that_crashes_datastores_never_reaches_a_third(words, crashes):
+    world, crashed, outcomes = started(), [], []
+
+    def crash_in_it(machine, serve):
+        def served(shard, connection, exchange):
+            if b"fatal" not in exchange.payload:
+                return serve(shard, connection, exchange)
+            crashed.append(machine)
+            machine.stop_store()
+            return world.at(300_000, machine.start_store)
+
+        machine._serve = served
+
+    for machine in world.machines.values():
+        crash_in_it(machine, machine._serve)
+    send(leader_first(world)[1], words, "DC_QUORUM", lambda outcome, _: outcomes.append(outcome))
+    world.run(6)
+    assert (len(crashed), outcomes) == (crashes, [Outcome.UNKNOWN])
+
+
+def test_a_reload_replaces_a_value_of_several_messages_in_one_step():
+    world, value = started(), b"x" * 20_000_000
+    victim = leader_first(world)[1]
+    for machine in world.machines.values():
+        machine.store.keys.values[b"large"] = b"old" if machine is victim else value
+    victim.happen(victim._life, replica_of(victim).reload, [b"large"])
+    assert world.run(10, lambda: stored(victim, "large") != b"old", every_us=0)
+    assert len(stored(victim, "large")) == len(value)
+
+
+def test_a_page_stays_small_when_large_values_follow_small_ones(monkeypatch):
+    world, sizes, send_values = started(limits=Limits(log_bytes=200_000, recent_bytes=500)), [], Source._send
+    leader, _, victim = leader_first(world)
+    end = FAULTS["kill"](world, victim)
+    write(leader, 240)
+    for number in range(80):
+        ask(leader, "SET", f"large{number}", "x" * 300_000, **QUORUM)
+    for _ in range(3):
+        ask(leader, "SET", "pad", "x" * 100_000, **QUORUM)
+    world.run(3)
+
+    def measured(source, member, values):
+        sizes.append(sum(len(one[3]) for one in values.writes))
+        return send_values(source, member, values)
+
+    monkeypatch.setattr(Source, "_send", measured)
+    end()
+    settle(world)
+    assert sum(sizes) > 80 * 300_000 and max(sizes) < 1.2 * PAGE_BYTES_MOST and differences(world) == []
