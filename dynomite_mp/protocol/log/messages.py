@@ -7,6 +7,7 @@ with zlib. The protocol tolerates loss, duplication and reordering.
 A later release may append fields with defaults and append messages; a reader ignores those that it does not know.
 """
 
+import struct
 import zlib
 from collections.abc import Sequence
 from enum import IntEnum
@@ -353,21 +354,36 @@ class Decide(NamedTuple):
     accepts_loss: bool = False
 
 
+class Busy(NamedTuple):
+    """The sender is about to copy a large value, and may send no heartbeat for so long."""
+
+    for_ms: float
+
+
 Message = (
     Heartbeat | Relay | VoteRequest | Vote | Follow | Outline | Append | Ack | Fetch | Values | Requests | Replies
-    | Touch | Part | Receipt | Inquiry | Held | Decide
+    | Touch | Part | Receipt | Inquiry | Held | Decide | Busy
 )  # fmt: skip
 MESSAGES: Final[tuple[Any, ...]] = (
     Heartbeat, Relay, VoteRequest, Vote, Follow, Outline, Append, Ack, Fetch, Values, Requests, Replies, Touch,
-    Part, Receipt, Inquiry, Held, Decide,
+    Part, Receipt, Inquiry, Held, Decide, Busy,
 )  # fmt: skip
 COMPRESSED_BYTES_LEAST: Final = 128
 ZLIB_MARK: Final = 0x78  # the first byte of its format; no msgpack array starts so
+HEAD: Final = struct.Struct(">BI")  # of msgpack's array 32 (0xDD) and bin 32 (0xC6)
 INDEX: Final = {kind: index for index, kind in enumerate(MESSAGES)}
 
 
 def frame_of(sender: str, messages: Sequence[tuple[str, Message]]) -> bytes:
     return pack((sender, [(INDEX[type(message)], shard, message) for shard, message in messages]))
+
+
+def pieces_of(sender: str, shard: str, append: Append) -> list[bytes]:
+    """Return the frame of one message in pieces, so that its entries are not copied."""
+    head = b"\x92%b\x91\x93%b%b" % (pack(sender), pack(INDEX[Append]), pack(shard))
+    head += HEAD.pack(0xDD, len(append)) + b"".join(map(pack, append[:2])) + HEAD.pack(0xDD, len(append.entries))
+    entries = (piece for entry in append.entries for piece in (HEAD.pack(0xC6, len(entry)), entry))
+    return [head, *entries, b"".join(map(pack, append[3:]))]
 
 
 def compressed(frame: bytes) -> bytes:

@@ -28,6 +28,7 @@ from dynomite_mp.protocol.log.messages import (
     Requests,
     Values,
     frame_of,
+    pieces_of,
 )
 from dynomite_mp.replication.log.ports import Limits
 
@@ -37,6 +38,7 @@ CHANNELS: Final = {
 }  # fmt: skip
 WINDOW: Final = 8
 KEPT_TIMEOUTS: Final = 4
+UNCOPIED_BYTES_LEAST: Final = 1 << 20
 
 Channel = tuple[str, int]
 """A shard, and one of the values of CHANNELS."""
@@ -60,6 +62,13 @@ class Arrival:
     moved_ms: float
     received: int = 0
     frame: bytearray = field(default_factory=bytearray)
+
+
+def _has_large_entry(messages: Sequence[tuple[str, Message]]) -> bool:
+    for _, message in messages:
+        if type(message) is Append and message.entries and len(message.entries[-1]) >= UNCOPIED_BYTES_LEAST:
+            return True
+    return False
 
 
 class Bulk:
@@ -92,6 +101,11 @@ class Bulk:
             kind = CHANNELS.get(type(message))
             (direct if kind is None else by_channel.setdefault((shard, kind), [])).append((shard, message))
         for channel, own in by_channel.items():
+            if _has_large_entry(own):
+                for shard, message in own:
+                    assert type(message) is Append
+                    self.add(member, channel, pieces_of(self._me, shard, message), now_ms)
+                continue
             frame = frame_of(self._me, own)
             if len(frame) > self._limits.part_bytes or self.is_sending(member, channel):
                 self.add(member, channel, frame, now_ms)
@@ -104,12 +118,13 @@ class Bulk:
                 queue.sent += 1
         return frames
 
-    def add(self, member: str, channel: Channel, frame: bytes, now_ms: float) -> None:
+    def add(self, member: str, channel: Channel, frame: bytes | Sequence[bytes], now_ms: float) -> None:
         queues, size, patience_ms = self.queues.setdefault(member, {}), self._limits.part_bytes, self._limits.silence_ms
         if channel not in queues:
             queues[channel] = Queue(self._nonce(), now_ms, now_ms + patience_ms, patience_ms)
-        view = memoryview(frame)
-        queues[channel].parts.extend((at + size >= len(view), view[at : at + size]) for at in range(0, len(view), size))
+        views = [memoryview(one) for one in ([frame] if isinstance(frame, bytes) else frame)]
+        *first, last = (view[at : at + size] for view in views for at in range(0, len(view), size))
+        queues[channel].parts.extend([*((False, part) for part in first), (True, last)])
 
     def cancel(self, member: str, channel: Channel) -> None:
         queues = self.queues.get(member, {})

@@ -253,6 +253,7 @@ class Leader:
         copy, entry, now_ms = self._copy, batch.entry, self._around.now_ms
         packed = []
         if entry is not None:
+            self._around.note_large(batch.size_bytes)
             packed = [pack(entry)]
             copy.log.append([entry], packed)
             copy.origins = copy.origins_with((entry.origins,))

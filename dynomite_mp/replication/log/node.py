@@ -18,6 +18,7 @@ from dynomite_mp.protocol.log.messages import (
     MOVE_HOME,
     VERSION,
     WANT_KEYS,
+    Busy,
     Decide,
     Heartbeat,
     Held,
@@ -40,7 +41,7 @@ from dynomite_mp.replication.log.recalls import Recall, Recalled
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending
-from dynomite_mp.replication.log.surroundings import Surroundings
+from dynomite_mp.replication.log.surroundings import LARGE_BYTES, Surroundings
 
 CAN_SEND: Final = attrgetter("can_send")
 
@@ -113,7 +114,13 @@ class LogNode:
         self._around.read_clock()
         self.replicas[shard.name].on_replies(replies)
 
+    def note_large(self, size_bytes: int) -> None:
+        """To be called before a value is copied."""
+        self._around.note_large(size_bytes)
+
     def on_frame(self, frame: bytes | bytearray, *, is_direct: bool = True) -> None:
+        if len(frame) > LARGE_BYTES:
+            self.note_large(len(frame))
         sender, messages = opened(frame)
         if sender not in self.peers.all:
             return
@@ -131,6 +138,8 @@ class LogNode:
                     self.on_frame(whole, is_direct=is_direct)
             elif type(message) is Receipt:
                 self._around.bulk.on_receipt(sender, shard, message, self._around.now_ms)
+            elif type(message) is Busy:
+                self.peers.all[sender].busy_until_ms = self._around.now_ms + message.for_ms
             elif type(message) is not Relay:
                 self._deliver(sender, shard, message)
             elif message.target == self._me:
@@ -304,7 +313,9 @@ class LogNode:
             outgoing.setdefault(member, [])
         for member, messages in outgoing.items():
             if route := self.peers.routes.get(member):
-                peer, frame = self.peers.all[member], b"" if member in queues else frame_of(self._me, messages)
+                peer = self.peers.all[member]
+                is_bulk = member in queues or (peer.is_current and around.now_ms < around.busy_until_ms)
+                frame = b"" if is_bulk else frame_of(self._me, messages)
                 if frame and (len(frame) <= around.limits.part_bytes or not peer.is_current):
                     frames = [compressed(frame) if peer.is_remote else frame]
                 else:

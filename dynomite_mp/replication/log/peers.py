@@ -32,6 +32,8 @@ class Peer:
     """Its machine refuses connections, so it is not running on the other side of a partition."""
     heard_ms: float = -math.inf
     heard_directly_ms: float = -math.inf
+    busy_until_ms: float = -math.inf
+    """It has said that it may be silent until then."""
     hears: Sequence[str] = ()
     hears_directly: Sequence[str] = ()
     statuses: dict[str, Status] = field(default_factory=dict)
@@ -66,7 +68,7 @@ class Peers:
     def note_link(self, member: str, is_linked: bool, has_ended: bool) -> None:
         peer = self.all[member]
         if peer.is_linked and not is_linked:
-            peer.heard_ms = peer.heard_directly_ms = -math.inf
+            peer.heard_ms = peer.heard_directly_ms = peer.busy_until_ms = -math.inf
         peer.is_linked, peer.has_ended = is_linked, has_ended
 
     def note_frame(self, member: str, now_ms: float, *, is_direct: bool) -> bool:
@@ -106,11 +108,15 @@ class Peers:
     def refresh(self, now_ms: float) -> bool:
         """Finds the routes anew. Returns whether there is news for the other nodes."""
         before = self.hears, self.hears_directly
-        self.hears = tuple(member for member, peer in self.all.items() if now_ms < peer.heard_ms + peer.silence_ms)
+        self.hears = tuple(
+            member
+            for member, peer in self.all.items()
+            if now_ms < max(peer.heard_ms, peer.busy_until_ms) + peer.silence_ms
+        )
         self.hears_directly = tuple(
             member
             for member, peer in self.all.items()
-            if peer.is_linked and now_ms < peer.heard_directly_ms + peer.silence_ms
+            if peer.is_linked and now_ms < max(peer.heard_directly_ms, peer.busy_until_ms) + peer.silence_ms
         )
         routes = {member: self.route_to(member) for member in self.hears if self._me in self.all[member].hears}
         self.routes = {member: route for member, route in routes.items() if route}

@@ -132,6 +132,9 @@ class Host(Protocol):
     def send(self, member: str, frame: bytes) -> None:
         """Best effort."""
 
+    def send_now(self, member: str, frame: bytes) -> None:
+        """The same, without waiting for the end of the turn."""
+
     def reconnect(self, member: str) -> None:
         """That node is running, so a connection to it that is down must not wait out its backoff."""
 

@@ -42,7 +42,7 @@ from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.surroundings import Surroundings
+from dynomite_mp.replication.log.surroundings import LARGE_BYTES, Surroundings
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -216,6 +216,8 @@ class Replica:
             self._job_ms = self._around.now_ms
             if isinstance(self.role, Leader):
                 self.role.step_ms = self._job_ms
+            if len(exchange.payload) > LARGE_BYTES:
+                self._around.note_large(len(exchange.payload))
             self._host.exchange(self.shard, exchange)
 
     def _guarded(self, action: Any, *arguments: Any) -> Any:
@@ -496,7 +498,8 @@ class Replica:
 
     def _set_can_lead(self) -> None:
         now_ms, limits = self._around.now_ms, self._around.limits
-        is_stalled = self._job is not None and now_ms > self._job_ms + BUSY_SHARE * limits.timeout_ms
+        since_ms = max(self._job_ms, self._around.busy_until_ms)
+        is_stalled = self._job is not None and now_ms > since_ms + BUSY_SHARE * limits.timeout_ms
         can_lead = self._is_open and not (self.is_leaving or self.is_resting or is_stalled or self._has_foreign_log)
         is_chosen = self.copy.ballot.decision.leader == self._around.me or isinstance(self.role, Leader)
         can_lead = can_lead and not self._clock_error_us and (self.copy.remains is not Remains.PART or is_chosen)

@@ -146,11 +146,11 @@ class Stream:
         if not self.sent or around.now_ms <= self._resend_ms:
             return
         if self.leader and around.peers.is_current(self.leader):
-            if self._is_inquiring:  # the answer may be waiting behind large requests or replies
+            if self._is_inquiring:  # the answer may be waiting behind large requests or replies, or for their copies
                 sent_ms = around.bulk.sent_ms(self.leader, (self._shard, REQUESTS))
                 moved_ms = max(sent_ms, around.bulk.received_ms(self.leader, (self._shard, REPLIES)))
                 for pending in self.sent.values():
-                    self._extend(pending, moved_ms)
+                    self._extend(pending, max(moved_ms, around.busy_ms(self.leader)))
             self._is_inquiring, self._resend_ms = True, around.now_ms + self._inquiry_ms
             around.send(self.leader, self._shard, Inquiry(self.term, self.origin, self._through))
         else:

@@ -4,13 +4,15 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from dynomite_mp.protocol.log.messages import Message
+from dynomite_mp.protocol.log.messages import Busy, Message, Relay, frame_of
 from dynomite_mp.replication.log.bulk import Bulk
 from dynomite_mp.replication.log.peers import Peers
 from dynomite_mp.replication.log.ports import Host, Limits
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 
 HEARTBEATS: Final = 5  # in `silence_ms`
+LARGE_BYTES: Final = 4 << 20
+COPIED_BYTES_PER_MS: Final = 25_000  # at the least, for all copies of one turn, also on a busy machine
 
 
 class Surroundings:
@@ -31,6 +33,7 @@ class Surroundings:
         are then waiting in its sockets."""
         self._read_us = host.monotonic_us()
         self._offset_us = host.wall_us() - self._read_us
+        self.busy_until_ms = 0.0
         self.clock_jumps = 0
         self.stepped_back_from_ms = 0
         """What the wall clock showed when it was last set back."""
@@ -53,6 +56,20 @@ class Surroundings:
             if offset_us < self._offset_us:
                 self.stepped_back_from_ms = max(self.stepped_back_from_ms, (now_us + self._offset_us) // 1000)
         self._offset_us = offset_us
+
+    def note_large(self, size_bytes: int) -> None:
+        """A process sends no heartbeat while it copies a value. So before a large one, it tells the other nodes how
+        long to wait. A process that ends meanwhile is still noticed at once, by its connections."""
+        if size_bytes <= LARGE_BYTES:
+            return
+        for_ms = max(size_bytes / COPIED_BYTES_PER_MS, self.busy_until_ms - self.now_ms)
+        self.busy_until_ms, frame = self.now_ms + for_ms, frame_of(self.me, [("", Busy(for_ms))])
+        for member, route in self.peers.routes.items():
+            self.host.send_now(route, frame if route == member else frame_of(self.me, [("", Relay(member, frame))]))
+
+    def busy_ms(self, member: str) -> float:
+        """Return until when that node may be copying a large value."""
+        return self.busy_until_ms if member == self.me else self.peers.all[member].busy_until_ms
 
     def wall_ms(self) -> int:
         return self.host.wall_us() // 1000

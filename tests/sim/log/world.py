@@ -415,6 +415,8 @@ class Machine:
             event = target.happen, target._life, lambda: target.node.on_frame(frame)
             self.world.carry(self.member, member, *event, size_bytes=len(frame))
 
+    send_now = send
+
     def reconnect(self, member):
         if member in self._in_backoff:
             self._in_backoff.remove(member)

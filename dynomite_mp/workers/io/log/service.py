@@ -125,7 +125,7 @@ class LogService:
         for name, replica in self.node.replicas.items() if store is not None else ():
             assert store is not None
             changed, replied = partial(self._on_datastore, replica.shard), partial(self._on_replies, replica.shard)
-            self._links[name] = StoreLink(self._path, store, self._context.dialect, changed, replied)
+            self._links[name] = StoreLink(self._path, store, self._context.dialect, changed, replied, self.note_large)
 
     def _note_members(self, topology: Topology) -> None:
         nodes = [(place, node) for place, rack in enumerate(topology.local_dc.racks) for node in rack.nodes]
@@ -194,6 +194,11 @@ class LogService:
     def on_frame(self, frame: bytes) -> None:
         if not self._is_closed:
             self.node.on_frame(frame)
+
+    def note_large(self, size_bytes: int) -> None:
+        if not self._is_closed:
+            self.node.read_clock()
+            self.node.note_large(size_bytes)
 
     def _on_datastore(self, shard: Shard, is_up: bool) -> None:
         self.node.on_datastore(shard, is_up)
@@ -389,6 +394,10 @@ class LogService:
         links = self._peers[member]
         link = links[0] if len(links) == 1 else min(links, key=_backlog_bytes)
         self._log_path.send(link.conn, log_request(frame, self._part_bytes))
+
+    def send_now(self, member: str, frame: bytes) -> None:
+        link = min(self._peers[member], key=_backlog_bytes)
+        self._log_path.send(link.conn, log_request(frame, self._part_bytes), is_urgent=True)
 
     def reconnect(self, member: str) -> None:
         for link in self._peers.get(member, ()):

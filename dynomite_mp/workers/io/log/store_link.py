@@ -25,7 +25,8 @@ STEADY_S: Final = 1.0  # a connection that has lasted so long is made anew at on
 
 
 class StoreLink:
-    """`on_change(is_up)` hears of the connection, and `on_replies` gets the replies of each exchange."""
+    """`on_change(is_up)` hears of the connection, and `on_replies` gets the replies of each exchange. `on_large`
+    hears the size of a large reply before it is copied."""
 
     def __init__(
         self,
@@ -34,12 +35,14 @@ class StoreLink:
         dialect: Dialect,
         on_change: Callable[[bool], None],
         on_replies: Callable[[list[bytes]], None],
+        on_large: Callable[[int], None] = lambda _size_bytes: None,
     ) -> None:
         self._path = path
         self._store = store
         self._dialect = dialect
         self._on_change = on_change
         self._on_replies = on_replies
+        self.on_large = on_large
         self._loop = asyncio.get_running_loop()
         self._conn: ExchangeConn | None = None
         self._up_since_s: float | None = None

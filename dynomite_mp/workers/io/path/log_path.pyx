@@ -38,6 +38,7 @@ from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
+from dynomite_mp.replication.log.surroundings import LARGE_BYTES
 
 cdef extern from "<string.h>" nogil:
     void* memmem(const void* p, size_t n, const void* wanted, size_t wanted_n)
@@ -50,6 +51,7 @@ cdef enum:
     GATHERING_MS = 1                # the period of the timer
     GATHERING_REST_NS = 120000      # between turns; without it, each returning client would wake this process
 
+cdef size_t LARGE_VALUE_BYTES = LARGE_BYTES
 cdef bytes LOG_KEY = RESERVED
 cdef int REMOTE_REQUESTS = cell_index("remote_peer_requests")
 cdef int REMOTE_REQUEST_BYTES = cell_index("remote_peer_request_bytes")
@@ -243,6 +245,8 @@ cdef class LogPath:
             self.path.start_ticking()
         self.is_due = True
         asker.shard, asker.token = self.shard_of(request.token), -1 if request.is_wide else <int64_t>request.token
+        if n > LARGE_VALUE_BYTES:
+            self.service.note_large(n)
         asker.asked = p[:n]
         asker.is_write = request.is_write or is_ordered
         asker.level, asker.protocol = LOG_LEVELS[request.level], 2 + request.group
@@ -293,7 +297,7 @@ cdef class LogPath:
 
     # ---- frames
 
-    def send(self, PeerOutConn conn, bytes request):
+    def send(self, PeerOutConn conn, bytes request, bint is_urgent=False):
         """Best effort: a frame is dropped if the connection is down or over its budget."""
         cdef char[DNODE_HEADER_MOST + EXTENSION_MOST] head
         cdef Slot* slot
@@ -307,6 +311,8 @@ cdef class LogPath:
             self.path.slab.add_one(self.path.cells.peer_requests, self.path.cells.peer_request_bytes, len(request))
         else:
             self.path.slab.add_one(REMOTE_REQUESTS, REMOTE_REQUEST_BYTES, len(request))
+        if is_urgent:
+            conn.flush()
 
     cdef int take_frame(self, PeerInConn peer, const char* p, RequestScan* scan) except -1:
         """The reply only frees the sender's buffer, so it waits for the next tick and saves a system call."""
@@ -404,6 +410,8 @@ cdef class ExchangeConn(TargetConn):
                 break
             if framed == FRAME_ERROR or self.wanted == 0:
                 return self.close_now(0)
+            if self.scan.pos > LARGE_VALUE_BYTES:
+                self.owner.on_large(self.scan.pos)
             # Nearly all replies to a transaction are equal, so they share one object.
             if self.scan.pos != <size_t>len(reply) or memcmp(buf_ptr(&self.inbuf), <char*>reply, self.scan.pos):
                 reply = buf_ptr(&self.inbuf)[:self.scan.pos]

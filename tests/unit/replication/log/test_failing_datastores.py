@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynomite_mp.protocol.log.messages import Append, opened, pieces_of
 from dynomite_mp.replication.copy import PAGE_BYTES_MOST, Source
 from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Outcome
@@ -60,3 +61,20 @@ def test_a_page_stays_small_when_large_values_follow_small_ones(monkeypatch):
     end()
     settle(world)
     assert sum(sizes) > 80 * 300_000 and max(sizes) < 1.2 * PAGE_BYTES_MOST and differences(world) == []
+
+
+@pytest.mark.parametrize(("size_bytes", "elections"), [(60_000_000, 1), (1000, 2)])
+def test_a_leader_that_copies_a_large_value_may_be_silent_for_longer(size_bytes, elections):
+    world = started()
+    leader = leader_first(world)[0]
+    leader.happen(leader._life, leader.node.note_large, size_bytes)
+    end = FAULTS["pause"](world, leader)
+    world.run(2)
+    end()
+    settle(world)
+    assert world.counts["log_elections"] == elections
+
+
+def test_a_frame_in_pieces_is_the_same_frame():
+    append = Append(3, 2**40, (b"one", b"x" * 70_000), 7, 5, 1)
+    assert opened(b"".join(pieces_of("sender", "shard", append))) == ("sender", [("shard", append)])
