@@ -103,7 +103,7 @@ def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type
                 self._leave_drained_host()
             try:
                 return super().read_response(*args, **options)
-            except (redis.ResponseError, redis.ConnectionError) as problem:
+            except redis.RedisError as problem:
                 roaming.note_refusal(self, problem)
                 raise
 

@@ -98,7 +98,11 @@ def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type
             if options.get("push_request") and roaming.must_move(self):  # only a subscription asks for pushes
                 await self.disconnect()
                 await self.connect()
-            return await super().read_response(*args, **options)
+            try:
+                return await super().read_response(*args, **options)
+            except redis.RedisError as problem:
+                roaming.note_refusal(self, problem)
+                raise
 
     setattr(RoamingConnection, CONNECT_HOOK, RoamingConnection._log_in)
     return RoamingConnection

@@ -330,3 +330,14 @@ def test_a_child_has_connections_of_its_own(played):
             os._exit(client.get("k") != b"v" or client.stats()["pool"]["ConnectionCreated"] != 2)
         assert os.waitpid(child, 0)[1] == 0
         assert client.get("k") == b"v" and client.stats()["pool"]["ConnectionCreated"] == 1
+
+
+def test_a_kept_connection_does_not_return_to_the_host_at_which_it_timed_out(played, connect):
+    """A machine that hangs still accepts connections, and no other request tells the client of it."""
+    client = connect(socket_timeout=1, health_check_s=600, single_connection_client=True, db=1)
+    assert client.get("k") is None
+    (first,) = played.asked()
+    first.instead = lambda _words: SILENCE
+    with contextlib.suppress(redis.TimeoutError):
+        client.get("k")
+    assert client.get("k") is None
