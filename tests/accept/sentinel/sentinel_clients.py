@@ -67,6 +67,9 @@ JOB_NUMBER = re.compile(rb'"argsrepr": "\D(\d+)|"args":\[(\d+)\]')
 OF_CELERY = ("LRANGE", "parked", "0", "-1"), ("LRANGE", "celery", "0", "-1"), ("HVALS", "unacked")
 OF_SIDEKIQ = ("LRANGE", "queue:parked", "0", "-1"), ("LRANGE", "queue:default", "0", "-1")
 CELERY_S = 1 + 2 * 1  # kombu drops a silent pop after `brpop_timeout` plus twice `health_check_interval`
+POOLS_S = 10 * TIMEOUT_S
+"""kombu has two pools in each channel, and uses them in one thread. At a machine that hangs, each old pool waits for
+the master, and each new pool for the first Sentinel of the list."""
 BULLMQ_S = 5 + 1  # BullMQ drops a silent pop one second after `drainDelay`
 SIDEKIQ_S = 2 + 1  # Sidekiq adds its pop's timeout to the socket's, and sleeps after an error
 PROGRAMS = {
@@ -74,7 +77,7 @@ PROGRAMS = {
     "ioredis": Program("node", "with_ioredis.js"),
     "redis_rb": Program("ruby", "with_redis_rb.rb"),
     "jedis": Program("java", "WithJedis.java"),
-    "celery": Program(PYTHON, "with_celery.py", True, CELERY_S, fetchers=1, database=1, holds=OF_CELERY),
+    "celery": Program(PYTHON, "with_celery.py", True, CELERY_S + POOLS_S, fetchers=1, database=1, holds=OF_CELERY),
     "bullmq": Program("node", "with_ioredis.js", True, BULLMQ_S),
     "sidekiq": Program("ruby", "with_redis_rb.rb", True, SIDEKIQ_S, fetchers=2, database=4, holds=OF_SIDEKIQ),
     "dyno": Program(PYTHON, "with_dyno.py", timeouts_s=5.0),
@@ -206,7 +209,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--systems", nargs="+", choices=("dynomite-mp", "redis"), default=["dynomite-mp", "redis"])
     parser.add_argument("--only", nargs="+", choices=PROGRAMS, default=list(PROGRAMS))
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS)
-    parser.add_argument("--seconds", type=float, default=8, help="the length of each fault")
+    parser.add_argument("--seconds", type=float, default=12, help="of each fault; longer than any allowed pause")
     parser.add_argument("--down-after-ms", type=int, default=500, help="of Redis Sentinel; 500 is peer_silence_ms")
     parser.add_argument("--jedis", default="", metavar="CLASSPATH")
     parser.add_argument("--keep", type=Path, help="a directory for the programs' logs")
