@@ -51,6 +51,10 @@ def recover(
         name, path = cluster_name(config), f"{verb}/{quote(nodes, safe=',:')}"
         named = set(request(config, "GET", f"/recover/check/{path}")["nodes"])
         step = f"give up the writes that only {nodes} has" if lost else f"replace the other replicas' keys by {nodes}'s"
+        choices = (choice for shard in request(config, "GET", "/recover")["stuck"] for choice in shard["choices"])
+        chosen = (one for one in choices if one["option"] == f"--{verb}" and named.intersection(one["nodes"]))
+        for text in sorted({one["gives_up"] for one in chosen}):
+            click.echo(f"this gives up {text}", err=True)
         confirm(f"{step} in {name}", is_agreed=yes)
         request(config, "POST", f"/recover/{path}")
         _await(config, wait_s, lambda state: _has_taken(state, verb, named))

@@ -18,7 +18,11 @@ class EngineRow(NamedTuple):
 
 DAMAGED_EXIT_CODE: Final = 65  # of the disk store; EX_DATAERR
 _OF_TABLES: Final = ("Corruption", "No such file or directory", ".ldb: Invalid argument")  # a table is cut
-_OF_LMDB: Final = ("MDB_CORRUPTED", "MDB_INVALID", "MDB_PAGE_NOTFOUND", "MDB_CURSOR_FULL")
+_OF_LMDB: Final = (
+    "MDB_CORRUPTED", "MDB_INVALID", "MDB_PAGE_NOTFOUND", "MDB_CURSOR_FULL", "MDB_VERSION_MISMATCH", "MDB_INCOMPATIBLE",
+    "LMDB data format", "MemoryError: /",
+)  # fmt: skip
+"""The last three can come from the header. One with a wrong size cannot be mapped, and that error names the folder."""
 _OF_BERKELEYDB: Final = ("DBPageNotFoundError", "PANIC: Invalid argument", "BDB1544", "BDB2509", "BDB3037")
 """A missing page, a malformed page, a file that cannot be opened, a lost log, and a file that is cut.
 

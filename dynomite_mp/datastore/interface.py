@@ -168,6 +168,10 @@ class Datastore(Protocol):
     def has_room(self) -> bool:
         """Whether it is far enough from its memory limit to take over from a leader that has reached its own."""
 
+    @property
+    def counts_by_node_clock(self) -> bool:
+        """Whether it is given deadlines as seconds from now. Those stay wrong after the node's clock is corrected."""
+
     def yield_when_full(self, has_successor: bool) -> None:
         """With a successor, a leader's transaction that finds no memory raises DatastoreTrouble and has no effect."""
 

@@ -60,6 +60,10 @@ def objection_to(survey: Survey, verb: str, names: list[str], topology: Mapping[
     """Return why an order about these nodes is refused, or nothing."""
     if verb == "lost":
         answering = {*survey.reports, *joining_nodes(topology).keys() - set(topology.get("unreachable", ()))}
+        rows = (row for report in survey.reports.values() for row in report.recoveries)
+        awaited = {one for row in rows if row.state == WAITING for one in row.nodes}
+        roles = ((name, row) for name, report in survey.reports.items() for row in report.replicas)
+        answering -= {name for name, row in roles if row.address == name and row.role == "no datastore"} & awaited
         running = ", ".join(survey.address(name) for name in names if name in answering)
         return f"{running} answers, so it is not lost; stop it first" if running else ""
     rows = (row for report in survey.reports.values() for row in report.recoveries)

@@ -46,6 +46,10 @@ class MemcacheStore:
     def has_room(self) -> bool:
         return True
 
+    @property
+    def counts_by_node_clock(self) -> bool:
+        return True
+
     def yield_when_full(self, has_successor: bool) -> None:
         """A full memcached evicts, so its leader stays."""
 

@@ -7,11 +7,13 @@
       SET record      with scripts it also comes first (script_journal)
     EXEC
     DUMP k            only if the effect of a write is unknown (unknown_effects)
+    HPEXPIRETIME k    only if hash fields can expire (field_deadlines)
 
 The datastore hashes the text of every EVAL. So a script is sent as text once in each transaction, and then by its name.
 """
 
 cimport cython
+from libc.string cimport strchr, strncasecmp
 
 from dynomite_mp.protocol.buffer cimport ByteBuffer
 from dynomite_mp.datastore.redis.calls cimport Calls
@@ -21,6 +23,7 @@ from dynomite_mp.errors import Fate
 from dynomite_mp.datastore.interface import Work
 from dynomite_mp.protocol.log.entries import CANCELLED, NEW_KEY, OVERWRITE, RELOAD, REPLAY, pack
 from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.per_write import EntryKeys, Run, about_each, are_plain, is_simple, steps_of, survey
 from dynomite_mp.datastore.redis.script_journal import with_journal
 from dynomite_mp.datastore.redis.unknown_effects import with_values
@@ -37,16 +40,18 @@ cdef enum:
 cdef class RedisExecutor:
     """See datastore.interface.Executor. `effects` is a writes.Effects, and `values` is Datastore.values."""
 
-    cdef object connection, owns, rights, watches, effects, position, values
+    cdef object connection, owns, rights, watches, effects, position, values, field_deadlines
     cdef dict functions             # the datastore's, when they were last listed
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
     def __init__(self, connection, owns, rights, watches, effects, position, values):
         self.connection, self.owns, self.rights, self.watches, self.effects = connection, owns, rights, watches, effects
         self.position, self.values, self.functions, self.uses_names = position, values, {}, True
+        self.field_deadlines = FieldDeadlines(connection)
 
     def forget_old(self, now_ms):
         self.watches.forget_old(now_ms)
+        self.field_deadlines.forget_old()
         self.functions = {}
 
     # ---- before the transaction
@@ -120,6 +125,9 @@ cdef class RedisExecutor:
             operations, are_merged = [plan.writes for plan in plans], [bool(plan.given) for plan in plans]
             for plan, writes in zip(plans, (yield from with_values(operations, are_merged, self.values, clock_ms()))):
                 plan.writes = writes
+        if hash_writes := hash_writes_of(plans):
+            plan = [plan for plan in plans if plan.writes].pop()
+            plan.writes = [*plan.writes, *(yield from self.field_deadlines.checks(hash_writes))]
         for work in works:
             take_results(work)
         return entry.executed
@@ -300,6 +308,21 @@ cdef list plans_of(works):
         else:
             plans.append(work.plan)
     return plans
+
+
+cdef list hash_writes_of(list plans):
+    """Return at least the writes that field_deadlines.CONCERNED matches."""
+    cdef list found = []
+    cdef Plan plan
+    cdef tuple write
+    cdef const char* name
+    for plan in plans:
+        for write in plan.writes:
+            name = strchr(<bytes?>write[3], c'$')
+            name = NULL if name == NULL else strchr(name, c'\n')
+            if name != NULL and (name[1] | 0x20 == c'h' or strncasecmp(name + 1, b"restore", 7) == 0):
+                found.append(write)
+    return found
 
 
 cdef bint can_journal(list plans) except -1:

@@ -4,6 +4,7 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
 
     the key did not exist at the leader      UNLINK before the entry
     it existed, and can expire or be evicted EXISTS before the entry; if it is missing, the key is dirty
+    hash fields can expire                   HPEXPIRETIME behind the entry; see field_deadlines
     a write has an expected reply            if the reply differs or is an error, the key is dirty
 """
 
@@ -17,6 +18,7 @@ import hiredis
 from dynomite_mp.datastore.interface import FUNCTIONS, Applied, DatastoreTrouble, Exchange, Job, StoreOptions
 from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
 from dynomite_mp.datastore.redis.executor import RedisExecutor
+from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.own_clock import OwnClock
 from dynomite_mp.datastore.redis.per_write import about_each, are_expected, split_name, steps_of, to_apply
@@ -46,7 +48,6 @@ LARGEST: Final = request(b"CONFIG", b"GET", b"proto-max-bulk-len")
 LARGEST_BYTES: Final = 512 << 20
 REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 ROOM_SHARE: Final = 0.95
-EXPIRING_HASHES: Final = re.compile(rb"(?:subexpiry|keys_with_volatile_items)=(\d+)")
 ELEMENTS: Final = {
     b"+string\r\n": (b"SET", b"GET", ()),
     b"+list\r\n": (b"RPUSH", b"LRANGE", (0, -1)),
@@ -84,6 +85,10 @@ class RedisStore:
 
     def yield_when_full(self, has_successor: bool) -> None:
         self._transactions.has_successor = has_successor
+
+    @property
+    def counts_by_node_clock(self) -> bool:
+        return False
 
     def executor(self) -> RedisExecutor:
         owns = (lambda _: True) if self._options.keeps_strays else self._owns
@@ -450,7 +455,7 @@ def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
         return
     elif not (expected and reply != expected) and not any(key in applied.dirty for key in keys):
         return
-    elif kind == EXPECT and reply != expected:
+    elif kind == EXPECT and reply == b":0\r\n":
         applied.partial += keys
     for key in keys:
         applied.dirty.setdefault(key, seq)

@@ -3,7 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from dynomite_mp.protocol.log.messages import Decision, Remains, Status
+from dynomite_mp.protocol.log.entries import START
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Status
 from dynomite_mp.replication.log.election import awaited, best, is_new, newer
 from dynomite_mp.replication.log.shards import Shard
 
@@ -35,7 +36,9 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
         reason = "no reachable replica is known to have every committed write"
         if len(statuses) < shard.majority:
             reason = "most replicas are unreachable"
-        return Diagnosis(reason, absent, [Choice("the writes that only those nodes have", absent)])
+        elif all(one in statuses for one in absent):
+            reason += ", and the datastore of a running replica does not answer; see that node's log"
+        return Diagnosis(reason, absent, [Choice(_left_by(statuses), absent)])
     if leader is not None or decision.leader in statuses:
         return None
     whole = best(statuses)[:1]
@@ -44,6 +47,16 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
         return None
     choices = [Choice(_given_up(statuses[one]), leader=one) for one in (*whole, *rivals)]
     return Diagnosis("no replica has a whole copy that is at least as new as the others' keys", (), choices)
+
+
+def _left_by(statuses: Mapping[str, Status]) -> str:
+    """Return what is given up if only these replicas remain."""
+    present = [one for one in statuses.values() if one.is_open]
+    if any(one.position > START or one.contents == Contents.UNKNOWN for one in present):
+        return "the writes that only those nodes have"
+    if any(one.remains for one in present):
+        return "the only whole copies; the keys that remain are partial or of unknown age"
+    return "all keys, because the other replicas are empty"
 
 
 def _given_up(status: Status) -> str:

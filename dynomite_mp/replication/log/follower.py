@@ -187,6 +187,9 @@ class Follower:
         if copy.contents is Contents.UNKNOWN and not copy.log.last and outline.first == FIRST_BEHIND_KEYS:
             return copy.adopt(outline.terms)
         fork = copy.log.common(outline.terms, outline.last)
+        is_comparable = all(terms and terms[0][1] <= copy.commit for terms in (outline.terms, copy.log.terms))
+        if fork < copy.commit and is_comparable and not self._around.limits.is_cache:
+            copy.promise(has_lost_writes=True)
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty
         is_known = is_known and fork + 1 >= copy.log.first  # what it holds, and what it has to undo
         needs_sync = not is_known or fork + 1 < outline.first

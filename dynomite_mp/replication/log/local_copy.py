@@ -99,7 +99,7 @@ class Ballot:
     """Changes when a founder is elected before its keys are merged. A follower with another one merges again."""
     decision: Decision = Decision()  # noqa: RUF009  # it is immutable
     has_lost_writes: bool = False
-    """It was elected without writes that were known to be committed, and no operator has taken note of that."""
+    """It or its leader was elected without writes that were known to be committed, and no operator has taken note."""
     clock_ms: int = 0
     """The highest reading around a jump of the machine's clock, until the Record has it."""
     is_partly_synced: bool = False

@@ -38,6 +38,7 @@ from dynomite_mp.replication.log.election import (
     preference,
     verdict,
 )
+from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -139,7 +140,7 @@ class Replica:
         if own := self._trouble or (isinstance(self.role, Follower) and self.role.trouble) or self._copier.trouble:
             return own
         if self.copy.expired_ms:
-            return "a clock may have been ahead, so it is reloading the keys with deadlines; wait"
+            return "a clock may have been wrong, so it is reloading the keys with deadlines; wait"
         others = (one for one in self._around.peers.routes if one in self.shard.members and self._is_other_log(one))
         if not self._leader and (other := next(others, "")):
             return HAS_OTHER_LOG % other
@@ -517,6 +518,8 @@ class Replica:
         self._clock_error_us, copy.clock_ms = error_us, now_ms
         if self._around.stepped_back_from_ms:
             copy.note_early_expiry(self._around.stepped_back_from_ms)
+        if (error_us or is_news) and copy.datastore.counts_by_node_clock:
+            copy.note_early_expiry(UNLIMITED)
         if 0 < copy.expired_ms < now_ms and not error_us:
             copy.expired_ms, self._around.has_news = 0, True
         if error_us or copy.expired_ms:

@@ -200,3 +200,20 @@ def test_a_datastore_that_returns_to_a_snapshot_from_before_a_topology_change_sy
     moves.wait_equal_racks([*members, *added])
     assert {victim.call("GET", key) for key in values} == {b"newer"}
     wait_for(lambda: victim.call("DBSIZE") == len(values), 30, "the old keys and the old position to be deleted")
+
+
+@pytest.mark.parametrize("at", [20, 4236], ids=["version", "size"])
+def test_a_running_node_whose_engine_a_power_failure_has_damaged_can_be_declared_lost(at):
+    with log_stage(datastore_engine="lmdb", **DURABLE | {"datastore_persistence": None}, **PATIENT) as stage:
+        first, second, victim = nodes = stage.cluster.nodes
+        assert first.call("INCR", "n") == 1
+        kill(*nodes)
+        for node in nodes:
+            damage.note_power_failure(node)
+        damage.flip_bit(damage.data_dir(victim) / "datastore/lmdb/data.mdb", at)
+        victim.start(wait=False)
+        start(first, second)
+        wait_for(lambda: "datastore of a running replica does not answer" in recover(first), 60, poll_s=0.5)
+        recover(first, "--lost", victim.host)
+        wait_role(victim, "follower")
+        assert stored(victim, "GET", "n") == b"1"

@@ -1,15 +1,17 @@
-"""Faults that no process reports: a clock that only a datastore reads, unreadable sectors, and writes that a script
-keeps out of the append-only file."""
+"""Faults that no process reports: clocks and deadlines that only a datastore sees, unreadable sectors, and writes that
+a script keeps out of the append-only file."""
 
 import contextlib
 import os
 import subprocess
+import time
 
 import pytest
 
 from tests.e2e.log.stage import PATIENT, leader_first, log_stage, stored
 from tests.kit import damage
 from tests.kit.cluster import many
+from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import Resp, wait_for
 from tests.kit.wall_clock import give_own_clock, set_clock
 
@@ -76,3 +78,40 @@ def test_a_node_heals_files_with_unreadable_sectors_and_keeps_writes_that_a_scri
         stage.cluster.wait_leading()
         wait_for(lambda: stored(victim, "GET", "n") == b"1", 30, "the full sync")
         assert "unreadable sector" in victim.log()
+
+
+def test_a_follower_that_was_away_while_fields_expired_ends_with_the_leaders_fields():
+    commands = {"a": ("HPERSIST", "FIELDS", 1, "f"), "b": ("HINCRBY", "f", 1), "c": ("HINCRBYFLOAT", "f", 2)}
+    with log_stage(datastore_engine="lmdb", datastore_persistence=None, **PATIENT) as stage:
+        leader, _, victim = leader_first(stage.cluster)
+        deadline_s = int(time.time()) + 8
+        for key in commands:
+            leader.call("HSET", key, "other", 1, "f", 0)
+            assert leader.call("HEXPIREAT", key, deadline_s, "FIELDS", 1, "f") == [1]
+        victim.stop()
+        for key, (name, *words) in commands.items():
+            leader.call(name, key, *words)
+        wait_for(lambda: time.time() > deadline_s, 30, "the deadline")
+        expected = [leader.call("HGET", key, "f") for key in commands]
+        victim.start()
+        stage.cluster.wait_leading()
+        assert [stored(victim, "HGET", key, "f") for key in commands] == expected
+
+
+def test_a_memcached_whose_nodes_clock_was_behind_gets_the_right_deadlines():
+    def seconds_left(node):
+        with Text(node.runtime_dir / "datastore.sock") as store:
+            return int(store.call(b"mg lock t").partition(b" t")[2] or 0)
+
+    def prepare(nodes):
+        for node in nodes:
+            give_own_clock(node)
+
+    with log_stage(data_store="memcache", prepare=prepare, **PATIENT) as stage:
+        leader, _, victim = leader_first(stage.cluster)
+        set_clock(victim, -3600)
+        with Text(leader.host) as client:
+            assert client.call(b"add lock 0 600 2\r\nme") == b"STORED\r\n"
+        wait_for(lambda: seconds_left(victim) > 3600 and "behind the others" in victim.log(), 30, "a wrong deadline")
+        set_clock(victim, 0)
+        wait_for(lambda: 0 < seconds_left(victim) <= 601, 30, "the right deadline")

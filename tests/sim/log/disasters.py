@@ -369,6 +369,10 @@ class Disaster:
         is_known = not {"new_disk", "new_data_dir", "lost_for_good", "damaged_file"} & set(self.faults)
         if gone and is_known and not world.counts["log_unclean_elections"]:
             self.problems.append(f"{len(gone)} keys are lost without an unclean election")
+        replicas = (replica for machine in world.machines.values() for replica in machine.node.replicas.values())
+        may_have_lost = world.counts["log_unclean_elections"] or "older_machine" in self.faults or self.declared
+        if any(one.copy.ballot.has_lost_writes for one in replicas) and not may_have_lost:
+            self.problems.append("lost writes are reported without an unclean election")
 
     def go(self):
         world = self.world

@@ -291,3 +291,29 @@ def test_a_copy_from_replicas_whose_clocks_were_ahead_gets_the_keys_that_had_exp
         machine.clock_offset_us = 0
     settle(world)
     assert differences(world) == []
+
+
+def test_declaring_the_only_copies_lost_says_so_and_their_return_reports_the_loss(world):
+    *lost, survivor = leader_first(world)
+    for machine in (*lost, survivor):
+        machine.kill()
+    survivor.store.keys = Keys()
+    survivor.start()
+    world.run(3)
+    assert "all keys" in replica_of(survivor).diagnosis().choices[0].gives_up
+    for machine in lost:
+        machine.start()
+    settle(world)
+    survivor.kill()
+    for _ in range(3):
+        ask(lost[0], "INCR", "given up", **QUORUM)
+    for machine in lost:
+        machine.kill()
+    survivor.start()
+    world.run(3)
+    replica_of(survivor).decide([one.member for one in lost])
+    assert world.run(5, lambda: world.leader_of(world.shards[0]) is survivor)
+    for machine in lost:
+        machine.start()
+    settle(world)
+    assert all(replica_of(one).copy.ballot.has_lost_writes for one in lost)
