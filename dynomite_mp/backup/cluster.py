@@ -160,6 +160,13 @@ class Cluster:
         reports = self.reports() if self.settings.get("evicted_keys") is not None else {}
         return {member: one.get("evicted_keys") or 0 for member, one in reports.items() if isinstance(one, dict)}
 
+    def homed_prefixes(self) -> list[bytes]:
+        """Return the prefixes of the rules of `homes`, in their order."""
+        if len({member.datacenter for member in self.members}) == 1:
+            return []
+        rows = admin_document(self._access, self._admin(self.contact), "GET", "/homes")["homes"]
+        return [row["rule"].removeprefix("prefix ").encode() for row in rows if row["rule"].startswith("prefix ")]
+
     def doubt(self, member: Member) -> str:
         """Return why the node may be missing acknowledged writes, or "". Raise BackupError if it does not say."""
         return doubt_in(admin_document(self._access, self._admin(member), "GET", "/health/cluster"))

@@ -13,6 +13,7 @@ from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
 RECHECKS_S: Final = (0.05, 0.5, 1.5)  # a write may still be on its way to the replica that is read
 RECHECKED_DIFFERENCES: Final = 100  # with more than these, waiting would not change the verdict
+MISSING: Final = "it is missing"
 
 Fetch = Callable[[int, Sequence[bytes]], Batch]
 
@@ -35,6 +36,9 @@ class Comparison:
             ]
         return found
 
+    def missing(self, expected: Batch) -> Batch:
+        return [entry for entry, how in self.differing(expected) if how == MISSING]
+
     def check(self, expected: Batch, fetch_again: Fetch | None = None) -> None:
         """Record the differences that last. With `fetch_again`, the batch is of one database."""
         differing = self.differing(expected)
@@ -52,7 +56,7 @@ class Comparison:
         if not actual.dump:
             ends_ms = expected.expires_ms, values.last_field_expiry(expected.dump) if expected.dump else 0
             has_expired = any(0 < ms <= now + self._tolerance_ms for ms in ends_ms)
-            return "it is missing" if expected.dump and not has_expired else ""
+            return MISSING if expected.dump and not has_expired else ""
         if not expected.dump:
             return "" if 0 < actual.expires_ms <= now + self._tolerance_ms else "the source does not have it"
         try:

@@ -36,6 +36,7 @@ IDLE_S: Final = 0.02
 SAMPLE_S: Final = 0.25
 PASS_PAUSE_S: Final = 1.0
 FULL_SYNCS: Final = 3
+SAMPLED_KEYS: Final = 1000
 RELATIVE_EXPIRY_TOLERANCE_MS: Final = 1000
 CLOCK_SKEW_MS: Final = 5000
 CHECK_THE_SOURCE: Final = "it may have restarted, so check that it has all its keys; then begin again with"
@@ -86,7 +87,9 @@ class Importer:
             elif not self._options.verifies:
                 return self._loader.count(identity, self._scanned(), self._libraries())
             # Clients may have moved to the cluster during an interruption, so their keys are reported, not deleted.
-            compares = self._loader.needs_comparison() or (self._loader.is_resumed and self._options.replaces)
+            compares = self._loader.needs_comparison() or (
+                self._loader.is_resumed and (self._options.replaces or self._lacks_keys())
+            )
             return self._loader.outcome(self._verify() if compares else None)
         finally:
             for source in self._sources:
@@ -276,6 +279,18 @@ class Importer:
     def _absent(self, source: Source, database: int, keys: list[bytes]) -> Batch:
         owned = list(filter(source.owns, keys))
         return source.ask(lambda server: server.absent(database, owned)) if owned else []
+
+    def _lacks_keys(self) -> bool:
+        """Look for a sample of the source's keys. The cluster may have been flushed during an interruption."""
+        comparison = self._comparison()
+        for source in self._sources:
+            for database in self._options.databases(source.ask(RedisServer.sizes)):
+                keys = itertools.islice(self._keys_of(source, database), SAMPLED_KEYS)
+                fetch = functools.partial(self._fetch, source, database)
+                if any(map(comparison.missing, fetched(fetch, keys, self._progress.batch_keys))):
+                    self._progress.note("the cluster lacks keys of the source, so all keys are compared")
+                    return True
+        return False
 
     def _verify(self) -> Comparison:
         comparison = self._comparison()

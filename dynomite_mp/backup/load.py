@@ -7,9 +7,11 @@ cluster is deleted or overwritten before a rehearsal has shown that every key ca
 """
 
 import functools
+import glob
 import heapq
 import itertools
 import math
+import re
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -31,6 +33,7 @@ from dynomite_mp.protocol.redis.snapshot import RdbEntry, RdbReader
 
 CHECKPOINT_S: Final = 0.5
 SAMPLED_KEYS: Final = 16
+AOF_BASE: Final = re.compile(r"(.+)\.\d+\.base\.rdb")
 
 
 @dataclass(frozen=True)
@@ -135,8 +138,10 @@ class Loader:
 
     def _resumes(self, checkpoint: Checkpoint) -> bool:
         """Return whether an interrupted run goes on. Refuse a cluster that has keys, unless that run wrote them."""
-        found = self.first_key()
-        if self.options.restarts or found is None or not checkpoint.has_begun or self._was_flushed(checkpoint):
+        found, name = self.first_key(), self.target.cluster.settings["cluster_name"]
+        # Two clusters can have the same addresses, as in two installations of Kubernetes. 0.3.0 saved no name.
+        is_ours = checkpoint.has_begun and checkpoint.get("cluster_name") in (None, name)
+        if self.options.restarts or found is None or not is_ours or self._was_flushed(checkpoint):
             self.refuse_keys(found)
             return False
         return True
@@ -270,13 +275,15 @@ class Loader:
         """Write the parts, or what an earlier run has left of them.
 
         With --replace or --merge, the result is that of an uninterrupted run, whatever clients have written since.
+        Without them, the cluster keeps what clients have written, and gets back the keys that they have deleted.
         """
         self.check_databases(number for part in parts for number in part.keys)
-        undoes_changes = checkpoint.has_begun and (self.options.replaces or self.options.merges)
-        if not checkpoint.has_begun:
+        is_resumed = checkpoint.has_begun
+        if not is_resumed:
             self.prepare_cluster(checkpoint, *self._contents(parts))
+            checkpoint.save("cluster_name", self.target.cluster.settings["cluster_name"])
             checkpoint.save("has_begun", True)
-        elif undoes_changes:
+        elif self.options.replaces or self.options.merges:
             self._check_and_confirm(*self._contents(parts))
         else:
             self._confirm(f"write the remaining keys over those of {self.target.cluster}")
@@ -289,7 +296,7 @@ class Loader:
             self._write(parts[number], number, skipped if number == first else 0, checkpoint)
             self.save_tally(checkpoint)
             checkpoint.save("position", (number + 1, 0))
-        if undoes_changes and not self.target.tally.failed.count:
+        if is_resumed and not self.target.tally.failed.count:
             self._undo_changes(parts)
         checkpoint.save("sample", None)  # the writes that an import follows may delete those keys
 
@@ -330,14 +337,16 @@ class Loader:
             skipped = max(skipped - len(whole), 0)
 
     def _undo_changes(self, parts: Sequence[Part]) -> None:
-        """Write the keys again that clients have changed. With --replace, delete those that they have added."""
+        """Write deleted keys again, and changed ones if they may be overwritten. With --replace, delete added keys."""
+        overwrites = self.options.replaces or self.options.merges
         comparison, written = Comparison(self.target, self.progress), self.target.tally.written
         self.progress.begin("looking for changed keys", sum(part.keys.total() for part in parts))
         with KeySet() as names:
             for size, batch in itertools.chain.from_iterable(self._batches(part, RdbReader()) for part in parts):
                 alive = without_expired(batch, Tally(), self.now_ms())
                 names.update(b"%d %b" % (entry.database, entry.key) for entry in alive)
-                self.target.write([[entry for entry, _ in comparison.differing(alive)]])
+                wrong = [one for one, _ in comparison.differing(alive)] if overwrites else comparison.missing(alive)
+                self.target.write([wrong])
                 self.progress.advance(size)
             self.target.tally.written = written
             if self.options.replaces:
@@ -395,9 +404,21 @@ class Loader:
         return outcome
 
 
+def _refuse_base_file(path: Path) -> None:
+    """The first part of an append-only file is a valid RDB, but the later writes are in the files beside it."""
+    if base := AOF_BASE.fullmatch(path.name):
+        for other in sorted(path.parent.glob(f"{glob.escape(base[1])}.*.incr.aof")):
+            if other.stat().st_size:
+                raise BackupError(
+                    f"{path} is only the base of an append-only file, and lacks the writes in {other.name}",
+                    "start a server on a copy of that directory, and import the server, or an RDB from its SAVE",
+                )
+
+
 def import_file(path: Path, loader: Loader) -> Outcome:
     status = path.stat()
     if not path.is_file():
         raise BackupError(f"{path} is not a regular file", "an RDB file is read twice, so save it to disk first")
+    _refuse_base_file(path.resolve())
     source = str(path.resolve()), status.st_size, status.st_mtime_ns
     return loader.run(source, lambda: [checked_file(path, loader.progress)])

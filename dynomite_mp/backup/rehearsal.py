@@ -4,6 +4,7 @@ The cluster itself answers, so the rehearsal needs no copy of the rules for user
 requests that change no key:
 
     UNLINK of names that do not exist      the user may delete, and every shard has its quorum
+    the same under each rule of `homes`    the home datacenter of the keys can be reached
     RESTORE of an invalid payload          the user may write that key; the rights are checked before the payload
     a value that has expired already       the datastore takes that kind of value; it is sent under a scratch name
     a library that registers no function   its code runs, and no other library has one of its functions
@@ -40,8 +41,9 @@ class Rehearsal:
         self._refusals: dict[tuple[int, int, int], str] = {}  # by the type, version and size class of a payload
         self._largest_tried = 0
         self._size_bytes = 0
-        count = PROBES_PER_NODE * len(target.cluster.neighbours())
-        self._undeletable = self._tried([RdbEntry(0, b"%b:%d" % (self._scratch, n), b"") for n in range(count)])
+        self._undeletable = self._tried_deleting(0, b"")
+        self._homed_prefixes = target.cluster.homed_prefixes()
+        self._tried_homes = {(0, b"")}
         self._has_key_patterns = bool(self._undeletable or self._unwritable(0, [self._scratch]))
 
     def write(self, batch: Batch) -> None:
@@ -49,6 +51,7 @@ class Rehearsal:
         for database, group in itertools.groupby(batch if self._has_key_patterns else (), lambda one: one.database):
             self._check_rights(database, [entry.key for entry in group])
         for entry in batch:
+            self._check_home(entry.database, entry.key)
             if why := self._objection(entry):
                 self.tally.failed.add_key(entry.database, entry.key, why)
             else:
@@ -60,6 +63,8 @@ class Rehearsal:
             raise BackupError(f"the cluster refuses to delete keys: {self._undeletable}", OTHER_USER)
         if self._has_key_patterns:
             self._check_rights(database, keys)
+        for key in keys:
+            self._check_home(database, key)
 
     def load_libraries(self, codes: Iterable[bytes]) -> None:
         if not (codes := list(dict.fromkeys(codes))) or not isinstance(self._target, RedisTarget):
@@ -100,6 +105,18 @@ class Rehearsal:
             sample = RdbEntry(entry.database, name, entry.dump, PAST_MS, entry.flags)
             self._refusals[kind] = "" if cannot_try else self._tried([sample])
         return self._refusals[kind]
+
+    def _check_home(self, database: int, key: bytes) -> None:
+        """A key's home depends on its database and on the first rule whose prefix it has."""
+        prefix = next(filter(key.startswith, self._homed_prefixes), b"")
+        if (database, prefix) not in self._tried_homes:
+            self._tried_homes.add((database, prefix))
+            self._tried_deleting(database, prefix)
+
+    def _tried_deleting(self, database: int, prefix: bytes) -> str:
+        """Delete enough scratch names to reach every shard. Raise BackupError if one stays unavailable."""
+        count = PROBES_PER_NODE * len(self._target.cluster.neighbours())
+        return self._tried([RdbEntry(database, b"%b%b:%d" % (prefix, self._scratch, n), b"") for n in range(count)])
 
     def _tried(self, batch: Batch) -> str:
         """Write entries in the usual way, without counting them. Return the first refusal, or ""."""

@@ -23,6 +23,7 @@ from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, version_of
 from dynomite_mp.backup.servers import Memcached, RedisServer, is_temporary, item_line
 from dynomite_mp.errors import BackupError, StoreError
+from dynomite_mp.membership.token import tagged
 from dynomite_mp.protocol.redis import patterns
 from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element, plain_value
 from dynomite_mp.protocol.redis.request_writer import request_of
@@ -71,6 +72,8 @@ class Target(ABC):
         self.largest_bytes: int = min(one["max_value_bytes"] for one in (cluster.settings, *reports))
         """Of an argument. Any node of the datacenter may get the writes."""
         self.most_databases: int = max(one["databases"] for one in (cluster.settings, *reports))
+        has_local_keys = cluster.settings["has_local_tags"] and len(cluster.members) > 1
+        self._local_tag: bytes = cluster.settings["hash_tag"].encode("latin-1") if has_local_keys else b""
         self._members = itertools.cycle(cluster.neighbours())
         self._member = next(self._members)
         self._connection: Connection | None = None
@@ -166,15 +169,24 @@ class Target(ABC):
 
     def objection(self, entry: RdbEntry) -> str:
         """Return why the entry cannot be written, as far as that is known without asking the cluster."""
+        self._note_if_local(entry)
         try:
             self._encode(entry, NATIVE)
         except (_Unwritable, StoreError) as error:
             return str(error)
         return ""
 
+    def _note_if_local(self, entry: RdbEntry) -> None:
+        if self._local_tag and entry.key and not entry.database and not tagged(entry.key, self._local_tag):
+            self._progress.note(
+                "keys with an empty hash tag are written and deleted at only one node, and clients of the others do not"
+                " see that; set replicate_empty_tags at all nodes to replicate them"
+            )
+
     def _encode_all(self, entries: Iterable[tuple[RdbEntry, int]]) -> list[_Write]:
         writes = []
         for entry, form in entries:
+            self._note_if_local(entry)
             try:
                 if entry.database >= self.databases:
                     raise _Unwritable(f"the cluster has `databases: {self.databases}`")

@@ -5,6 +5,7 @@ import json
 import os
 import re
 import shutil
+import signal
 from unittest import mock
 
 import pytest
@@ -158,6 +159,40 @@ def test_a_restore_does_not_resume_after_its_keys_were_flushed(source, empty, mo
     assert "already has keys" in fails("restore", location, *at(empty))
     assert not succeeds("restore", location, "--replace", *at(empty))["resumed"]
     assert content(empty) == expected
+
+
+def interrupt_restore(location, node, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(RedisTarget, "load_libraries", mock.Mock(side_effect=[None, OSError(5, "Input/output error")]))
+        fails("restore", location, *at(node))
+
+
+def test_a_resumed_restore_writes_deleted_keys_again_and_keeps_changed_ones(source, empty, monkeypatch):
+    _, expected, location = source
+    interrupt_restore(location, empty, monkeypatch)
+    changed, *others = empty.call("KEYS", "plain:*")
+    assert empty.call("DEL", *others[::2]) > 100
+    empty.call("SET", changed, "changed")
+    assert succeeds("restore", location, *at(empty))["resumed"]
+    assert content(empty).keys() == expected.keys()
+    assert empty.call("GET", changed) == b"changed"
+
+
+def test_a_restore_does_not_resume_in_another_cluster_at_the_same_addresses(source, empty, monkeypatch):
+    def rename(name):
+        empty.conf.pop("cluster_name", None)
+        empty.conf |= {"cluster_name": name} if name else {}
+        empty.write_conf()
+        empty.signal(signal.SIGHUP)
+        wait_for(lambda: json.loads(rest(empty, "/backup/node"))["cluster_name"] == name, 30, "the new name")
+
+    interrupt_restore(source[2], empty, monkeypatch)
+    try:
+        rename("production")
+        assert "already has keys" in fails("restore", source[2], *at(empty))
+    finally:
+        rename("")
+    assert succeeds("restore", source[2], *at(empty))["resumed"]
 
 
 def test_the_log_position_of_a_datastore_is_not_a_key_of_the_cluster(source, empty):

@@ -1,6 +1,7 @@
 """An RDB file, a running Redis and a Redis Cluster are imported, and every write takes effect once."""
 
 import gzip
+from pathlib import Path
 
 import pytest
 
@@ -249,6 +250,27 @@ def test_a_resumed_replace_reports_the_keys_that_clients_have_written(source, em
     empty.call("MSET", "own", 1), empty.call("SET", "text", "changed")
     assert fails(*arguments, "--replace") == "2 keys differ"
     assert empty.call("GET", "own") == b"1"
+
+
+def test_a_resumed_import_fails_if_the_cluster_was_flushed(source, empty, while_following):
+    def interrupt():
+        raise OSError(5, "Input/output error")
+
+    while_following(interrupt)
+    arguments = "import", url_of(source[0]), "--until-idle", 0, "--database", 0, "--match", "te*", *at(empty)
+    fails(*arguments)
+    empty.call("FLUSHALL"), empty.call("SET", "test", 1)
+    assert "keys differ" in fails(*arguments)
+    assert empty.call("GET", "test") == b"1"
+
+
+def test_the_base_of_an_append_only_file_is_refused_if_it_lacks_writes(empty):
+    with kit.server(None, "--appendonly", "yes", "--appendfsync", "always") as store, kit.connect(store) as link:
+        directory = Path(link.call("CONFIG", "GET", "dir")[1].decode())
+        (base,) = directory.glob("appendonlydir/*.base.rdb")
+        succeeds("import", base, *at(empty))
+        link.call("SET", "later", 1)
+        assert "only the base of an append-only file" in fails("import", base, *at(empty))
 
 
 def test_an_import_does_not_end_at_a_replica_that_has_lost_its_primary(source, empty, while_following):
