@@ -45,6 +45,7 @@ NO_SUCH_VERB: Final = "no such verb"
 PENDING_MS = 200
 TICKETS_MAX = 10000
 ASK_MS = 5000
+CONNECT_MS = 30_000  # a call may take an hour, but does not wait that long for a node that is down
 TICK_S = 0.010
 LOOK_AGAIN_S = 0.02
 CALLS, REQUESTS, NEWS = 0, 1, 2  # what a connection is for
@@ -210,10 +211,10 @@ class PeerCalls:
         """Wait for the call connection, then return whether the node understands the node names of
         membership.places."""
         try:
-            async with asyncio.timeout_at(end_s):
+            async with asyncio.timeout_at(min(end_s, self._loop.time() + CONNECT_MS / 1000)):
                 return (await self._link(address, CALLS, is_hasty)).knows_places
         except TimeoutError:
-            raise CallError(f"{address} did not answer within {timeout_ms} ms") from None
+            raise CallError(f"{address} did not answer within {min(timeout_ms, CONNECT_MS)} ms") from None
 
     async def _link(self, address: str, kind: int, is_hasty: bool) -> PeerLink:
         """Wait until the connection to a node is up, and return it. Raise CallError if the node is not a member."""

@@ -11,6 +11,7 @@ import msgpack  # type: ignore[import-untyped]
 import pytest
 
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.workers.calls import peer_calls
 from dynomite_mp.workers.calls.peer_calls import CallError, PeerCalls
 from tests.kit.calls import address_of, with_calls
 from tests.kit.nodes import AddressBlock, Node, Nodes
@@ -45,6 +46,17 @@ def test_an_unknown_verb_and_an_unknown_node_are_errors(node: Node) -> None:
             await calls.call("127.0.0.9:1", "ping")
 
     with_calls([node], body)
+
+
+def test_a_long_call_does_not_wait_for_a_node_that_is_down(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(peer_calls, "CONNECT_MS", 100)
+    down = nodes.make()
+
+    async def body(calls: PeerCalls) -> None:
+        with pytest.raises(CallError, match="did not answer within 100 ms"):
+            await asyncio.wait_for(calls.call(address_of(down), "ping", timeout_ms=3_600_000), 30)
+
+    with_calls([down], body)
 
 
 def test_a_long_call_does_not_keep_the_connection(node: Node) -> None:
