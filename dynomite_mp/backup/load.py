@@ -275,7 +275,7 @@ class Loader:
         """Write the parts, or what an earlier run has left of them.
 
         With --replace or --merge, the result is that of an uninterrupted run, whatever clients have written since.
-        Without them, the cluster keeps what clients have written, and gets back the keys that they have deleted.
+        Without them, only the keys that clients have deleted are written again.
         """
         self.check_databases(number for part in parts for number in part.keys)
         is_resumed = checkpoint.has_begun

@@ -167,15 +167,14 @@ def interrupt_restore(location, node, monkeypatch):
         fails("restore", location, *at(node))
 
 
-def test_a_resumed_restore_writes_deleted_keys_again_and_keeps_changed_ones(source, empty, monkeypatch):
+def test_a_resumed_restore_writes_deleted_keys_again_and_keeps_added_ones(source, empty, monkeypatch):
     _, expected, location = source
     interrupt_restore(location, empty, monkeypatch)
-    changed, *others = empty.call("KEYS", "plain:*")
-    assert empty.call("DEL", *others[::2]) > 100
-    empty.call("SET", changed, "changed")
+    assert empty.call("DEL", *empty.call("KEYS", "plain:*")[::2]) == 150
+    empty.call("SET", "extra", 1)
     assert succeeds("restore", location, *at(empty))["resumed"]
-    assert content(empty).keys() == expected.keys()
-    assert empty.call("GET", changed) == b"changed"
+    assert empty.call("DEL", "extra") == 1
+    assert content(empty) == expected
 
 
 def test_a_restore_does_not_resume_in_another_cluster_at_the_same_addresses(source, empty, monkeypatch):
