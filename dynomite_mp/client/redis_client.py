@@ -94,9 +94,15 @@ def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type
                     self.disconnect()
                     self.connect()
 
-            def can_read(self, *args: Any, **options: Any) -> Any:
+        def can_read(self, *args: Any, **options: Any) -> Any:
+            if MAJOR < 8:
                 self._leave_drained_host()
+            try:
                 return super().can_read(*args, **options)
+            except redis.RedisError as problem:
+                if self._connect_callbacks:  # a subscription, and no idle connection that a pool is checking
+                    roaming.note_refusal(self, problem)
+                raise
 
         def read_response(self, *args: Any, **options: Any) -> Any:
             if MAJOR < 8 and options.get("push_request"):

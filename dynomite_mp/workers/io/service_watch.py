@@ -72,6 +72,8 @@ class Peer:
     """It shares a shard with this node."""
     offset: int = 0
     lag_ms: int = 0
+    place: str = ""
+    """Its name for a broadcast."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +96,8 @@ class Outlook:
     peers: tuple[Peer, ...] = ()
     shards: tuple[OwnShard, ...] = ()
     """This node's shards in the replication log."""
+    lacks_quorum: bool = False
+    """Its shards cannot serve the consistency level. That becomes an obstacle only if it lasts."""
 
     def peer(self, member: str) -> Peer | None:
         return next((one for one in self.peers if one.member == member), None)
@@ -113,7 +117,7 @@ class Sources:
 
 
 class ServiceWatch:
-    """`on_change` is called when the obstacle or the masters have changed."""
+    """`on_change` is called when the obstacle, the quorum or the masters have changed."""
 
     def __init__(self, sources: Sources, broadcasts: Broadcasts, slab: SlabWriter, *, is_first: bool) -> None:
         self.outlook = Outlook()
@@ -205,9 +209,9 @@ class ServiceWatch:
         self.look()
 
     def is_blocked(self) -> bool:
-        """Return whether this node has an obstacle now, however briefly. Other io workers know only lasting ones."""
+        """Return whether this node has an obstacle now, however briefly. Other io workers learn it a little later."""
         if not self._is_first:
-            return bool(self.outlook.obstacle) or len(self._shards) == 1
+            return bool(self.outlook.obstacle) or self.outlook.lacks_quorum or len(self._shards) == 1
         members = {member_of(one.node): one for one in self._sources.members()}
         return serving.obstacle_of(self._views(self._me, members)) is not None
 
@@ -218,9 +222,11 @@ class ServiceWatch:
         self._looked_s = self._loop.time()
         me, members = self._me, {member_of(one.node): one for one in self._sources.members()}
         views = self._views(me, members)
-        obstacle, masters = self._judge(me, views)
+        of_shards = serving.obstacle_of(views)
+        obstacle, masters = self._judge(me, views, of_shards)
         own = [view for view in views if me in view.shard.members]
-        outlook = Outlook(me, obstacle, masters, self._peers(members, views, own), tuple(_own_shards(own)))
+        peers = self._peers(members, views, own)
+        outlook = Outlook(me, obstacle, masters, peers, tuple(_own_shards(own)), of_shards is not None)
         self._note_sync(me, own)
         self._slab.set_gauge("cannot_serve", bool(obstacle))
         before = self.outlook.obstacle
@@ -260,14 +266,13 @@ class ServiceWatch:
             views.append(view._replace(is_served=True) if fails_over else view)
         return views
 
-    def _judge(self, me: str, views: Sequence[ShardView]) -> tuple[str, tuple[str, ...]]:
+    def _judge(self, me: str, views: Sequence[ShardView], obstacle: Obstacle | None) -> tuple[str, tuple[str, ...]]:
         if self._is_stopping or not self._sources.is_member():
             return STOPPING if self._is_stopping else OUTSIDE, ()
         if self._sources.is_undecided():
             return UNDECIDED, ()
         if self.state in (NodeState.STANDBY, NodeState.WRITES_ONLY):
             return f"this node is {self.state.name}", ()
-        obstacle = serving.obstacle_of(views)
         if obstacle is None:
             self._blocked_s = math.inf
             return "", tuple(serving.masters_of(views, me, self._refusing))
@@ -300,7 +305,8 @@ class ServiceWatch:
             is_reachable = name in reached or member.node.is_local
             contact = self._contact(name, member, is_reachable)
             offset, lag_ms = sum(row.offset for row in rows), max((row.lag_ms for row in rows), default=0)
-            peers.append(Peer(name, contact, is_reachable, name in readers, bool(rows), offset, lag_ms))
+            place = place_of(member.node)
+            peers.append(Peer(name, contact, is_reachable, name in readers, bool(rows), offset, lag_ms, place))
         return tuple(peers)
 
     def _contact(self, name: str, member: Member, is_reachable: bool) -> Contact:
@@ -342,4 +348,5 @@ def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
 
 
 def _essence(outlook: Outlook) -> object:
-    return outlook.obstacle, outlook.masters, [one.contact for one in outlook.peers if one.member in outlook.masters]
+    contacts = [one.contact for one in outlook.peers if one.member in outlook.masters]
+    return outlook.obstacle, outlook.lacks_quorum, outlook.masters, contacts

@@ -120,3 +120,20 @@ def test_jobs_that_were_popped_for_a_partitioned_node_are_put_back(stage, block)
         assert all("outcome unknown" in str(client.reply()) for client in clients)
         assert any(len(one) == 1 for one in contents())
     wait_for(lambda: contents() == [[b"a", b"b"]] * 8, 60, "every job to be back in its place")
+
+
+def test_with_several_shards_no_io_worker_sends_a_sentinel_client_the_errors_of_a_partition(block):
+    with running_stage({"dc1": {"r1": "oo", "r2": "o", "r3": "o"}}, prepare=open_sentinel_ports, **CONF) as stage:
+        if not stage.allows("partition"):
+            pytest.skip("a partition needs root and nftables")
+        node, source = stage.cluster.nodes[-1], block.take()
+        wait_for(lambda: passes(node, "synced") and named_master(node, source), 60, "a master")
+        keys = [stage.cluster.key_of(one) for one in stage.cluster.nodes[:2]]
+        with contextlib.ExitStack() as stack:
+            clients = [(stack.enter_context(at_worker(node, 1, source=source)), key) for key in keys]
+            stack.callback(FAULTS["partition"](stage, node, random.Random(0)).mend)
+            for client, key in clients:
+                client.send("INCR", key)
+            for client, _ in clients:
+                with pytest.raises(ConnectionError):
+                    pytest.fail(f"a Sentinel client has got the reply {client.reply()!r}")

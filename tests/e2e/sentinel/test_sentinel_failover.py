@@ -92,6 +92,15 @@ def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
     wait_for(lambda: passes(old, "ready") and named_master(old), 60, "the node to serve again")
 
 
+@pytest.mark.parametrize("words", [("GET-MASTER-ADDR-BY-NAME", SERVICE), ("MASTERS",)], ids=lambda words: words[0])
+def test_a_new_host_is_not_sent_to_a_node_that_has_just_been_partitioned(stage, block, words):
+    """That node would never learn that the host uses Sentinel, and would keep its connections."""
+    old, witness, _ = master_first(stage)
+    with Resp(witness.host, SENTINEL_PORT, 60, block.take()) as client, fault(stage, "partition", old):
+        named = client.call("SENTINEL", *words)
+        assert named is None or old.host.encode() not in (named if len(words) > 1 else named[0])
+
+
 def test_a_sentinel_client_gets_the_replies_before_the_first_refusal(stage, block):
     old, *_ = master_first(stage)
     seeker, large = block.take(), b"x" * (12 << 20)  # more than the sockets' buffers hold
@@ -139,6 +148,23 @@ def test_the_python_client_leaves_a_partitioned_seed(stage, how):
     wait_for(write, 60, "a write")
     with fault(stage, "partition", seed):
         wait_for(write, 60, "a write at another node")
+
+
+def test_pub_sub_of_the_python_client_leaves_a_partitioned_seed(stage):
+    witness, seed, _ = master_first(stage)
+    with DynoRedis(seed.host, CLIENT_PORT) as client, client.pubsub() as subscriber, witness.connect(60) as listener:
+
+        def hears():
+            count = witness.call("PUBLISH", "in", "news")
+            return subscriber.get_message(ignore_subscribe_messages=True, timeout=0.1) and count
+
+        listener.call("SUBSCRIBE", "out")
+        subscriber.subscribe("in")
+        assert subscriber.get_message(timeout=60)["type"] == "subscribe"
+        with fault(stage, "partition", seed):
+            wait_for(lambda: not passes(seed, "ready"), 60, "the node to be unready")
+            wait_for(hears, 60, "a message from the majority")
+            wait_for(lambda: client.publish("out", "news"), 60, "a message to the majority")
 
 
 def test_the_python_client_gets_errors_although_its_machine_uses_sentinel(stage):

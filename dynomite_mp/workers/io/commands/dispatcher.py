@@ -161,7 +161,7 @@ class Dispatcher:
         if session.is_at_sentinel:
             return self._sentinel_port.attend(session, row, words)
         refusal = self._auth.refusal(session, row, words) or self._busy.refusal(session, row.name)
-        if refusal := refusal or self._outside.refusal(session, row, words):
+        if refusal := refusal or self._outside.refusal(session, row, words) or self._sentinel.refusal(session, row):
             if row.name == "exec":
                 self._transactions.forget(session)
                 refusal = aborted(refusal)

@@ -5,6 +5,7 @@ nodes tell each other which hosts use Sentinel.
 
 Invariants:
 - all nodes name the same master for a client host, so a client that listens to several Sentinels sees one history;
+- a reply names a node only after that node knows the client's host, because a partition may keep it from learning it;
 - a node that cannot serve names no master, and closes the connections of the hosts that use Sentinel;
 - those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal;
 - every other host sees a master at every node, because some libraries refuse to write to a replica.
@@ -14,17 +15,18 @@ import asyncio
 import hashlib
 import math
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
+from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply, error_line, no_array
 from dynomite_mp.replication.serving import master_for
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
-from dynomite_mp.workers.io.service_watch import STOPPING, Outlook, Peer, ServiceWatch, own_contact
+from dynomite_mp.workers.io.service_watch import LOOK_S, STARTING, STOPPING, Outlook, Peer, ServiceWatch, own_contact
 
 SWITCH_MASTER: Final = b"+switch-master"
 NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
@@ -34,7 +36,9 @@ TELL_AGAIN_S: Final = 5.0
 TELL_WAIT_S: Final = 0.05  # clients give a Sentinel as little as 0.1 s
 REPLICA_ROLE_S: Final = 60.0
 SWEEP_S: Final = 0.25
+TELL_SILENCES: Final = 2  # a node that is still reachable after that is not partitioned
 WITHOUT_QUORUM: Final = frozenset(map(error_line, ("no_leader", "no_majority", "outcome_unknown")))
+NAMES_MASTER: Final = frozenset({b"get-master-addr-by-name", b"master", b"masters"})
 HELP: Final = (
     "SENTINEL <subcommand> [<arg> ...]. Subcommands are:", "CKQUORUM <master-name>",
     "GET-MASTER-ADDR-BY-NAME <master-name>", "MASTER <master-name>", "MASTERS", "MYID", "REPLICAS <master-name>",
@@ -56,6 +60,7 @@ class SentinelHosts:
         self._asked_for_replicas_s: dict[str, float] = {}  # of every such host, the least recent first
         self._told: dict[tuple[str, bool], tuple[float, asyncio.Future[list[None]]]] = {}
         self._untold: set[tuple[str, bool]] = set()  # they have asked again since their broadcast
+        self._informed: dict[str, set[str]] = {}  # by member: the hosts that it is known to have
         context.broadcasts.handlers["sentinel_host"] = self._note
 
     def __contains__(self, host: str) -> bool:
@@ -76,6 +81,26 @@ class SentinelHosts:
             self._told[host, wants_replicas] = self._context.loop.time(), told
         return self._told[host, wants_replicas][1]
 
+    def uninformed(self, host: str, peers: Iterable[Peer]) -> list[Peer]:
+        return [one for one in peers if not one.is_reachable or host not in self._informed.get(one.member, ())]
+
+    async def inform(self, host: str, peer: Peer) -> None:
+        if await self._context.broadcasts.ask(peer.place, "sentinel_host", host, False):
+            self.count_as_informed(host, peer)
+        else:  # a node that is late fails at once
+            await asyncio.sleep(LOOK_S)
+
+    def count_as_informed(self, host: str, peer: Peer) -> None:
+        hosts = self._informed.setdefault(peer.member, set())
+        if len(hosts) >= HOSTS_MOST:
+            hosts.clear()
+        hosts.add(host)
+
+    def follow(self, outlook: Outlook) -> None:
+        """An unreachable node may have restarted."""
+        reachable = {one.member for one in outlook.peers if one.is_reachable}
+        self._informed = {member: hosts for member, hosts in self._informed.items() if member in reachable}
+
     def tick(self) -> None:
         since_s = self._context.loop.time() - TELL_AGAIN_S
         self._told = {key: told for key, told in self._told.items() if told[0] > since_s}
@@ -84,12 +109,13 @@ class SentinelHosts:
         for host, wants_replicas in due:
             self.add(host, wants_replicas=wants_replicas)
 
-    def _note(self, host: str, wants_replicas: bool) -> None:
+    def _note(self, host: str, wants_replicas: bool) -> bool:
         known = self._asked_for_replicas_s
         before_s = known.pop(host, -math.inf)
         known[host] = self._context.loop.time() if wants_replicas else before_s
         if len(known) > HOSTS_MOST:
             del known[next(iter(known))]
+        return True
 
 
 class Sentinel:
@@ -126,6 +152,7 @@ class Sentinel:
         return (names,) if isinstance(names, str) else names
 
     def tick(self) -> None:
+        self._hosts.follow(self._watch.outlook)
         self._hosts.tick()
         for session in self._channels.subscribers_of(SWITCH_MASTER, with_patterns=False):
             self._hosts.add(_host_of(session))
@@ -159,17 +186,48 @@ class Sentinel:
         if len(words) != 2 + (verb in self._with_name):
             return b"-ERR wrong number of arguments for 'sentinel|%b' command\r\n" % verb
         outlook = self._watch.look()
-        if verb in self._without_name:
-            if verb == b"masters":
-                self._hosts.add(_host_of(session))
-            return encode_reply(self._without_name[verb](session, outlook), session.protocol)
-        name = words[2].decode(errors="replace")
-        if name not in self.names:
+        if verb in self._without_name and verb not in NAMES_MASTER:
+            return self._reply(session, outlook, verb, "")
+        name = words[-1].decode(errors="replace")
+        if verb in self._with_name and name not in self.names:
             return no_array(session.protocol) if verb.startswith(b"get-") else encode_reply(NO_SUCH_MASTER, 2)
         told = self._hosts.add(_host_of(session), wants_replicas=verb == b"replicas")
+        if self._uninformed(session, outlook, verb) or (verb == b"replicas" and not told.done()):
+            return Later(self._after_informing(session, verb, name, told))
+        return self._reply(session, outlook, verb, name)
+
+    def _reply(self, session: Session, outlook: Outlook, verb: bytes, name: str) -> bytes:
+        if verb in self._without_name:
+            return encode_reply(self._without_name[verb](session, outlook), session.protocol)
         reply = self._with_name[verb](session, outlook, name)
-        encoded = no_array(session.protocol) if reply is None else encode_reply(reply, session.protocol)
-        return Later(_after(told, encoded)) if verb == b"replicas" and not told.done() else encoded
+        return no_array(session.protocol) if reply is None else encode_reply(reply, session.protocol)
+
+    def _uninformed(self, session: Session, outlook: Outlook, verb: bytes) -> list[Peer]:
+        """Return the other nodes that the reply would name, and that may not know the client's host."""
+        if self._context.conversations.has_older_nodes:  # they take no broadcasts
+            return []
+        master = self.master_of(session, outlook) if verb in NAMES_MASTER else None
+        named = self._readers(session, outlook) if verb == b"replicas" else [master] if master else []
+        return self._hosts.uninformed(_host_of(session), (one for one in named if one.member != outlook.me))
+
+    async def _after_informing(
+        self, session: Session, verb: bytes, name: str, told: asyncio.Future[list[None]]
+    ) -> bytes:
+        """Wait until each node of the reply has confirmed the client's host, or a failover has replaced that node.
+
+        The log can reach a node through a third one, and broadcasts cannot. So a node that stays reachable is named.
+        """
+        context, host = self._context, _host_of(session)
+        until_s = context.loop.time() + TELL_SILENCES * context.config.peer_silence_ms / 1000
+        if verb == b"replicas":
+            await asyncio.wait([told], timeout=TELL_WAIT_S)
+        while peers := self._uninformed(session, self._watch.outlook, verb):
+            for peer in peers:
+                if peer.is_reachable and context.loop.time() > until_s:
+                    self._hosts.count_as_informed(host, peer)
+            asked = [context.spawn(self._hosts.inform(host, peer)) for peer in peers]
+            await asyncio.wait(asked, timeout=LOOK_S)
+        return self._reply(session, self._watch.outlook, verb, name)
 
     def _address(self, session: Session, outlook: Outlook, _name: str) -> Reply:
         master = self.master_of(session, outlook)
@@ -229,6 +287,7 @@ class Sentinel:
 
     def _on_change(self) -> None:
         outlook, before = self._watch.outlook, self._announced
+        self._hosts.follow(outlook)
         self._close_clients_soon()
         if not outlook.masters:
             return
@@ -252,12 +311,24 @@ class Sentinel:
 
     def _may_use_sentinel(self, address: str, session: Session | None) -> bool:
         """The project's own client needs the errors, which tell it that it may send a request to another rack."""
-        return address.rpartition(":")[0] in self._hosts and not (session and OWN_LIBRARY in session.lib_name)
+        return _host_in(address) in self._hosts and not (session and OWN_LIBRARY in session.lib_name)
+
+    def refusal(self, session: Session, row: Command) -> bytes:
+        """Return an error for a message that this node would accept, and could not deliver."""
+        return error_line("no_majority") if row.name in ("publish", "spublish") and self._sends_away(session) else b""
+
+    def _sends_away(self, session: Session) -> bool:
+        """Pub/Sub needs no quorum, so nothing else tells the project's own client to use another rack for it."""
+        return self._is_in_minority and OWN_LIBRARY in session.lib_name
+
+    @property
+    def _is_in_minority(self) -> bool:
+        return self._watch.outlook.lacks_quorum and self._watch.outlook.obstacle not in ("", STARTING, STOPPING)
 
     @property
     def _must_close_clients(self) -> bool:
         """A node that is stopping closes all its clients anyway, each between two requests."""
-        return bool(self._hosts) and self._watch.outlook.obstacle not in ("", STOPPING)
+        return self._is_in_minority or (bool(self._hosts) and self._watch.outlook.obstacle not in ("", STOPPING))
 
     def _close_clients_soon(self) -> None:
         if self._must_close_clients and (self._sweep is None or self._sweep.done()):
@@ -272,18 +343,14 @@ class Sentinel:
         conversations = self._context.conversations
         while self._must_close_clients:
             for session in conversations.open_sessions():
-                is_moved = not session.is_at_sentinel and self._may_use_sentinel(session.address, session)
-                if session.conn is None or not is_moved:
+                is_subscriber = session.subscriptions and self._sends_away(session)
+                is_moved = is_subscriber or self._may_use_sentinel(session.address, session)
+                if session.conn is None or session.is_at_sentinel or not is_moved:
                     continue
                 session.is_closing = True
                 if not self._blocked.dismiss(session):
                     conversations.follow(session.conn)
             await asyncio.sleep(SWEEP_S)
-
-
-async def _after(told: asyncio.Future[list[None]], reply: bytes) -> bytes:
-    await asyncio.wait([told], timeout=TELL_WAIT_S)
-    return reply
 
 
 def _quorum(_session: Session, outlook: Outlook, _name: str) -> Reply:
@@ -298,7 +365,13 @@ def _run_id(member: str) -> str:
 
 
 def _host_of(session: Session) -> str:
-    return session.address.rpartition(":")[0]
+    return _host_in(session.address)
+
+
+def _host_in(address: str) -> str:
+    """An IPv4 client has the same host at a port that listens on `[::]` as at any other port."""
+    host = address.rpartition(":")[0]
+    return host.removeprefix("[::ffff:").removesuffix("]") if host.startswith("[::ffff:") else host
 
 
 def _local_host(session: Session) -> str:
@@ -307,6 +380,8 @@ def _local_host(session: Session) -> str:
         return "localhost"
     borrowed = socket.socket(fileno=session.conn.fd)
     try:
-        return "localhost" if borrowed.family == socket.AF_UNIX else str(borrowed.getsockname()[0])
+        return (
+            "localhost" if borrowed.family == socket.AF_UNIX else str(borrowed.getsockname()[0]).removeprefix("::ffff:")
+        )
     finally:
         borrowed.detach()
