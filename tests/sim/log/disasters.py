@@ -278,11 +278,15 @@ class Disaster:
     def _begin(self, name, machines):
         return OTHERS[name](self, machines) if name in OTHERS else runs.FAULTS[name](self.world, *machines)
 
-    def _round(self):
-        world, rng, free, ends = self.world, self.rng, list(self.world.machines.values()), []
-        for machine in free:
+    def _lead_up(self):
+        """Take the copies that a fault may restore, and return the machines that it may hit."""
+        for machine in self.world.machines.values():
             self.copies[machine].append((machine.store.snapshot(), machine.files()))
-        world.run(rng.choice((0.1, 0.4)))
+        self.world.run(self.rng.choice((0.1, 0.4)))
+        return list(self.world.machines.values())
+
+    def _round(self):
+        world, rng, free, ends = self.world, self.rng, self._lead_up(), []
         while free and (not ends or rng.random() < 0.5):
             name = rng.choice(self.faults)
             count = 1 if name in LINKS else rng.choice((1, 1, 2, 2, len(free)))

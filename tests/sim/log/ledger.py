@@ -95,7 +95,7 @@ class Ledger:
         world, holders = self._world, {}
         for shard in world.shards:
             machines = [world.machines[one] for one in shard.members if world.machines[one] not in without]
-            holders[shard] = [one.store.keys.values for one in machines if _is_whole(one, shard)]
+            holders[shard] = [one.store.keys.values for one in machines if is_whole(one, shard)]
         self.excuse(
             lambda fact: not any(map(fact.holds_in, holders[world.shards[world.shard_index(fact.key)]]))
         )
@@ -126,7 +126,7 @@ class Ledger:
         return found
 
 
-def _is_whole(machine, shard):
+def is_whole(machine, shard):
     stored = machine.store.keys.values.get(RESERVED + shard.name.encode())
     record = stored and Record(*unpack(stored))
     return bool(record) and record.contents == Contents.EXACT and not record.dirty

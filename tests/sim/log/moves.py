@@ -172,6 +172,9 @@ class MovingMachine(Machine):
         for other in self.world.machines.values():
             self.world.carry(self.name, other.name, other.happen, other.life, other._note_link, self)
 
+    def leave(self):
+        super().leave() if self.node is not None else self.kill()
+
     def close_store_connections(self):
         super().close_store_connections()
         if self.mover is not None and self.host.connection is not None:
@@ -266,6 +269,15 @@ class MovingWorld(World):
     def members(self):
         return [self.machines[node.address] for node in self.map.nodes if node.id in self.map.voters]
 
+    def replicas_of(self, shard, layout=None):
+        layout = layout or self.map.layout
+        return [self.machines[layout.nodes[layout.ids[member]].address] for member in shard.members]
+
+    def leader_of(self, shard):
+        replicas = {one: one.node and one.node.replicas.get(shard.name) for one in self.machines.values()}
+        terms = {one: own.status().term for one, own in replicas.items() if own and one.member in shard.members}
+        return max((one for one in terms if terms[one] > 0), key=terms.get, default=None)
+
     def start_node(self, datacenter, rack):
         topology = Topology.build([Node(datacenter, rack, f"n{next(self._numbers)}", 1, (0,), is_local=True)])
         machine = MovingMachine(self, topology, [self.members[0].address])
@@ -273,14 +285,14 @@ class MovingWorld(World):
         machine.start()
         return machine
 
-    def change(self, add=(), remove=(), lost=()):
+    def change(self, add=(), remove=(), lost=(), rate=1 << 20):
         """Starts a node for each (datacenter, rack) of `add`, and orders the change. The others are addresses."""
         current = self.map
         locals_ = [self.start_node(*place)._configured.local for place in add]
         added = [MapNode(f"{one.address}#{current.version}", one.dc, one.rack, one.host, 1, ()) for one in locals_]
         gone, dead = planner.selected(current.nodes, [*remove, *lost]), planner.selected(current.nodes, lost)
         target = planner.target_of(current.nodes, added, gone, SPACE, rebalance=False)
-        wanted = current.begun(target, [node.id for node in dead], 1 << 20, 77)
+        wanted = current.begun(target, [node.id for node in dead], rate, 77)
         self.order(wanted, [one for one in self.members if one.address not in lost][-1])
         return wanted
 

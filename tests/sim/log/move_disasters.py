@@ -1,0 +1,198 @@
+"""The faults and the four assertions of disasters.py, during a change of the topology.
+
+Each seed draws one to three datacenters, a change, its rate, and for each round of faults the state of the change in
+which it begins. The logs are so small that they overflow. Clients write in the first datacenter.
+"""
+
+from collections import Counter
+from random import Random
+
+from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.replication.log.checksums import unsealed
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.moves.ports import Stored
+from dynomite_mp.replication.moves.status import status_of
+
+from . import disasters, runs
+from .disasters import DAMAGES, KEPT, SETTLE_S, Disaster
+from .ledger import Ledger, is_whole
+from .move_runs import STATES
+from .moves import MovingWorld, described
+
+SHAPES = ((3, 1), (3, 1), (3, 1), (2, 1), (2, 2), (3, 2))
+REMOTES = ((), (), (), ((1, 1),), ((1, 2),), ((2, 1),), ((1, 2), (1, 1)), ((2, 1), (1, 3)))
+"""The racks and the nodes per rack of the first datacenter, and of the others."""
+RATES = (0, 50_000, 200_000)
+FAULTS = (*disasters.LINKS, *DAMAGES, "clock", "rotten_entry", "interrupted_sync", "poison", "lost_for_good")
+
+
+def changes_of(world):
+    """Return the arguments of each change that this cluster allows, by name."""
+    racks = sorted({(node.dc, node.rack) for node in world.map.nodes})
+    own, first = [rack for rack in racks if rack[0] == "dc1"], world.members[0]
+    changes = {
+        "grow": {"add": own},
+        "grow_one_rack": {"add": racks[-1:]},
+        "replace": {"add": own[:1], "remove": [first.address]},
+        "add_rack": {"add": [(racks[-1][0], "r9")]},
+        "remove_rack": {"remove": ["/".join(own[-1])]},
+        "add_datacenter": {"add": [("dc9", "r0"), ("dc9", "r0")]},
+    }
+    if len(world.map.layout.shards["dc1"]) > 1:
+        changes["shrink"] = {"remove": [one.address for one in world.members if one.datacenter == "dc1"][1::2]}
+    if racks != own:
+        changes["remove_datacenter"] = {"remove": ["dc2"]}
+    return changes
+
+
+class MovingLedger(Ledger):
+    def excuse_unheld(self, without=()):
+        """During a pause, the nodes may already have decided on the switch, so both generations must hold a write."""
+        world, current = self._world, self._world.map
+        is_deciding = current.is_paused and any(one.stored.proposal for one in world.machines.values())
+        for layout in (current.layout, current.next_layout) if is_deciding else (current.layout,):
+            for shard in layout.shards["dc1"]:
+                machines = [one for one in world.replicas_of(shard, layout) if one not in without]
+                held, owns = [one.store.keys.values for one in machines if is_whole(one, shard)], world.keys_in(shard)
+                self.excuse(lambda fact, held=held, owns=owns: owns(fact.key) and not any(map(fact.holds_in, held)))
+
+    def _final_values(self):
+        self._world.shards = self._world.map.layout.shards["dc1"]
+        return super()._final_values()
+
+
+class MovingDisaster(Disaster):
+    def __init__(self, seed, faults=FAULTS):  # it makes another world than its base
+        rng = Random(f"moving disaster {seed}")
+        shape, remote, log_bytes = rng.choice(SHAPES), rng.choice(REMOTES), rng.choice((1500, 6000, 50_000))
+        limits = Limits(log_bytes=log_bytes, recent_bytes=rng.choice((500, 1200)), part_bytes=1024)
+        self.world = MovingWorld(seed, *shape, limits=limits, remote=remote, delay_ms=20)
+        self.rng, self.ledger = self.world.rng, MovingLedger(self.world)
+        self.level, self.is_slow = rng.choice(("DC_QUORUM", "DC_QUORUM", "DC_QUORUM", "DC_ONE")), False
+        self.faults = rng.sample(faults, rng.randint(1, min(5, len(faults))))
+        name, self._change = rng.choice(list(changes_of(self.world).items()))
+        self._rate, self._states = rng.choice(RATES), sorted(rng.choices(range(len(STATES)), k=3))
+        self.events = [f"{shape} {remote} {name} rate={self._rate} {self.level} {log_bytes=}"]
+        self.problems, self.declared = [], []
+        self.copies = {machine: [] for machine in self.world.machines.values()}
+        self.has_wrong_clocks = self._is_over = self._has_chosen_leader = self._has_aborted = False
+        self._kept_counts, self._kept, self._maps, self._wanted = Counter(), {}, {}, None
+
+    def switch_off(self, machine):
+        if machine.mover is not None:
+            machine.kill()
+        machine.stop_store()
+
+    def damage(self, machine, change):
+        """The cluster map is one of the files in `data_dir`."""
+        disks = machine.disks
+        super().damage(machine, change)
+        self._kept.pop(machine, None)
+        if change is DAMAGES["older_machine"]:
+            machine.stored = self._maps[machine][-1]
+        elif machine.disks is not disks:
+            machine.stored = Stored()
+
+    def order(self, machine, call):
+        machine.happen(machine.life, lambda: machine.node and [call(one) for one in machine.node.replicas.values()])
+
+    def _watch(self):
+        """No client writes the kept keys. So while the cluster must have them, no owner may delete one."""
+        world, current = self.world, self.world.map
+        if KEPT.isdisjoint(fact.key for fact in self.ledger.excused):
+            for machine in world.members:
+                owns = [world.keys_in(shard) for shard in current.layout.shards_at(current.ids[machine.address])]
+                found = {key for key in KEPT.intersection(machine.store.keys.values) if any(one(key) for one in owns)}
+                if gone := [key for key in self._kept.get(machine, set()) - found if any(one(key) for one in owns)]:
+                    self.problems.append(f"{machine.member} has deleted keys that the cluster has: {gone}")
+                self._kept[machine] = found
+            world.at(30_000, self._watch)
+
+    def _begin(self, name, machines):
+        world, names = self.world, [one.name for one in self.world.machines.values()]
+        if name in ("partition", "one_way", "partial"):
+            others = [one for one in names if one != machines[0].name]
+            others = [self.rng.choice(others)] if name == "partial" else others
+            return runs.partition(world, [machines[0].name], others, is_one_way=name == "one_way")
+        if name == "lost_for_good":
+            return self._lose(machines)
+        return super()._begin(name, machines)
+
+    def _lose(self, machines):
+        """The operator runs `recover --lost` at one node, and later starts new machines in their places."""
+        world = self.world
+        for machine in machines:
+            self.switch_off(machine)
+        world.run(1)
+        others = [one for one in world.members if one.mover is not None]
+        if others and len(others) + len(set(machines) & set(world.members)) == len(world.members):
+            self.declared += machines
+            self.ledger.excuse_unheld(without=self.declared)
+            mover, self._has_aborted = others[0].mover, True
+            dead = [mover.map.ids[one.address] for one in machines if one.address in mover.map.ids]
+            if dead and status_of(mover)["state"] != "stable":
+                others[0].happen(others[0].life, mover.declare_lost, dead)
+            for machine in others:
+                self.order(machine, lambda replica: replica.decide([one.member for one in machines]))
+
+        def end():
+            for machine in machines:
+                self.damage(machine, DAMAGES["new_disk"])
+                self.switch_on(machine)
+            world.run(1)
+
+        return end
+
+    def _lead_up(self):
+        world = self.world
+        super()._lead_up()
+        for machine in world.machines.values():
+            self._maps.setdefault(machine, []).append(machine.stored)
+        if self._wanted is None:
+            self._wanted = world.change(**self._change, rate=self._rate)
+            for machine in world.machines.values():
+                self._maps.setdefault(machine, [Stored()])
+                self.copies.setdefault(machine, [(machine.store.snapshot(), {})])
+        name, watched = list(STATES)[self._states.pop(0)], self.rng.choice(list(world.machines.values()))
+        world.run(4, lambda: (watched.mover and STATES[name](watched.mover)) or world.has_changed(), every_us=0)
+        self.note("waited for", name, "at", watched.address, "until version", world.map.version)
+        world.shards = world.map.layout.shards["dc1"]
+        return list(world.machines.values())
+
+    def _operate(self):
+        """Take the first choice that `recover` offers."""
+        for machine in self.world.machines.values():
+            for name, replica in machine.node.replicas.items() if machine.node else ():
+                record = unsealed(machine.store.keys.values.get(RESERVED + name.encode()))
+                if "FLUSHALL" in replica.trouble and self._may_be_foreign(record):
+                    self.note("the operator empties", machine.member)
+                    self.switch_off(machine)
+                    self.damage(machine, DAMAGES["new_disk"])
+                    self.switch_on(machine)
+                    return
+                if (stuck := replica.diagnosis()) and stuck.choices[0].leader and replica.trouble:
+                    self.note("the operator chooses", stuck.choices[0])
+                    self._has_chosen_leader = True
+                    machine.happen(machine.life, replica.decide, (), stuck.choices[0].leader)
+                    return
+
+    def _may_be_foreign(self, record):
+        return False
+
+    def _judge(self):
+        world = self.world
+        world.shards = world.map.layout.shards["dc1"][:1]  # `contents` covers all
+        super()._judge()
+        self.problems += world.misplaced()
+        if world.map.nodes != self._wanted.target and not self._has_aborted:
+            self.problems.append(f"the change has ended with {world.map}")
+
+    def _check_bounds(self):
+        self.world.machines = {one.address: one for one in self.world.members}
+        super()._check_bounds()
+
+    def go(self):
+        super().go()
+        if self.problems and not self.world.is_settled():
+            self.problems[0] += "\n" + described(self.world).removesuffix(runs.described(self.world))
+        return self
