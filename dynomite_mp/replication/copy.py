@@ -1,5 +1,5 @@
 """Copies values between the replicas of a shard, while the log goes on: key reloads, syncs, and the scans after a first
-start or a wrong clock.
+start or a wrong clock. A topology change (moves/transfer.py) reads from the same Source, and has a Pager too.
 
     Copier --Fetch(keys, or the cursor of a scan)--> Source, between two of its transactions
            <--Values(as they were behind entry N)--
@@ -21,7 +21,7 @@ Invariants:
 
 import logging
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from itertools import chain, islice
@@ -35,13 +35,11 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy, in_parts
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.surroundings import Surroundings
+from dynomite_mp.replication.pager import PAGE_BYTES, PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager
 
 log = logging.getLogger("dynomite_mp.io")
 
-PAGE_BYTES: Final = 1 << 20
 PAGE_BYTES_MOST: Final = 8 * PAGE_BYTES  # the source enforces it, because the last page does not predict the next
-PAGE_KEYS_FIRST, PAGE_KEYS_MOST = 16, 4096
-SKIPPED_MOST: Final = 64
 TOGETHER_MOST: Final = DIRTY_KEYS_STORED // 2
 RELOADED_MOST: Final = 10_000
 UNUSED_TIMEOUTS: Final = 12
@@ -50,12 +48,7 @@ RETRY_MS: Final = 5000  # after the datastore has refused values in every form
 Cursor = int | bytes
 Place = tuple[int, Cursor]
 """The number of a pass, and the cursor in it."""
-
-
-def next_page_keys(page_keys: int, page: Sequence[Write], keys_most: int, bytes_most: int = PAGE_BYTES) -> int:
-    """Return how many keys to ask for after this page. The source's clients wait while it reads one."""
-    size_bytes = sum(len(write[3]) for write in page)
-    return max(1, min(2 * page_keys, keys_most, page_keys * bytes_most // max(size_bytes, 1)))
+Owns = Callable[[bytes], bool] | None
 
 
 # ---- the receiver
@@ -98,7 +91,7 @@ class Copier:
         self._own_source = source
         self.goal = Goal.NONE
         self.progress = 1
-        self.trouble = ""
+        self._pager = Pager[Values]()
         self._passes: Sequence[Pass] = ()
         self._place: Place = 0, 0
         self._scan = 0
@@ -107,12 +100,12 @@ class Copier:
         self._failures = 0
         self._asked: Asked | None = None
         self._arrived: deque[tuple[Asked, Values]] = deque()
-        self._parts: list[Values] = []  # of the answer that is arriving
         self._sent_ms = self._moved_ms = self._again_ms = 0.0
-        self._page_keys = PAGE_KEYS_FIRST
-        self._large: dict[bytes, None] = {}
         self._reloaded: dict[bytes, None] = {}  # since no key was dirty
-        self._is_portable = False
+
+    @property
+    def trouble(self) -> str:
+        return self._pager.trouble
 
     @property
     def is_scanning(self) -> bool:
@@ -127,7 +120,7 @@ class Copier:
         return self._arrived[0][1].seq if self._arrived else self._copy.log.last if self._asked else UNLIMITED
 
     def start(self, goal: Goal, passes: Sequence[Pass] = ()) -> None:
-        self.goal, self._failures, self._source, self.trouble = goal, 0, "", ""
+        self.goal, self._failures, self._source, self._pager.trouble = goal, 0, "", ""
         self._scan_anew(passes)
 
     def stop(self) -> None:
@@ -135,7 +128,7 @@ class Copier:
 
     def _scan_anew(self, passes: Sequence[Pass]) -> None:
         self._passes, self._place, self._scan, self._asked = passes, (0, 0), self._around.host.nonce(), None
-        self._page_keys, self._large, self._parts = PAGE_KEYS_FIRST, {}, []
+        self._pager.begin_scan()
         self._arrived.clear()
 
     def sync_all_keys(self) -> None:
@@ -181,7 +174,7 @@ class Copier:
         if not (dirty or self._arrived or at < len(self._passes)):
             return None
         if self._asked is None and len(self._arrived) < 2 and self._around.now_ms >= self._again_ms:
-            dirty_most = self._page_keys if self._copy.has_position else PAGE_KEYS_MOST
+            dirty_most = self._pager.page_keys if self._copy.has_position else PAGE_KEYS_MOST
             wants_page = may_scan and at < len(self._passes) and len(dirty) < dirty_most
             if wants_page and not self._passes[at].is_own:  # the source reads it while the last one is applied
                 self._ask((), cursor, self._place)
@@ -195,7 +188,7 @@ class Copier:
         """A write of several keys makes all of them dirty if one is. So keys that become dirty again are read together
         with the others, or they could take turns for ever."""
         dirty, reloaded = self._copy.dirty, self._reloaded
-        keys = list(islice(dirty, self._page_keys))
+        keys = list(islice(dirty, self._pager.page_keys))
         if not (self.is_scanning or reloaded.keys().isdisjoint(keys)):
             keys = list(islice(dict.fromkeys(chain(keys, reversed(reloaded), dirty)), TOGETHER_MOST))
         if len(reloaded) > TOGETHER_MOST:
@@ -212,7 +205,7 @@ class Copier:
     def _ask_about_own(self, scan: Pass) -> Job[None]:
         datastore, place, number = self._copy.datastore, self._place, self._scan
         assert isinstance(place[1], int)
-        after, keys = yield from datastore.scan(place[1], self._page_keys)
+        after, keys = yield from datastore.scan(place[1], self._pager.page_keys)
         if scan.which is Keys.EXPIRING:
             keys = yield from datastore.expiring(keys, scan.bound)
         self.progress += 1
@@ -223,10 +216,10 @@ class Copier:
 
     def _ask(self, keys: Sequence[bytes], cursor: Cursor | None, place: Place | None, own: int = 0) -> None:
         scan, self._source = self._passes[place[0]] if place else Pass(), self._source or self._choose_source()
-        skip = () if cursor is None else [key for key in self._large if key not in self._copy.dirty]
+        skip = () if cursor is None else self._pager.skipped(self._copy.dirty)
         fetch = Fetch(
-            0, self._around.host.nonce(), keys, cursor, self._page_keys, self._is_portable, 0, self._scan,
-            scan.which, scan.bound, skip, scan.only_missing,
+            0, self._around.host.nonce(), keys, cursor, self._pager.page_keys, self._pager.is_portable, 0,
+            self._scan, scan.which, scan.bound, skip, scan.only_missing,
         )  # fmt: skip
         self._asked, self._moved_ms = Asked(fetch, place, own), self._around.now_ms
         self._send(fetch)
@@ -242,7 +235,7 @@ class Copier:
     def _resize(self, page: Sequence[Write]) -> None:
         """With a position, a page's keys are dirty while it is applied, and the record must have room for them."""
         keys_most = max(1, DIRTY_KEYS_STORED // 2) if self._copy.has_position else PAGE_KEYS_MOST
-        self._page_keys = next_page_keys(self._page_keys, page, keys_most)
+        self._pager.resize(page, keys_most)
 
     def tick(self) -> None:
         around, asked = self._around, self._asked
@@ -268,16 +261,9 @@ class Copier:
         asked = self._asked
         if asked is None or (sender, values.number) != (self._source, asked.fetch.number):
             return
-        if not values.part:
-            self._parts = []
-        if values.part != len(self._parts) or (self._parts and self._parts[0].seq != values.seq):
-            return  # the start of this answer was lost, so it is asked for again
-        self._parts.append(values)
-        if values.has_more:
+        if (whole := self._pager.join(values)) is None:
             return
-        if values.part:
-            values = values._replace(writes=[write for part in self._parts for write in part.writes])
-        self._asked, self._parts, self.progress = None, [], self.progress + 1
+        values, self._asked, self.progress = whole, None, self.progress + 1
         if values.is_void:
             if asked.fetch.which == Keys.CHANGED:
                 self._around.host.count("log_full_syncs")
@@ -302,13 +288,11 @@ class Copier:
             self._arrived.popleft()
         self._around.host.count("log_synced_keys" if asked.place else "log_reloaded_keys", len(keys))
         self._around.host.on_written(keys)
-        if self.is_scanning and len(self._large) < SKIPPED_MOST:
-            self._large |= {one[2][0]: None for one in values.writes if len(one[3]) > PAGE_BYTES and len(one[2]) == 1}
-        self.trouble = ""
-        if refused and asked.fetch.is_portable:
-            self.trouble = f"it cannot take the value of {next(iter(refused))!r:.200}: {copy.refusal}"
+        if self.is_scanning:
+            self._pager.note_large(values.writes)
+        self._pager.note_refused(refused, copy.refusal, were_portable=asked.fetch.is_portable)
+        if self.trouble:
             self._again_ms = self._around.now_ms + RETRY_MS
-        self._is_portable = self._is_portable or bool(refused)
 
 
 # ---- the source
@@ -325,7 +309,7 @@ class Scan:
 
 
 class Source:
-    """Answers the other replicas' Fetch messages, whether this replica leads or follows."""
+    """Answers the other replicas' Fetch messages, whether this replica leads or follows, and reads for moves."""
 
     def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy) -> None:
         self._around = around
@@ -335,13 +319,24 @@ class Source:
         self._reading = 0
         self._answered: dict[str, int] = {}
         self._scans: dict[str, Scan] = {}
+        self._retained: dict[str, tuple[int, float]] = {}  # an entry, and when it was asked for
 
     @property
     def keep_from(self) -> int:
-        """The first entry whose keys a scan of the changed keys still needs."""
+        """The first entry that a move or a scan of the changed keys still needs."""
         oldest_ms = self._around.now_ms - UNUSED_TIMEOUTS * self._around.limits.timeout_ms
         self._scans = {member: scan for member, scan in self._scans.items() if scan.used_ms >= oldest_ms}
-        return min((scan.keep_from for scan in self._scans.values()), default=UNLIMITED)
+        self._retained = {reader: one for reader, one in self._retained.items() if one[1] >= oldest_ms}
+        needed = (*(scan.keep_from for scan in self._scans.values()), *(seq for seq, _ in self._retained.values()))
+        return min(needed, default=UNLIMITED)
+
+    @property
+    def has_wrong_clock(self) -> bool:
+        return bool(self._around.clock_error_us())
+
+    def retain(self, reader: str, seq: int) -> None:
+        """Keep the log from that entry on, for a reader that is no replica."""
+        self._retained[reader] = seq, self._around.now_ms
 
     def end_scans(self) -> None:
         """The datastore may have restarted, or is about to change without entries, so the cursors are void."""
@@ -361,7 +356,7 @@ class Source:
     def next_job(self) -> Job[None] | None:
         """The caller's datastore must be the result of its log. If keys may have expired early there, it answers only
         reloads, which its successor needs in order to catch up."""
-        if self._around.clock_error_us():
+        if self.has_wrong_clock:
             return None
         for member, fetch in self.fetches.items():
             is_reload = fetch.cursor is None and fetch.which == Keys.ALL and not fetch.only_missing
@@ -370,32 +365,39 @@ class Source:
         return None
 
     def _answer(self, member: str, fetch: Fetch) -> Job[None]:
+        around, self._reading = self._around, fetch.number
+
+        def send(part: Values) -> None:
+            around.bulk.add(member, (self._name, VALUES), frame_of(around.me, [(self._name, part)]), around.now_ms)
+
+        if (values := (yield from self.read(member, fetch))) and around.peers.is_current(member):
+            yield from self.send_in_parts(values, send)
+        elif values:
+            around.send(member, self._name, values)
+        self._reading, self._answered[member] = 0, fetch.number
+
+    def read(self, reader: str, fetch: Fetch, owns: Owns = None) -> Job[Values | None]:
+        """Read at the end of the log. A scan lists only the keys that `owns` accepts.
+
+        Return None after a jump of the clock, because the datastore may have taken keys for expired that are not."""
         around, copy, jumps = self._around, self._copy, self._around.clock_jumps
-        self._reading = fetch.number
         values = Values(fetch.epoch, fetch.number, copy.log.last, (), None, copy.origins, copy.log.term)
         if fetch.cursor is None:
             values = values._replace(writes=(yield from self._values(fetch)))
-        elif page := (yield from self._small_page(member, fetch)):
+        elif page := (yield from self._small_page(reader, fetch, owns)):
             keys = [key for key in page[1] if key not in fetch.skip] if fetch.skip else page[1]
             writes = yield from copy.datastore.page_values(keys, fetch.is_portable, around.wall_ms())
             values = values._replace(writes=writes, cursor=page[0])
         else:
             values = values._replace(is_void=True)
-        if jumps == around.clock_jumps:  # else the datastore may have taken keys for expired that are not
-            yield from self._send(member, values._replace(clock_ms=around.wall_ms()))
-        self._reading, self._answered[member] = 0, fetch.number
+        return values._replace(clock_ms=around.wall_ms()) if jumps == around.clock_jumps else None
 
-    def _send(self, member: str, values: Values) -> Job[None]:
-        around = self._around
-        if not around.peers.is_current(member):
-            around.send(member, self._name, values)
-            return
-        parts = list(in_parts(values.writes)) or [()]
+    def send_in_parts(self, answer: Answer, send: Callable[[Answer], None]) -> Job[None]:
+        parts = list(in_parts(answer.writes)) if answer.writes else [answer.writes]
         for number, writes in enumerate(parts):
             if number:
                 yield from self._copy.datastore.pause()
-            part = values._replace(writes=writes, part=number, has_more=number + 1 < len(parts))
-            around.bulk.add(member, (self._name, VALUES), frame_of(around.me, [(self._name, part)]), around.now_ms)
+            send(answer._replace(writes=writes, part=number, has_more=number + 1 < len(parts)))
 
     def _values(self, fetch: Fetch) -> Job[list[Write]]:
         datastore, keys = self._copy.datastore, [key for key in fetch.keys if not key.startswith(RESERVED)]
@@ -413,13 +415,14 @@ class Source:
             return len(keys)
         return max(PAGE_KEYS_FIRST, (yield from self._copy.datastore.fitting(keys, PAGE_BYTES_MOST)))
 
-    def _small_page(self, member: str, fetch: Fetch) -> Job[tuple[Cursor | None, list[bytes]] | None]:
+    def _small_page(self, member: str, fetch: Fetch, owns: Owns) -> Job[tuple[Cursor | None, list[bytes]] | None]:
         """List fewer keys from the same cursor until their values are small enough."""
-        while (page := (yield from self._page(member, fetch))) and fetch.page_keys > PAGE_KEYS_FIRST:
-            if (count := (yield from self._fitting(page[1]))) == len(page[1]):
-                break
+        while page := (yield from self._page(member, fetch)):
+            keys = page[1] if owns is None else list(filter(owns, page[1]))
+            if fetch.page_keys <= PAGE_KEYS_FIRST or (count := (yield from self._fitting(keys))) == len(keys):
+                return page[0], keys
             fetch = fetch._replace(page_keys=min(count, fetch.page_keys // 2))
-        return page
+        return None
 
     def _page(self, member: str, fetch: Fetch) -> Job[tuple[Cursor | None, list[bytes]] | None]:
         """Return the next cursor and the keys, or None if the scan is void."""

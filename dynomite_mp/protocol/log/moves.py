@@ -94,6 +94,10 @@ class Pull(NamedTuple):
     cursor: int | None
     page_keys: int
     is_portable: bool
+    scan: int = 0
+    """A random number for each copy. 0: the sender is of release 0.3.0, and takes an answer only as one frame."""
+    skip: Sequence[bytes] = ()
+    """Large keys that the sender already has."""
 
 
 class Pulled(NamedTuple):
@@ -106,6 +110,36 @@ class Pulled(NamedTuple):
     writes: Sequence[Write] | None = None
     """The values as they were just after the last entry. None: the log has more entries."""
     cursor: int | None = None
+    part: int = 0
+    """A large answer is several messages, which count from 0. The last one has the entries."""
+    has_more: bool = False
+    clock_ms: int = 0
+    """The replica's clock, by which its datastore has expired keys."""
+    is_void: bool = False
+    """The scan cannot go on. There is no position then."""
+
+    @property
+    def seq(self) -> int:
+        return self.position[1] if self.position else 0
+
+
+class Declined(NamedTuple):
+    """The answer to a Pull that the replica cannot serve now."""
+
+    number: int
+    reason: str
+
+
+class PulledPart(NamedTuple):
+    """A messages.Part of a Pulled that is too large to send at once."""
+
+    shard: str
+    part: Sequence[Any]
+
+
+class PartReceipt(NamedTuple):
+    shard: str
+    receipt: Sequence[Any]
 
 
 class Survey(NamedTuple):
@@ -136,7 +170,10 @@ class Facts(NamedTuple):
     evicts: bool = False
 
 
-MESSAGES: Final[tuple[Any, ...]] = (Report, Decided, Prepare, Promise, Accept, Pull, Pulled, Survey, Facts, Abstention)
+MESSAGES: Final[tuple[Any, ...]] = (
+    Report, Decided, Prepare, Promise, Accept, Pull, Pulled, Survey, Facts, Abstention, Declined, PulledPart,
+    PartReceipt,
+)  # fmt: skip
 INDEX: Final = {kind: index for index, kind in enumerate(MESSAGES)}
 
 

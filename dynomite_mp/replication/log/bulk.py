@@ -112,11 +112,16 @@ class Bulk:
             else:
                 direct += own
         frames = [frame_of(self._me, direct)] if direct else []
+        return frames + [frame_of(self._me, [part]) for part in self.due(member)]
+
+    def due(self, member: str) -> list[tuple[str, Part]]:
+        """Return the parts that the window allows, each with its shard. They count as sent."""
+        parts = []
         for (shard, kind), queue in self.queues.get(member, {}).items():
             for is_last, content in islice(queue.parts, queue.sent - queue.confirmed, WINDOW):
-                frames.append(frame_of(self._me, [(shard, Part(kind, queue.id, queue.sent, is_last, content))]))
+                parts.append((shard, Part(kind, queue.id, queue.sent, is_last, content)))
                 queue.sent += 1
-        return frames
+        return parts
 
     def add(self, member: str, channel: Channel, frame: bytes | Sequence[bytes], now_ms: float) -> None:
         queues, size, patience_ms = self.queues.setdefault(member, {}), self._limits.part_bytes, self._limits.silence_ms

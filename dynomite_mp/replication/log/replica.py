@@ -63,8 +63,8 @@ class Replica:
         self.shard = shard
         origins_most = 4 * len(around.peers.all) + 16
         self.copy = LocalCopy(shard.name, host.datastore(shard), host.disk(shard), origins_most, has_crashed)
-        self._source = Source(around, shard, self.copy)
-        self._copier = Copier(around, shard, self.copy, self._source)
+        self.source = Source(around, shard, self.copy)
+        self._copier = Copier(around, shard, self.copy, self.source)
         self.role: Leader | Follower | None = None
         self.is_leaving = False
         self.is_resting = False  # by an operator's order
@@ -258,7 +258,7 @@ class Replica:
         copy = self.copy
         before = copy.position
         self._copier.stop()  # the datastore may have lost what was copied, and its cursors
-        self._source.end_scans()
+        self.source.end_scans()
         try:
             yield from copy.open(self._around.wall_ms() + self._around.limits.skew_ms)
             yield from self._read_datastore_clock()
@@ -352,7 +352,7 @@ class Replica:
             self._on_vote_request(sender, message)
         elif kind is messages.Fetch:
             if not self._is_other_log(sender):
-                self._source.on_fetch(sender, message)
+                self.source.on_fetch(sender, message)
         elif kind is messages.Values:
             self._copier.on_values(sender, message)
         elif message.epoch != self.copy.ballot.epoch:
@@ -565,7 +565,7 @@ class Replica:
         if not self._is_open or self.is_resting:
             self._set_role(None)
         elif not (isinstance(role, Follower) and role.leader == leader):
-            parts = self.copy, self._copier, self._source
+            parts = self.copy, self._copier, self.source
             self._set_role(Follower(self._around, self.shard, *parts, leader, status.term))
         if isinstance(self.role, Follower):
             self.role.is_admitted = status.admitted == self._around.me or not self._around.peers.is_current(leader)
@@ -633,7 +633,7 @@ class Replica:
                 usable = [one for one in usable if statuses[one].position > START or statuses[one].remains]
             if usable and max(usable, key=lambda one: self._rank(one, statuses)) == me:
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
-                self._set_role(Leader(self._around, self.shard, self.copy, self._source, -self._host.nonce()))
+                self._set_role(Leader(self._around, self.shard, self.copy, self.source, -self._host.nonce()))
 
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
         return verdict(self.shard, member, voters, self.copy.ballot.decision, self._around.limits.seniors)
@@ -663,7 +663,7 @@ class Replica:
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
             self._votes = None
-            self._set_role(Leader(self._around, self.shard, self.copy, self._source, epoch))
+            self._set_role(Leader(self._around, self.shard, self.copy, self.source, epoch))
             self._set_leader(me)
         elif self._around.now_ms > self._campaign_ends_ms:
             self._votes = None

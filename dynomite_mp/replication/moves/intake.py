@@ -12,7 +12,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import Position
-from dynomite_mp.protocol.log.moves import Pull, Pulled
+from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
@@ -53,6 +53,17 @@ class Source:
     is_taking: bool = False
     sent_ms: float = 0.0
     answered_ms: float = 0.0
+    clock_ms: int = 0
+    """The highest reading of this node's clock when it sent `pull`."""
+    is_arriving: bool = False
+    """Parts of the answer have arrived."""
+    objection: str = ""
+    """Why the replica has declined `pull`."""
+
+    @property
+    def complaint(self) -> str:
+        what = f"cannot send keys: {self.objection}" if self.objection else "does not answer"
+        return f"its source {self.nodes[0].address} {what}"
 
 
 class Intake:
@@ -78,7 +89,8 @@ class Intake:
         self._sources = self._find_sources(failures)
         self._has_begun = False
         self._leftovers = 0  # the cursor of their deletion
-        self._patience_ms = max(limits.timeout_ms, 4 * limits.silence_ms) * (1 + failures)  # a value may be huge
+        self._patience_ms = max(limits.timeout_ms, 4 * limits.silence_ms) * (1 + failures)  # DUMP may take long
+        self._clock_ms = 0  # its highest reading
         self._scanning_ms = -math.inf  # when it last had pages to copy
         self._page_ms = 0.0  # when the rate allows the next page
         self.prepared: tuple[int, dict[int, int]] | None = None
@@ -93,7 +105,7 @@ class Intake:
                 nodes = [layout.nodes[layout.ids[member]] for member in shard.members if layout.ids[member] in voters]
                 nodes.sort(key=lambda node: node.rack != own.rack)
                 transfer = Transfer(
-                    f"{datacenter}/{shard.name}", shard.name, ranges, self._host.keys_in(ranges),
+                    f"{datacenter}/{shard.name}", shard.name, ranges, self._host.keys_in(ranges), self._host.nonce(),
                     is_limited=self._map.rate > 0,
                 )  # fmt: skip
                 turn = failures % len(nodes)
@@ -121,9 +133,10 @@ class Intake:
         if is_ready or not self._has_begun:
             return "" if is_ready else "it is deleting old keys of the ranges that it gains"
         late_ms = now_ms - 2 * self._limits.silence_ms
-        late = (one.nodes[0] for one in self._sources if one.pull and not one.pulled and one.answered_ms < late_ms)
+        waiting = [one for one in self._sources if one.pull and not one.pulled]
         reasons = [one.trouble for one in transfers if one.trouble]
-        reasons += [f"its source {node.address} does not answer" for node in late]
+        reasons += [one.complaint for one in waiting if one.objection or one.answered_ms < late_ms]
+        reasons += [f"it is receiving large values from {one.nodes[0].address}" for one in waiting if one.is_arriving]
         is_scanning = any(one.is_scanning for one in transfers)
         return next(iter(reasons), "it is copying keys" if is_scanning else "its copy is catching up with new writes")
 
@@ -137,13 +150,29 @@ class Intake:
             found.append((transfer.key, transfer.position))
         return found if self._has_begun else None
 
-    def on_pulled(self, pulled: Pulled) -> None:
+    def on_answer(self, answer: Pulled | Declined) -> None:
         for source in self._sources:
-            if source.pull is not None and source.pull.number == pulled.number and source.pulled is None:
-                source.pulled = pulled
+            if source.pull is None or source.pull.number != answer.number or source.pulled is not None:
+                continue
+            if isinstance(answer, Declined):
+                source.objection = answer.reason
+            else:
+                source.pulled = source.transfer.join(source.pull, answer)
+
+    def on_part(self, address: str, shard: str, now_ms: float) -> None:
+        """A source from which bytes arrive is not silent."""
+        for source in self._sources:
+            if (source.nodes[0].address, source.transfer.shard) == (address, shard) and source.pull is not None:
+                source.sent_ms = source.answered_ms = now_ms
+                source.is_arriving, source.objection = True, ""
+
+    def _pull(self, source: Source, pull: Pull) -> None:
+        source.pull, source.clock_ms, source.is_arriving, source.objection = pull, self._clock_ms, False, ""
+        self._send(source.nodes[0], pull)
 
     def ask(self, now_ms: float, ends: Mapping[str, Position] | None) -> None:
         """Sends the pulls that are due. In a pause, `ends` has the positions that replicas have reported."""
+        self._clock_ms = max(self._clock_ms, self._host.wall_us() // 1000)
         for source in self._sources if self._has_begun else ():
             transfer, node = source.transfer, source.nodes[0]
             if source.is_taking:
@@ -151,7 +180,7 @@ class Intake:
             source.answered_ms = source.answered_ms or now_ms
             if source.pull is not None:
                 if now_ms > source.answered_ms + self._patience_ms:
-                    raise Interrupted(f"its source {node.address} does not answer")
+                    raise Interrupted(source.complaint)
                 # The first one is lost if its source has not started the log yet. A late page is more likely slow than
                 # lost, and a repeated pull makes the source read it twice. The waits double.
                 is_page = transfer.position is not None and source.pull.cursor is not None
@@ -165,9 +194,8 @@ class Intake:
             if ends is not None:
                 is_due = ends.get(transfer.key, transfer.position) != transfer.position or bool(transfer.dirty)
             if is_due or transfer.is_behind or (wants_page and not transfer.trouble):
-                source.pull = transfer.pull(self._host.nonce(), wants_page=wants_page)
                 source.sent_ms = source.answered_ms = now_ms
-                self._send(node, source.pull)
+                self._pull(source, transfer.pull(self._host.nonce(), wants_page=wants_page))
 
     def next_job(self, now_ms: float) -> Job[None] | None:
         if not self._has_begun:
@@ -191,16 +219,19 @@ class Intake:
     def _take(self, source: Source, now_ms: float) -> Job[None]:
         pull, pulled = source.pull, source.pulled
         assert pull is not None and pulled is not None
+        skew_ms = 2 * self._limits.skew_ms
+        if pulled.clock_ms and not source.clock_ms - skew_ms <= pulled.clock_ms <= self._clock_ms + skew_ms:
+            # The datastore whose clock is ahead has expired keys early.
+            raise Interrupted(f"its clock differs from that of its source {source.nodes[0].address}; set the clock")
         source.pull, source.pulled, source.is_taking = None, None, True
         if pulled.entries or pulled.writes:
             self.prepared = None
         if pulled.writes and self._map.rate:
             cost_bytes = sum(len(write[3]) + KEY_BYTES for write in pulled.writes)
             self._page_ms = max(self._page_ms, now_ms - FOLLOW_MS) + 1000 * cost_bytes / self._map.rate
-        if now_ms >= self._page_ms and not self._is_full:
-            source.pull = source.transfer.pull_after(pull, pulled, self._host.nonce())
-        if source.pull is not None:
-            self._send(source.nodes[0], source.pull)
+        may_go_on = now_ms >= self._page_ms and not self._is_full
+        if may_go_on and (ahead := source.transfer.pull_after(pull, pulled, self._host.nonce())):
+            self._pull(source, ahead)
         yield from source.transfer.take(self._store, pull, pulled)
         if self._is_full:  # a write shows whether that still holds
             yield from self._store.save(RECORD)

@@ -18,17 +18,18 @@ from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
 from dynomite_mp.membership.topology import LARGEST_TOKEN
-from dynomite_mp.protocol.log.entries import Position
-from dynomite_mp.protocol.log.moves import Pull, Pulled, Report
+from dynomite_mp.protocol.log.entries import RESERVED, Position
+from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled, Report
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.moves import next_logs
+from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost
 from dynomite_mp.replication.moves.ranges import union, without
-from dynomite_mp.replication.moves.transfer import Interrupted, is_exact
+from dynomite_mp.replication.moves.transfer import Interrupted
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -78,7 +79,8 @@ class LocalSteps:
         self._intake: Intake | None = None
         self._failures = 0
         self._trouble = ""
-        self._now_ms = self._next_ms = 0.0
+        self._now_ms = self._next_ms = self._exchange_ms = 0.0
+        self._connection = 0  # of the log, when its datastore was last checked for leftovers
         self._cleaning: tuple[Datastore, int] | None = None  # with the cursor
         self._is_drained = False
         self._unchecked: set[str] = set()  # replicas whose connections have not answered since the first records
@@ -135,6 +137,7 @@ class LocalSteps:
         if self._job is None:
             return
         try:
+            self._exchange_ms = self._now_ms
             self._host.exchange(self._job.send(replies))
         except StopIteration:
             self._job = None
@@ -142,9 +145,13 @@ class LocalSteps:
             self._job = None
             self._give_up(str(problem))
 
-    def on_pulled(self, pulled: Pulled) -> None:
+    def on_answer(self, answer: Pulled | Declined) -> None:
         if self._intake is not None:
-            self._intake.on_pulled(pulled)
+            self._intake.on_answer(answer)
+
+    def on_part(self, address: str, shard: str, now_ms: float) -> None:
+        if self._intake is not None:
+            self._intake.on_part(address, shard, now_ms)
 
     def _give_up(self, why: str) -> None:
         log.warning("this node starts its part of the topology change again: %s", why)
@@ -174,6 +181,17 @@ class LocalSteps:
 
     def _note_outdated(self) -> None:
         """A datastore that has returned to a state from before a change has that change's leftovers again."""
+
+        def look(replica: Replica) -> Job[None]:
+            """The deletion of leftovers ends with that record. A datastore that loses its last writes has it again."""
+            is_gone = yield from replica.copy.datastore.missing([RESERVED + NAME.encode()])
+            replica.copy.may_be_outdated |= not (is_gone or self.is_active)
+
+        node = self._host.log
+        if node is not None and node.connection != self._connection and not self.is_active:
+            self._connection = node.connection
+            for replica in self._replicas[:1]:
+                replica.add_chore(look(replica))
         outdated = [replica.copy for replica in self._replicas if replica.copy.may_be_outdated]
         everything = ((0, LARGEST_TOKEN),)
         if not outdated or self._takes_part:
@@ -258,7 +276,7 @@ class LocalSteps:
             yield from self._cleaning[0].open()
         store, cursor = self._cleaning
         if ranges:
-            cursor = yield from delete_keys(store, cursor)
+            cursor, self._trouble = (yield from delete_keys(store, cursor)), ""
             self._cleaning, self._next_ms = (store, cursor), self._now_ms + deletion_ms(cluster_map.rate)
             if cursor:
                 return
@@ -285,7 +303,7 @@ class LocalSteps:
             return Report(waits_for="it does not run the replication log", has_failed=True)
         report = Report(is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
         if stored.map is None or not self._takes_part:
-            return report._replace(waits_for=self._trouble if stored.has_leftovers else "")
+            return report._replace(waits_for=(self._store_trouble or self._trouble) if stored.has_leftovers else "")
         keys, size_bytes = intake.copied if intake is not None else (0, 0)
         report = report._replace(is_cleaning=False, copied_keys=keys, copied_bytes=size_bytes)
         if not stored.map.is_paused:
@@ -298,6 +316,12 @@ class LocalSteps:
                 fields |= {"is_prepared": True, "prepared_homes": intake.prepared[1]}
         return report._replace(**fields)
 
+    @property
+    def _store_trouble(self) -> str:
+        if self._job is not None and self._now_ms > self._exchange_ms + 2 * self._limits.silence_ms:
+            return "its datastore does not answer"
+        return "" if self._is_connected else "its datastore is not connected"
+
     def _positions(self, cluster_map: ClusterMap, intake: Intake) -> list[tuple[str, Position]] | None:
         lost = [cluster_map.layout.members[one] for one in cluster_map.lost]
         copies, datacenter = intake.positions(), cluster_map.participants[self._store.stored.id].dc
@@ -309,7 +333,7 @@ class LocalSteps:
     def _waits_for(self, cluster_map: ClusterMap) -> str:
         """A pause is short only if every log is nearly up to date, and the future peers are connected."""
         if self._intake is None:
-            return self._trouble or "its datastore is not connected"
+            return self._store_trouble or self._trouble or "it is about to copy keys"
         lost = [cluster_map.layout.members[one] for one in cluster_map.lost]
         for replica in self._replicas:
             name, role = replica.shard.name, replica.role
@@ -320,6 +344,7 @@ class LocalSteps:
             if isinstance(role, Leader) and (behind := next_logs.lagging(role, lost, self._limits.silence_ms)):
                 return f"{behind} is behind in shard {name}"
         if waits_for := self._intake.waits_for(self._now_ms):
+            waits_for = self._store_trouble or waits_for
             return f"{waits_for} (attempt {self._failures + 1}: {self._trouble})" if self._failures else waits_for
         address = self._host.unconnected()
         return f"it is not connected to {address} yet" if address else ""

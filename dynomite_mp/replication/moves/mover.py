@@ -15,18 +15,20 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from dynomite_mp.datastore.interface import Job
 from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.log.moves import (
     Abstention,
     Accept,
     Decided,
+    Declined,
     Envelope,
+    PartReceipt,
     Prepare,
     Promise,
     Pull,
     Pulled,
+    PulledPart,
     Report,
     frame_of,
     opened,
@@ -35,13 +37,13 @@ from dynomite_mp.replication.log.peers import REMOTE_SILENCES
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.replication.moves.agreement import Proposal, accepting
+from dynomite_mp.replication.moves.answers import Answers
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.local_steps import LocalSteps, agreed_positions, pause_obstacles
 from dynomite_mp.replication.moves.next_logs import latest_homes
 from dynomite_mp.replication.moves.pinning import differing, rings_of
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored
 from dynomite_mp.replication.moves.ranges import union
-from dynomite_mp.replication.moves.transfer import serve
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -50,6 +52,7 @@ IDLE_REPORT_MS: Final = 5000
 OUTSIDER_MS: Final = 4 * IDLE_TICK_MS  # so long a node that is no member is listed after its last report
 PAUSE_SILENCES: Final = 2  # the longest pause, and the time after which a node counts as absent
 AGAIN_MS, AGAIN_MOST_MS = 1000, 30_000  # between two pauses; it doubles
+OF_COPIES: Final = (Pull, Pulled, Declined, PulledPart, PartReceipt)
 
 
 class Mover:
@@ -66,6 +69,7 @@ class Mover:
         self.store = store
         self._contacts = contacts
         self.steps = LocalSteps(host, limits, store, self._send_to)
+        self._answers = Answers(host, limits, self.send)
         self.reports: dict[str, Report] = {}  # on the present map, by id
         self._outsiders: dict[str, tuple[Report, float]] = {}  # by address
         self._heard_ms: dict[str, float] = {}
@@ -234,16 +238,14 @@ class Mover:
         self._now_ms = self._host.monotonic_us() / 1000
         envelope, message = opened(frame)
         kind, own = type(message), self.map
-        if kind not in (Report, Decided, Prepare, Promise, Abstention, Accept, Pull, Pulled):
+        if kind not in (Report, Decided, Prepare, Promise, Abstention, Accept, *OF_COPIES):
             self.on_other(envelope, message)
             return
         if envelope.cluster and own.cluster and envelope.cluster != own.cluster:
             return
         self._heard_ms[envelope.sender] = self._now_ms
-        if kind is Pull:
-            self._serve(envelope, message)
-        elif kind is Pulled:
-            self.steps.on_pulled(message)
+        if kind in OF_COPIES:
+            self._on_copy(self._address_of(envelope), message)
         elif kind is Decided:
             self._learn(ClusterMap.from_plain(message.map), envelope.target)
         elif envelope.version != own.version:
@@ -279,17 +281,17 @@ class Mover:
             return None
         return Abstention(*vote) if after.abstains else Promise(*vote)
 
-    def _serve(self, envelope: Envelope, pull: Pull) -> None:
-        node = self._host.log
-        if node is None or (replica := node.replicas.get(pull.shard)) is None or not replica.status().is_open:
-            return
-
-        def job() -> Job[None]:
-            owns = self._host.keys_in(union(pull.ranges))
-            if pulled := (yield from serve(replica, pull, owns, lambda: node.connection, self._host.wall_us() // 1000)):
-                self.answer(envelope, pulled)
-
-        replica.add_chore(job())
+    def _on_copy(self, address: str, message: Pull | Pulled | Declined | PulledPart | PartReceipt) -> None:
+        if isinstance(message, Pull):
+            self._answers.on_pull(address, message)
+        elif isinstance(message, PartReceipt):
+            self._answers.on_receipt(address, message)
+        elif isinstance(message, PulledPart):
+            self.steps.on_part(address, message.shard, self._now_ms)
+            if pulled := self._answers.on_part(address, message):
+                self.steps.on_answer(pulled)
+        else:
+            self.steps.on_answer(message)
 
     def _learn(self, told: ClusterMap, target: str) -> None:
         """Takes a later map, and the id that the map has for this node's address."""
@@ -343,6 +345,7 @@ class Mover:
     def act(self) -> None:
         self._now_ms = self._host.monotonic_us() / 1000
         self._note_excluding()
+        self._answers.tick()
         self._drive()
         self.steps.act(self._now_ms, self._participants_reports())
         report = self._report()

@@ -18,8 +18,8 @@ from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import FORMAT, Ballot, Record
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
-from dynomite_mp.replication.moves.transfer import is_exact
 
 REMOTE_LAGS: Final = 2  # another datacenter may lag so many times longer than a follower
 

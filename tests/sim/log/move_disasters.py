@@ -5,16 +5,15 @@ which it begins. The logs are so small that they overflow. Clients write in the 
 """
 
 from collections import Counter
+from copy import deepcopy
 from random import Random
 
-from dynomite_mp.protocol.log.entries import RESERVED
-from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import status_of
 
 from . import disasters, runs
-from .disasters import DAMAGES, KEPT, SETTLE_S, Disaster
+from .disasters import DAMAGES, KEPT, Disaster
 from .ledger import Ledger, is_whole
 from .move_runs import STATES
 from .moves import MovingWorld, described
@@ -84,14 +83,23 @@ class MovingDisaster(Disaster):
         machine.stop_store()
 
     def damage(self, machine, change):
-        """The cluster map is one of the files in `data_dir`."""
-        disks = machine.disks
-        super().damage(machine, change)
-        self._kept.pop(machine, None)
+        """The cluster map is one of the files in `data_dir`. If the latest one is lost at all members, the operator
+        restores that file."""
+        world, disks = self.world, machine.disks
+        others = [one for one in world.members if one is not machine and one.stored.map == world.map]
+        stored = machine.stored
         if change is DAMAGES["older_machine"]:
-            machine.stored = self._maps[machine][-1]
-        elif machine.disks is not disks:
-            machine.stored = Stored()
+            at = self.rng.randrange(len(self.copies[machine]))
+            (machine.store.keys, disks), stored = deepcopy(self.copies[machine][at]), self._maps[machine][at]
+            change = lambda *_: machine.restore(disks)  # noqa: E731
+        if change in (DAMAGES["new_disk"], DAMAGES["new_data_dir"]):
+            change(self, machine)
+            stored = Stored() if machine.disks is not disks else stored
+        if others or machine.stored.map != world.map:
+            machine.stored = stored
+        super().damage(machine, change)
+        self._maps[machine].append(machine.stored)
+        self._kept.pop(machine, None)
 
     def order(self, machine, call):
         machine.happen(machine.life, lambda: machine.node and [call(one) for one in machine.node.replicas.values()])
@@ -106,7 +114,7 @@ class MovingDisaster(Disaster):
                 if gone := [key for key in self._kept.get(machine, set()) - found if any(one(key) for one in owns)]:
                     self.problems.append(f"{machine.member} has deleted keys that the cluster has: {gone}")
                 self._kept[machine] = found
-            world.at(30_000, self._watch)
+            world.at(100_000, self._watch)
 
     def _begin(self, name, machines):
         world, names = self.world, [one.name for one in self.world.machines.values()]
@@ -145,9 +153,9 @@ class MovingDisaster(Disaster):
 
     def _lead_up(self):
         world = self.world
-        super()._lead_up()
         for machine in world.machines.values():
             self._maps.setdefault(machine, []).append(machine.stored)
+        super()._lead_up()
         if self._wanted is None:
             self._wanted = world.change(**self._change, rate=self._rate)
             for machine in world.machines.values():
@@ -162,22 +170,12 @@ class MovingDisaster(Disaster):
     def _operate(self):
         """Take the first choice that `recover` offers."""
         for machine in self.world.machines.values():
-            for name, replica in machine.node.replicas.items() if machine.node else ():
-                record = unsealed(machine.store.keys.values.get(RESERVED + name.encode()))
-                if "FLUSHALL" in replica.trouble and self._may_be_foreign(record):
-                    self.note("the operator empties", machine.member)
-                    self.switch_off(machine)
-                    self.damage(machine, DAMAGES["new_disk"])
-                    self.switch_on(machine)
-                    return
+            for replica in machine.node.replicas.values() if machine.node else ():
                 if (stuck := replica.diagnosis()) and stuck.choices[0].leader and replica.trouble:
                     self.note("the operator chooses", stuck.choices[0])
                     self._has_chosen_leader = True
                     machine.happen(machine.life, replica.decide, (), stuck.choices[0].leader)
                     return
-
-    def _may_be_foreign(self, record):
-        return False
 
     def _judge(self):
         world = self.world

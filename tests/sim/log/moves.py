@@ -115,6 +115,7 @@ class MovingMachine(Machine):
         store = MapStore(Stored.decode(self.stored.encode()), lambda stored: setattr(self, "stored", stored))
         self.mover = Mover(self.host, self.world.limits, store, self._configured, self._contacts)
         self.follow()
+        self.has_crashed = False  # only the replicas that it had can have lost writes
         self.happen(self._life, self._tick, self._life)
         for other in self.world.machines.values():
             if other is not self:

@@ -1,0 +1,62 @@
+"""The size of a copy's pages, and the parts in which a large one arrives. Syncs, reloads and moves share this."""
+
+from collections.abc import Collection, Sequence
+from typing import Final, Generic, TypeVar
+
+from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.protocol.log.messages import Values
+from dynomite_mp.protocol.log.moves import Pulled
+
+PAGE_BYTES: Final = 1 << 20
+PAGE_KEYS_FIRST, PAGE_KEYS_MOST = 16, 4096
+SKIPPED_MOST: Final = 64
+
+Answer = TypeVar("Answer", Values, Pulled)
+
+
+def next_page_keys(page_keys: int, page: Sequence[Write], keys_most: int, bytes_most: int = PAGE_BYTES) -> int:
+    """Return how many keys to ask for after this page. The source's clients wait while it reads one."""
+    size_bytes = sum(len(write[3]) for write in page)
+    return max(1, min(2 * page_keys, keys_most, page_keys * bytes_most // max(size_bytes, 1)))
+
+
+class Pager(Generic[Answer]):
+    """What a receiver learns from each answer for its next request."""
+
+    def __init__(self) -> None:
+        self.is_portable = False
+        self.trouble = ""
+        self.begin_scan()
+
+    def begin_scan(self) -> None:
+        self.page_keys = PAGE_KEYS_FIRST
+        self._large: dict[bytes, None] = {}
+        self._parts: list[Answer] = []  # of the answer that is arriving
+
+    def skipped(self, dirty: Collection[bytes]) -> list[bytes]:
+        """Large keys that it has already. A scan may list a key twice."""
+        return [key for key in self._large if key not in dirty]
+
+    def resize(self, page: Sequence[Write], keys_most: int, bytes_most: int = PAGE_BYTES) -> None:
+        self.page_keys = next_page_keys(self.page_keys, page, keys_most, bytes_most)
+
+    def join(self, part: Answer) -> Answer | None:
+        """Return the whole answer with its last part. If its start was lost, the receiver has to ask again."""
+        parts = self._parts = self._parts if part.part else []
+        if part.part != len(parts) or (parts and (parts[0].number, parts[0].seq) != (part.number, part.seq)):
+            return None
+        parts.append(part)
+        if part.has_more:
+            return None
+        self._parts = []
+        return part._replace(writes=[write for one in parts for write in one.writes or ()]) if part.part else part
+
+    def note_large(self, page: Sequence[Write]) -> None:
+        if len(self._large) < SKIPPED_MOST:
+            self._large |= {one[2][0]: None for one in page if len(one[3]) > PAGE_BYTES and len(one[2]) == 1}
+
+    def note_refused(self, keys: Collection[bytes], refusal: str, *, were_portable: bool) -> None:
+        """Of the values that it has just stored. After a refusal, it asks for the form that any datastore takes."""
+        is_stuck = keys and were_portable
+        self.trouble = f"it cannot take the value of {next(iter(keys))!r:.200}: {refusal}" if is_stuck else ""
+        self.is_portable = self.is_portable or bool(keys)
