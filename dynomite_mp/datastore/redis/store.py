@@ -131,7 +131,9 @@ class RedisStore:
             self._transactions.evicted_keys = yield from self._transactions.count_evicted()
 
     def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
-        steps = about_each(b"UNLINK", remove)
+        groups = (remove[at : at + MSET_KEYS] for at in range(0, len(remove), MSET_KEYS))
+        is_mixed = NAME_MARK in b"".join(remove)  # it has keys of other databases
+        steps = about_each(b"UNLINK", remove) if is_mixed else [(0, request(b"UNLINK", *keys)) for keys in groups]
         try:
             replies = yield from self._write(steps, record)
         except Rejected as rejection:

@@ -24,14 +24,14 @@ NAME: Final = "move"  # of the record of the move's own connection
 FOLLOW_MS: Final = 20  # between two pulls that ask only for entries
 AGAIN_MS: Final = 200  # until a pull is repeated
 KEY_BYTES: Final = 256  # each key counts so much more against the rate, for the CPU time that it takes
-DELETED_KEYS: Final = 500
+DELETED_KEYS: Final = {True: 500, False: 4096}  # in one page, by whether the rate is limited
 SCANNED_BYTES: Final = 64  # so much counts each key that a deletion scans
 FULL: Final = "its datastore is out of memory; raise maxmemory, or abort the change"
 
 
-def delete_keys(store: Datastore, cursor: int) -> Job[int]:
+def delete_keys(store: Datastore, cursor: int, rate: int) -> Job[int]:
     """One page of the keys of its ranges. Returns the next cursor, or 0."""
-    cursor, keys = yield from store.scan(cursor, DELETED_KEYS)
+    cursor, keys = yield from store.scan(cursor, DELETED_KEYS[rate > 0])
     if keys:
         yield from store.save(RECORD, keys)
     return cursor
@@ -39,7 +39,7 @@ def delete_keys(store: Datastore, cursor: int) -> Job[int]:
 
 def deletion_ms(rate: int) -> float:
     """The time that the rate demands between two pages of a deletion."""
-    return 1000 * DELETED_KEYS * SCANNED_BYTES / rate if rate else 0.0
+    return 1000 * DELETED_KEYS[True] * SCANNED_BYTES / rate if rate else 0.0
 
 
 @dataclass(slots=True)
@@ -210,7 +210,7 @@ class Intake:
                 self._host.disk(shard.name)  # its directory tells the cleanup which record to delete
             yield from self._store_records({shard.name: next_logs.empty_record(self._map) for shard in self._shards})
             yield from self._store.save(RECORD)
-        self._leftovers = (yield from delete_keys(self._store, self._leftovers)) if self.ranges else 0
+        self._leftovers = (yield from delete_keys(self._store, self._leftovers, self._map.rate)) if self.ranges else 0
         if self._leftovers:
             self._page_ms = now_ms + deletion_ms(self._map.rate)
         else:

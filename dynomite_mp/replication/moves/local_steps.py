@@ -34,6 +34,7 @@ from dynomite_mp.replication.moves.transfer import Interrupted
 log = logging.getLogger("dynomite_mp.io")
 
 NO_LEADER: Final = "shard %s has no elected leader; if most of its replicas are lost, run `dynomite-mp recover`"
+EVERYTHING: Final = ((0, LARGEST_TOKEN),)
 
 
 def agreed_positions(reports: Mapping[str, Report | None]) -> dict[str, Position] | None:
@@ -193,10 +194,9 @@ class LocalSteps:
             for replica in self._replicas[:1]:
                 replica.add_chore(look(replica))
         outdated = [replica.copy for replica in self._replicas if replica.copy.may_be_outdated]
-        everything = ((0, LARGEST_TOKEN),)
         if not outdated or self._takes_part:
             return
-        if self._store.save(replace(self._store.stored, held=everything, has_leftovers=True, awaits_others=True)):
+        if self._store.save(replace(self._store.stored, held=EVERYTHING, has_leftovers=True, awaits_others=True)):
             self._cleaning = None
             for copy in outdated:
                 copy.may_be_outdated = False
@@ -276,12 +276,13 @@ class LocalSteps:
             yield from self._cleaning[0].open()
         store, cursor = self._cleaning
         if ranges:
-            cursor, self._trouble = (yield from delete_keys(store, cursor)), ""
+            cursor, self._trouble = (yield from delete_keys(store, cursor, cluster_map.rate)), ""
             self._cleaning, self._next_ms = (store, cursor), self._now_ms + deletion_ms(cluster_map.rate)
             if cursor:
                 return
         former = self.former_shards(cluster_map, me)
-        positions = yield from store.positions()
+        is_outdated = self._store.stored.held == EVERYTHING  # only then is it worth a second scan
+        positions = (yield from store.positions()) if is_outdated else []
         current = {replica.shard.name for replica in self._replicas}
         yield self._host.forget([*former, NAME, *(one for one in positions if current and one not in current)])
         self._host.remove_files(former)

@@ -37,6 +37,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 OPEN, HELD = 0, -1
 SYNC_MS: Final = 2000  # the longest delay of `appendfsync everysec`
+REUSED_BYTES: Final = 8 << 20
 NO_MEMBER: Final = WIRE_ERRORS["no_member"].code
 UNDECIDED: Final = WIRE_ERRORS["map_undecided"].code
 
@@ -200,6 +201,8 @@ class MoveService:
     def connect(self, is_wanted: bool) -> None:
         store, steps = self._context.datastore, self.mover.steps
         if is_wanted and self._store_link is None and store is not None:
+            # Once it has freed such a block, glibc reuses the memory of a copy's pages instead of mapping it anew.
+            bytes(REUSED_BYTES)
 
             def on_change(is_up: bool) -> None:
                 steps.on_datastore(is_up)
