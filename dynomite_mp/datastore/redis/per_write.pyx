@@ -28,6 +28,7 @@ from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 cdef enum:
+    MSET_MOST = 2048
     JOINED_BYTES_MOST = 16384       # a larger command costs more by its size than by being a request of its own
     JOINED_SCRIPT_BYTES_MOST = 65536
     MARK = 0xff                     # the first byte of the keys of other databases, and of the log's own
@@ -93,6 +94,53 @@ def about_each(bytes word, names):
     """That command for each key, behind its database."""
     cdef ByteBuffer room = ByteBuffer()
     return [about(word, name, room) for name in names]
+
+
+def joined_strings(list names, bytes reply, list ends):
+    """Turn the RESP2 reply to an MGET into one MSET, copying each value once. `ends` are the replies to PEXPIRETIME,
+    if any key expires. Returns its keys, the MSET, and the index and value of each key that it leaves out."""
+    cdef ByteBuffer room = ByteBuffer()
+    cdef Buf* heads = &room.buf
+    cdef const char* p = reply
+    cdef char* out
+    cdef bytes name
+    cdef Py_ssize_t[MSET_MOST + 1] head_ends
+    cdef Py_ssize_t[MSET_MOST] starts, sizes
+    cdef Py_ssize_t index, start, length, count = 0, total = 0, at = reply.index(b"\n") + 1
+    if len(names) > MSET_MOST or int(reply[1:at]) != len(names):
+        raise ValueError("the reply to MGET does not match its keys")
+    keys, others, head_ends[0] = [], [], 0
+    for index in range(len(names)):
+        name, start, length = names[index], at, 0
+        if p[at + 1] == c"-":
+            at += 5
+            others.append((index, None))
+            continue
+        at += 1
+        while p[at] != c"\r":
+            length = 10 * length + p[at] - c"0"
+            at += 1
+        at += length + 4
+        if ends and ends[index] != b":-1\r\n":
+            others.append((index, reply[at - length - 2:at - 2]))
+            continue
+        if put_bulk(heads, name, len(name)) < 0:
+            raise MemoryError
+        keys.append(name)
+        starts[count], sizes[count], head_ends[count + 1] = start, at - start, buf_len(heads)
+        total += at - start
+        count += 1
+    cdef bytes first = b"*%d\r\n$4\r\nMSET\r\n" % (2 * count + 1)
+    cdef bytes command = PyBytes_FromStringAndSize(NULL, len(first) + buf_len(heads) + total)
+    out = command
+    memcpy(out, <const char*>first, len(first))
+    out += len(first)
+    for index in range(count):
+        length = head_ends[index + 1] - head_ends[index]
+        memcpy(out, buf_ptr(heads) + head_ends[index], length)
+        memcpy(out + length, p + starts[index], sizes[index])
+        out += length + sizes[index]
+    return tuple(keys), command, others
 
 
 cpdef tuple expectation(bytes name, deadline):

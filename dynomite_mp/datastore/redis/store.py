@@ -10,7 +10,7 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
 
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
-from itertools import accumulate, chain, compress
+from itertools import accumulate
 from typing import Any, Final
 
 import hiredis
@@ -21,7 +21,7 @@ from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.own_clock import OwnClock
-from dynomite_mp.datastore.redis.per_write import about_each, are_expected, split_name, steps_of, to_apply
+from dynomite_mp.datastore.redis.per_write import about_each, are_expected, joined_strings, split_name, steps_of, to_apply
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
@@ -42,7 +42,7 @@ ELEMENTS_AT_ONCE: Final = 1000
 MEASURED_MOST: Final = 64
 PERSISTENT: Final = b":-1\r\n"
 MSET_KEYS: Final = 2048  # a full datastore gets the command through a script, which takes 8,000 arguments
-JOINED_BYTES, PAGE_BYTES = 64 << 10, 2 << 20
+PAGE_BYTES: Final = 2 << 20
 NONE_EXPIRE: Final = re.compile(rb"\ndb0:keys=\d+,expires=0\b")
 LARGEST: Final = request(b"CONFIG", b"GET", b"proto-max-bulk-len")
 LARGEST_BYTES: Final = 512 << 20
@@ -316,34 +316,26 @@ class RedisStore:
         return writes
 
     def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
-        """Reads the strings of database 0 with MGET, because DUMP would compress and checksum each of them. The small
-        ones without a deadline become MSETs, so that neither side takes a step of Python for each."""
+        """Reads the strings of database 0 with MGET, because DUMP would compress and checksum each of them. Those
+        without a deadline become MSETs, so that neither side takes a step of Python for each."""
         left, pieces = list(keys), Pieces(self.pause)
         if not left or is_portable or not self._has_expiretime or NAME_MARK in b"".join(left):
             return (yield from self._dumps(left, is_portable, now_ms, pieces))
-        asked = request(b"MGET", *left)
-        sizes, found = yield from self._transactions.one_by_one([(0, request(b"INFO", b"keyspace")), (0, asked)], 2)
-        if is_error(found):
+        groups = [left[at : at + MSET_KEYS] for at in range(0, len(left), MSET_KEYS)]
+        steps = [(0, request(b"INFO", b"keyspace")), *((0, request(b"MGET", *names)) for names in groups)]
+        sizes, *replies = yield from self._transactions.one_by_one(steps, 2)
+        if any(map(is_error, replies)):
             return (yield from self._dumps(left, is_portable, now_ms, pieces))
-        if len(found) >= PAGE_BYTES:
-            return (yield from self._large_page(left, found, now_ms, pieces))
-        values = _parsed(found)
-        names, ends = left, []
-        if None in values:
-            left = [name for name, value in zip(names, values, strict=True) if value is None]
-            are_strings = [value is not None for value in values]
-            names, values = list(compress(names, are_strings)), list(compress(values, are_strings))
-        else:
-            left = []
-        if not NONE_EXPIRE.search(sizes):
-            ends = yield from self._about_each(b"PEXPIRETIME", names)
-        writes: list[Write] = []
-        if ends.count(PERSISTENT) < len(ends):
-            names, values = _take_single(writes, names, values, ends)
-        for at in range(0, len(names), MSET_KEYS):
-            own = tuple(names[at : at + MSET_KEYS])
-            pairs = chain.from_iterable(zip(own, values[at : at + MSET_KEYS], strict=True))
-            writes.append((OVERWRITE, 0, own, request(b"MSET", *pairs), b"", 0))
+        writes, left = list[Write](), []
+        for names, found in zip(groups, replies, strict=True):
+            if len(found) >= PAGE_BYTES:
+                writes += yield from self._large_page(names, found, now_ms, pieces)
+                continue
+            ends = [] if NONE_EXPIRE.search(sizes) else (yield from self._about_each(b"PEXPIRETIME", names))
+            keys, command, others = joined_strings(names, found, ends)
+            writes += [(OVERWRITE, 0, keys, command, b"", 0)] if keys else ()
+            writes += [_expiring(names[at], value, int(ends[at][1:])) for at, value in others if value is not None]
+            left += [names[at] for at, value in others if value is None]
         return writes + (yield from self._dumps(left, is_portable, now_ms, pieces))
 
     def _large_page(self, names: list[bytes], found: bytes, now_ms: int, pieces: Pieces) -> Job[list[Write]]:
@@ -398,22 +390,10 @@ def _length_check(name: bytes, size_bytes: int) -> Write:
     return MODIFY, 0, (name,), request(b"STRLEN", name), b":%d\r\n" % size_bytes, 0
 
 
-def _take_single(
-    writes: list[Write], names: list[bytes], values: list[bytes], ends: list[bytes]
-) -> tuple[list[bytes], list[bytes]]:
-    """Add a write for each string that is large or has a deadline. Return the names and values of the others."""
-    others: tuple[list[bytes], list[bytes]] = [], []
-    for name, value, end in zip(names, values, ends, strict=True):
-        deadline = int(end[1:])
-        if deadline == -1 and len(value) < JOINED_BYTES:
-            others[0].append(name)
-            others[1].append(value)
-        elif deadline == -2:  # it has expired since it was read
-            writes.append((OVERWRITE, 0, (name,), request(b"UNLINK", name), b"", 0))
-        else:
-            expiry = (b"PXAT", deadline) if deadline >= 0 else ()
-            writes.append((OVERWRITE, 0, (name,), request(b"SET", name, value, *expiry), b"", max(deadline, 0)))
-    return others
+def _expiring(name: bytes, value: bytes, deadline: int) -> Write:
+    if deadline < 0:  # it has expired since it was read
+        return OVERWRITE, 0, (name,), request(b"UNLINK", name), b"", 0
+    return OVERWRITE, 0, (name,), request(b"SET", name, value, b"PXAT", deadline), b"", deadline
 
 
 def _parsed(reply: bytes) -> Any:

@@ -61,6 +61,8 @@ def about_mode(report: bytes) -> bytes:
 
 def move_request(frame: bytes, part_bytes: int) -> bytes:
     """A frame about the cluster map, cut into parts as by `log_request`."""
+    if len(frame) <= part_bytes:  # a page of a copy is copied only once
+        return b"".join((b"*3\r\n$4\r\nDYNO\r\n$4\r\nMOVE\r\n$%d\r\n" % len(frame), frame, b"\r\n"))
     return request(b"DYNO", b"MOVE", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))
 
 

@@ -3,33 +3,42 @@
 make accept TOPIC=moves_seeds ARGS="--first 17 --seeds 1"
 
 With `--losses`, a cluster of two racks or two datacenters loses a machine for good. 96 seeds cover all cases.
+With `--disasters`, any number of nodes in up to three datacenters fail, and the logs overflow.
 """
 
 import argparse
 import logging
 import traceback
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
+from typing import Any
 
 from tests.kit.one_node import Findings
+from tests.sim.log.move_disasters import MovingDisaster
 from tests.sim.log.move_losses import Loss, loss_of
 from tests.sim.log.move_runs import Run, plan_of
 
 TOPIC = "moves"
 TITLE = "a simulated change ends or is aborted, and keeps every write, whichever node fails in whichever state"
 SHOWN = 3
+RUNS: dict[str, Callable[[int], Any]] = {
+    "faults": lambda seed: Run(plan_of(seed), seed),
+    "losses": lambda seed: Loss(*loss_of(seed), seed),
+    "disasters": MovingDisaster,
+}
 
 
-def outcome_of(seed: int, *, is_loss: bool) -> tuple[bool, list[str]]:
-    """Return whether the victim has reached its state, and what went wrong."""
+def outcome_of(seed: int, *, kind: str) -> tuple[bool, list[str]]:
+    """Return whether the victim has reached its state, and what went wrong with what has happened."""
     logging.disable(logging.CRITICAL)
-    run = Loss(*loss_of(seed), seed) if is_loss else Run(plan_of(seed), seed)
+    run = RUNS[kind](seed)
     try:
         run.go()
     except Exception:  # an invariant of the product, or a change that does not end
         run.problems.append(traceback.format_exc(-3))
-    return run.has_struck, run.problems[:SHOWN]
+    events = run.events if kind == "disasters" else [str((loss_of if kind == "losses" else plan_of)(seed))]
+    return run.has_struck, [*run.problems[:SHOWN], *events] if run.problems else []
 
 
 def main(argv: Sequence[str]) -> int:
@@ -38,16 +47,17 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--short", action="store_const", dest="seeds", const=24)
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--jobs", type=int, default=2)
-    parser.add_argument("--losses", action="store_true")
+    parser.add_argument("--losses", action="store_const", dest="kind", const="losses", default="faults")
+    parser.add_argument("--disasters", action="store_const", dest="kind", const="disasters")
     options = parser.parse_args(list(argv))
     seeds, failed, struck = range(options.first, options.first + options.seeds), [], 0
     with ProcessPoolExecutor(options.jobs) as pool:
-        outcomes = pool.map(partial(outcome_of, is_loss=options.losses), seeds)
+        outcomes = pool.map(partial(outcome_of, kind=options.kind), seeds)
         for seed, (has_struck, problems) in zip(seeds, outcomes, strict=True):
             struck += has_struck
             if problems:
                 failed.append(seed)
-                print(f"seed {seed}: {(loss_of if options.losses else plan_of)(seed)}", *problems, sep="\n", flush=True)
+                print(f"seed {seed}:", *problems, sep="\n", flush=True)
     findings = Findings()
     findings.check(not failed, f"{len(failed)} of {len(seeds)} seeds fail {failed or ''}; {struck} had their fault")
     return findings.code

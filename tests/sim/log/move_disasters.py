@@ -73,6 +73,7 @@ class MovingDisaster(Disaster):
         self._rate, self._states = rng.choice(RATES), sorted(rng.choices(range(len(STATES)), k=3))
         self.events = [f"{shape} {remote} {name} rate={self._rate} {self.level} {log_bytes=}"]
         self.problems, self.declared = [], []
+        self.has_struck = False  # whether a round of faults has begun during the change
         self.copies = {machine: [] for machine in self.world.machines.values()}
         self.has_wrong_clocks = self._is_over = self._has_chosen_leader = self._has_aborted = False
         self._kept_counts, self._kept, self._maps, self._wanted = Counter(), {}, {}, None
@@ -163,6 +164,7 @@ class MovingDisaster(Disaster):
                 self.copies.setdefault(machine, [(machine.store.snapshot(), {})])
         name, watched = list(STATES)[self._states.pop(0)], self.rng.choice(list(world.machines.values()))
         world.run(4, lambda: (watched.mover and STATES[name](watched.mover)) or world.has_changed(), every_us=0)
+        self.has_struck |= not world.has_changed()
         self.note("waited for", name, "at", watched.address, "until version", world.map.version)
         world.shards = world.map.layout.shards["dc1"]
         return list(world.machines.values())

@@ -1,0 +1,109 @@
+"""What a move gains from the copier, and what `topology status` says while a copy waits."""
+
+import pytest
+
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.moves.status import status_of
+from dynomite_mp.replication.moves.transfer import Transfer
+from tests.sim.log import runs
+from tests.sim.log.move_disasters import MovingDisaster
+from tests.sim.log.moves import MovingWorld, described
+
+KEYS, LARGE_BYTES = 100, 2_000_000
+SMALL = Limits(recent_bytes=500, part_bytes=1024)
+
+
+def filled(limits=SMALL):
+    world = MovingWorld(1, 3, limits=limits)
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    for number in range(KEYS):
+        assert runs.ask(world.members[0], "SET", f"k{number}", "v", level="DC_QUORUM") == b"OK"
+    return world
+
+
+def add_rack(world, rate=10_000):
+    """Return the new machine and its source, once the copy has begun."""
+    world.change(add=[("dc1", "r9")], rate=rate)
+    new = list(world.machines.values())[-1]
+    assert world.run(5, lambda: new.mover.steps._intake and new.mover.steps._intake._sources[0].pull, every_us=0)
+    return new, world.machines[new.mover.steps._intake._sources[0].nodes[0].address]
+
+
+def waits_for(new):
+    return next(row["waits_for"] for row in status_of(new.mover)["nodes"] if row["address"] == new.address)
+
+
+def finish(world, count=KEYS):
+    assert world.run(60, world.is_settled), described(world)
+    first, *others = world.contents(None).values()
+    assert len(first) == count
+    assert others == [first] * 3
+
+
+def test_a_large_value_resumes_after_a_lost_connection(monkeypatch, caplog):
+    monkeypatch.setattr("dynomite_mp.replication.log.local_copy.PUT_BYTES", 1000)  # the answer is several messages
+    world = filled()
+    assert runs.ask(world.members[0], "SET", "large", "x" * LARGE_BYTES, level="DC_QUORUM") == b"OK"
+    assert world.run(10, world.is_settled)
+    world.local_bytes_per_s, world.local_bytes = 250_000, 0  # it takes longer than a request's timeout
+    new, source = add_rack(world, rate=0)
+    assert world.run(10, lambda: world.local_bytes > LARGE_BYTES / 2)
+    assert waits_for(new) == f"it is receiving large values from {source.address}"
+    heal = runs.partition(world, [new.name], [source.name])
+    world.run(1)
+    heal()
+    assert world.run(10, lambda: b"large" in new.store.keys.values)
+    assert world.local_bytes < 1.4 * LARGE_BYTES
+    finish(world, KEYS + 1)
+    assert "again" not in caplog.text
+
+
+def test_the_source_keeps_its_log_while_the_future_owner_stalls(caplog):
+    world = filled()
+    new, _ = add_rack(world)
+    world.run(0.3)
+    heal = runs.partition(world, [new.name], [one.name for one in world.members])
+    for number in range(KEYS):
+        assert runs.ask(world.members[0], "SET", f"k{number}", "w" * 100, level="DC_QUORUM") == b"OK"
+        world.run(0.03)
+    heal()
+    finish(world)
+    assert "again" not in caplog.text
+
+
+def test_the_status_says_why_the_source_sends_no_keys():
+    world = filled()
+    new, source = add_rack(world)
+    source.stop_store()
+    world.run(2)
+    assert waits_for(new) == f"its source {source.address} cannot send keys: the datastore is not connected"
+    source.start_store()
+    finish(world)
+
+
+def test_a_wrong_clock_at_the_future_owner_costs_no_key():
+    world = filled()
+    assert runs.ask(world.members[0], "SET", "expiring", "v", "EX", 100, level="DC_QUORUM") == b"OK"
+    new, _ = add_rack(world)
+    assert world.run(10, lambda: b"expiring" in new.store.keys.values, every_us=0)
+    new.clock_offset_us = 200_000_000
+    new.store.execute([b"SCAN", b"0", b"COUNT", b"1000"], new.wall_us() // 1000)  # as Redis expires keys by itself
+    assert world.run(2, lambda: "its clock differs" in waits_for(new))
+    new.clock_offset_us = 0
+    finish(world, KEYS + 1)
+
+
+def test_a_future_owner_of_the_last_release_gets_each_answer_as_one_frame(monkeypatch):
+    pull = Transfer.pull
+    monkeypatch.setattr(Transfer, "pull", lambda *given, **named: pull(*given, **named)._replace(scan=0, skip=()))
+    monkeypatch.setattr("dynomite_mp.replication.moves.answers.Answers.on_part", None)
+    world = filled()
+    assert runs.ask(world.members[0], "SET", "large", "x" * LARGE_BYTES, level="DC_QUORUM") == b"OK"
+    add_rack(world, rate=0)
+    finish(world, KEYS + 1)
+
+
+@pytest.mark.parametrize("seed", [9])
+def test_a_change_survives_disasters(seed):
+    assert MovingDisaster(seed).go().problems == []
