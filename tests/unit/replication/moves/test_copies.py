@@ -64,9 +64,9 @@ def test_the_source_keeps_its_log_while_the_future_owner_stalls(caplog):
     new, _ = add_rack(world)
     world.run(0.3)
     heal = runs.partition(world, [new.name], [one.name for one in world.members])
-    for number in range(KEYS):
+    for number in range(20):
         assert runs.ask(world.members[0], "SET", f"k{number}", "w" * 100, level="DC_QUORUM") == b"OK"
-        world.run(0.03)
+    world.run(2)
     heal()
     finish(world)
     assert "again" not in caplog.text
