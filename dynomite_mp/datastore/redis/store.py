@@ -21,7 +21,14 @@ from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.own_clock import OwnClock
-from dynomite_mp.datastore.redis.per_write import about_each, are_expected, joined_strings, split_name, steps_of, to_apply
+from dynomite_mp.datastore.redis.per_write import (
+    about_each,
+    are_expected,
+    joined_strings,
+    split_name,
+    steps_of,
+    to_apply,
+)
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
