@@ -343,6 +343,7 @@ _LATER: tuple[Row, ...] = (
         "sentinel_subcommand",
         "-ERR dynomite-mp: SENTINEL {name} is not served, because the nodes elect their own leaders; see SENTINEL HELP",
     ),
+    ("no_master", "-ERR dynomite-mp: this node names no master, because it cannot serve; ask another Sentinel"),
     ("not_at_sentinel", "-ERR unknown command {name}: this is the Sentinel port; connect to the master that it names"),
     ("sentinel_subscriptions", "-ERR dynomite-mp: the Sentinel port takes 256 subscriptions of 256 bytes; use fewer"),
     (

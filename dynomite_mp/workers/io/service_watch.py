@@ -117,7 +117,7 @@ class Sources:
 
 
 class ServiceWatch:
-    """`on_change` is called when the obstacle, the quorum or the masters have changed."""
+    """`on_change` is called when the obstacle, the quorum, the masters or the readers have changed."""
 
     def __init__(self, sources: Sources, broadcasts: Broadcasts, slab: SlabWriter, *, is_first: bool) -> None:
         self.outlook = Outlook()
@@ -128,7 +128,7 @@ class ServiceWatch:
         self._slab = slab
         self._is_first = is_first
         self._loop = asyncio.get_running_loop()
-        self._contacts: dict[str, Contact] = {}
+        self._contacts: dict[str, Contact] = {}  # by peer address, because a topology change renames the members
         self._asked_s: dict[str, float] = {}
         self._refusing_until_s: dict[str, float] = {}
         self._me = ""
@@ -303,14 +303,14 @@ class ServiceWatch:
         for name, member in members.items():
             rows = [replica for view in own for replica in view.replicas if replica.member == name]
             is_reachable = name in reached or member.node.is_local
-            contact = self._contact(name, member, is_reachable)
+            contact = self._contact(member, is_reachable)
             offset, lag_ms = sum(row.offset for row in rows), max((row.lag_ms for row in rows), default=0)
             place = place_of(member.node)
             peers.append(Peer(name, contact, is_reachable, name in readers, bool(rows), offset, lag_ms, place))
         return tuple(peers)
 
-    def _contact(self, name: str, member: Member, is_reachable: bool) -> Contact:
-        own = own_contact(self._sources.config())
+    def _contact(self, member: Member, is_reachable: bool) -> Contact:
+        own, name = own_contact(self._sources.config()), member.node.address
         if member.node.is_local:
             return replace(own, host=own.host or ("" if is_wildcard(member.node.host) else member.node.host))
         if not is_reachable:  # it may come back with other settings
@@ -348,5 +348,5 @@ def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
 
 
 def _essence(outlook: Outlook) -> object:
-    contacts = [one.contact for one in outlook.peers if one.member in outlook.masters]
+    contacts = [one.contact for one in outlook.peers if one.member in outlook.masters or one.is_reader]
     return outlook.obstacle, outlook.lacks_quorum, outlook.masters, contacts

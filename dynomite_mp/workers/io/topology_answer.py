@@ -7,6 +7,7 @@ gossip process. The document is built at most once a second, so frequent request
 import json
 import os
 from collections.abc import Iterable
+from dataclasses import replace
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import NodeState
@@ -63,4 +64,5 @@ class TopologyAnswer:
 
     def _member(self, row: NodeRow, is_there: bool) -> Member:
         tls_port = row.tls_port if row.client_port else self._identity.tls_port
-        return Member(row.node(), row.client_port or self._identity.client_port, is_there, tls_port)
+        node = replace(row.node(), generation=self._view.topology.local.generation)  # part of its name in the log
+        return Member(node, row.client_port or self._identity.client_port, is_there, tls_port)

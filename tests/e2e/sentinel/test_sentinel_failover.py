@@ -12,7 +12,7 @@ import redis
 
 from dynomite_mp.client import DynoRedis
 from tests.kit.cluster import LAYOUTS, rest, running_cluster
-from tests.kit.faults import FAULTS, running_stage
+from tests.kit.faults import FAULTS, both_ways, running_stage
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
 from tests.kit.scenarios.load_balancer import PORT, haproxy, writers
 from tests.kit.sentinel import SENTINEL_PORT, SERVICE, ask, fields, named_master, open_sentinel_ports, passes
@@ -69,6 +69,34 @@ def test_subscribers_are_told_the_new_master(stage, name):
                 wait_for(lambda: client.call("SET", "k", name) == b"OK", 60, "a write")
 
 
+def test_the_patterns_of_node_redis_hear_of_a_hanging_master(stage):
+    old, witness, _ = master_first(stage)
+    with Resp(witness.host, SENTINEL_PORT, 60) as listener, witness.connect(60) as application:
+        listener.call("PSUBSCRIBE", "[-+]sdown")
+        application.call("PSUBSCRIBE", "*sdown")
+        with fault(stage, "pause-node", old):
+            wait_for(lambda: listener.reply()[3].startswith(f"slave {old.host}:{CLIENT_PORT} ".encode()), 60)
+            assert named_master(witness) != old.host
+            assert application.call("PING") == [b"pong", b""]
+
+
+def test_a_master_learns_a_host_from_a_sentinel_that_has_no_link_to_it(stage, block):
+    if not stage.allows("partition"):
+        pytest.skip("a partition needs root and nftables")
+    master, asked, _ = master_first(stage)
+    seeker = block.take()
+    stage.cuts.cut(both_ways([master], [asked]))
+    try:
+        host = wait_for(lambda: named_master(asked, seeker), 60, "a master")
+        named = next(node for node in stage.cluster.nodes if node.host == host)
+        with Resp(host, CLIENT_PORT, 60, seeker) as client:
+            assert client.call("PING") == b"PONG"
+            with fault(stage, "partition", named):
+                assert client.at_eof()
+    finally:
+        stage.cuts.heal()
+
+
 def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
     old, witness, _ = master_first(stage)
     seeker, stranger = block.take(), block.take()
@@ -83,7 +111,8 @@ def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
                 pytest.fail(f"a Sentinel client has got the reply {found.call('INCR', 'n')!r}")
             assert idle.at_eof()
             assert named_master(old) is None
-            assert "s_down" in fields(ask(old, "SENTINEL", "MASTER", SERVICE))["flags"]
+            assert "s_down" in fields(ask(old, "SENTINEL", "MASTERS")[0])["flags"]
+            assert "ask another Sentinel" in str(ask(old, "SENTINEL", "MASTER", SERVICE))
             assert "NOQUORUM" in str(ask(old, "SENTINEL", "CKQUORUM", SERVICE))
             assert not passes(old, "ready") and not passes(old, "synced") and passes(old, "live")
             assert plain.call("PING") == b"PONG"

@@ -1,4 +1,4 @@
-"""Every node is a Redis Sentinel: SENTINEL, `+switch-master`, and the role that ROLE and INFO report.
+"""Every node is a Redis Sentinel: SENTINEL, its events, and the role that ROLE and INFO report.
 
 The "master" is a node that can serve (workers.io.service_watch). A client asks one node and connects to another, so the
 nodes tell each other which hosts use Sentinel.
@@ -23,12 +23,12 @@ from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply, error_line, no_array
 from dynomite_mp.replication.serving import master_for
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
-from dynomite_mp.workers.io.commands.channels import Channels
+from dynomite_mp.workers.io.commands.channels import PATTERN, Channels
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.sentinel_events import CHANNELS, SWITCH_MASTER, Named, events_between
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.service_watch import LOOK_S, STARTING, STOPPING, Outlook, Peer, ServiceWatch, own_contact
 
-SWITCH_MASTER: Final = b"+switch-master"
 NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
 OWN_LIBRARY: Final = b"(dynomite-mp)"  # see client.redis_versions.library_options
 HOSTS_MOST: Final = 65536
@@ -37,7 +37,9 @@ TELL_WAIT_S: Final = 0.05  # clients give a Sentinel as little as 0.1 s
 REPLICA_ROLE_S: Final = 60.0
 SWEEP_S: Final = 0.25
 TELL_SILENCES: Final = 2  # a node that is still reachable after that is not partitioned
+THIRD_NODES: Final = 3
 WITHOUT_QUORUM: Final = frozenset(map(error_line, ("no_leader", "no_majority", "outcome_unknown")))
+NO_MEMBER: Final = error_line("no_member")
 NAMES_MASTER: Final = frozenset({b"get-master-addr-by-name", b"master", b"masters"})
 HELP: Final = (
     "SENTINEL <subcommand> [<arg> ...]. Subcommands are:", "CKQUORUM <master-name>",
@@ -61,7 +63,8 @@ class SentinelHosts:
         self._told: dict[tuple[str, bool], tuple[float, asyncio.Future[list[None]]]] = {}
         self._untold: set[tuple[str, bool]] = set()  # they have asked again since their broadcast
         self._informed: dict[str, set[str]] = {}  # by member: the hosts that it is known to have
-        context.broadcasts.handlers["sentinel_host"] = self._note
+        self._peers: Iterable[Peer] = ()
+        context.broadcasts.handlers |= {"sentinel_host": self._note, "sentinel_host_for": self._pass_on}
 
     def __contains__(self, host: str) -> bool:
         return host in self._asked_for_replicas_s
@@ -90,6 +93,13 @@ class SentinelHosts:
         else:  # a node that is late fails at once
             await asyncio.sleep(LOOK_S)
 
+    async def inform_through(self, third: Peer, host: str, peer: Peer) -> None:
+        """The link to the peer may be cut while the log reaches it through a third node."""
+        if any(await self._context.broadcasts.ask(third.place, "sentinel_host_for", host, peer.place)):
+            self.count_as_informed(host, peer)
+        else:
+            await asyncio.sleep(LOOK_S)
+
     def count_as_informed(self, host: str, peer: Peer) -> None:
         hosts = self._informed.setdefault(peer.member, set())
         if len(hosts) >= HOSTS_MOST:
@@ -98,6 +108,7 @@ class SentinelHosts:
 
     def follow(self, outlook: Outlook) -> None:
         """An unreachable node may have restarted."""
+        self._peers = outlook.peers
         reachable = {one.member for one in outlook.peers if one.is_reachable}
         self._informed = {member: hosts for member, hosts in self._informed.items() if member in reachable}
 
@@ -108,6 +119,16 @@ class SentinelHosts:
         self._untold -= due
         for host, wants_replicas in due:
             self.add(host, wants_replicas=wants_replicas)
+
+    def _pass_on(self, host: str, place: str) -> bool:
+        """Return whether the node at `place` has confirmed the host. If it has not, tell it."""
+        peer = next((one for one in self._peers if one.place == place and one.is_reachable), None)
+        if peer is None:
+            return False
+        if not self.uninformed(host, [peer]):
+            return True
+        self._context.spawn(self.inform(host, peer))
+        return False
 
     def _note(self, host: str, wants_replicas: bool) -> bool:
         known = self._asked_for_replicas_s
@@ -130,6 +151,7 @@ class Sentinel:
         self._blocked = blocked
         self._hosts = SentinelHosts(context)
         self._announced = Outlook()  # the last one that had a master
+        self._has_master = False
         self._sweep: asyncio.Task[None] | None = None
         self._with_name: dict[bytes, Answer] = {
             b"get-master-addr-by-name": self._address,
@@ -199,6 +221,8 @@ class Sentinel:
     def _reply(self, session: Session, outlook: Outlook, verb: bytes, name: str) -> bytes:
         if verb in self._without_name:
             return encode_reply(self._without_name[verb](session, outlook), session.protocol)
+        if verb == b"master" and self.master_of(session, outlook) is None:
+            return error_line("no_master")  # node-redis asks the next Sentinel only after an error
         reply = self._with_name[verb](session, outlook, name)
         return no_array(session.protocol) if reply is None else encode_reply(reply, session.protocol)
 
@@ -215,18 +239,24 @@ class Sentinel:
     ) -> bytes:
         """Wait until each node of the reply has confirmed the client's host, or a failover has replaced that node.
 
-        The log can reach a node through a third one, and broadcasts cannot. So a node that stays reachable is named.
+        A node that does not confirm at once is also asked through the other nodes. The log has further ways to a node,
+        so one that stays reachable is named in the end.
         """
         context, host = self._context, _host_of(session)
         until_s = context.loop.time() + TELL_SILENCES * context.config.peer_silence_ms / 1000
         if verb == b"replicas":
             await asyncio.wait([told], timeout=TELL_WAIT_S)
-        while peers := self._uninformed(session, self._watch.outlook, verb):
+        thirds: list[Peer] = []
+        while peers := self._uninformed(session, outlook := self._watch.outlook, verb):
             for peer in peers:
                 if peer.is_reachable and context.loop.time() > until_s:
                     self._hosts.count_as_informed(host, peer)
             asked = [context.spawn(self._hosts.inform(host, peer)) for peer in peers]
+            ways = ((third, peer) for third in thirds for peer in peers if peer.is_reachable)
+            asked += [context.spawn(self._hosts.inform_through(third, host, peer)) for third, peer in ways]
             await asyncio.wait(asked, timeout=LOOK_S)
+            others = [one for one in outlook.peers if one.is_reachable and one.member != outlook.me]
+            thirds = [one for one in others if one not in peers][:THIRD_NODES]
         return self._reply(session, self._watch.outlook, verb, name)
 
     def _address(self, session: Session, outlook: Outlook, _name: str) -> Reply:
@@ -234,7 +264,7 @@ class Sentinel:
         return list(map(str, self.address_of(session, master))) if master else None
 
     def _master(self, session: Session, outlook: Outlook, name: str) -> Reply:
-        """Without a master, this node is listed as one that is down. Clients then ask the next Sentinel."""
+        """Without a master, MASTERS lists this node as one that is down. Clients then ask the next Sentinel."""
         master = self.master_of(session, outlook)
         shown = master or outlook.peer(outlook.me) or Peer(outlook.me, own_contact(self._context.config))
         flags = "master" if master else "s_down,o_down,master"
@@ -289,25 +319,32 @@ class Sentinel:
         outlook, before = self._watch.outlook, self._announced
         self._hosts.follow(outlook)
         self._close_clients_soon()
-        if not outlook.masters:
-            return
-        self._announced = outlook
-        for session in self._channels.subscribers_of(SWITCH_MASTER, with_patterns=True):
-            old, new = self.master_of(session, before), self.master_of(session, outlook)
-            if new is not None:
-                addresses = self.address_of(session, old or new), self.address_of(session, new)
-                if old is None or addresses[0] != addresses[1]:
-                    self._announce(session, " ".join(str(part) for address in addresses for part in address))
+        was_down, self._has_master = not self._has_master, bool(outlook.masters)
+        if outlook.masters:
+            self._announced = outlook
+        groups = (self._channels.subscribers_of(channel, with_patterns=True) for channel in CHANNELS)
+        for session in {session: None for group in groups for session in group}:
+            old, new = self._named(session, before), self._named(session, outlook)
+            for name in self.names:
+                for channel, message in events_between(old, new, name, was_down=was_down):
+                    self._announce(session, channel, message)
 
-    def _announce(self, session: Session, addresses: str) -> None:
-        """On a client port, an application's pattern may match the channel by chance."""
-        with_patterns = session.is_at_sentinel or _host_of(session) in self._hosts
-        for name in self.names:
-            self._channels.notify(session, SWITCH_MASTER, f"{name} {addresses}".encode(), with_patterns=with_patterns)
+    def _named(self, session: Session, outlook: Outlook) -> Named | None:
+        master = self.master_of(session, outlook)
+        replicas = [self.address_of(session, one) for one in self._readers(session, outlook)]
+        return Named(self.address_of(session, master), replicas) if master else None
+
+    def _announce(self, session: Session, channel: bytes, message: str) -> None:
+        """On a client port, an application's pattern may match by chance. One with `*` gets only a new master."""
+        is_broad = any(b"*" in pattern for pattern in session.subscriptions.get(PATTERN, ()))
+        is_meant = _host_of(session) in self._hosts and (channel == SWITCH_MASTER or not is_broad)
+        self._channels.notify(session, channel, message.encode(), with_patterns=session.is_at_sentinel or is_meant)
 
     def withholds(self, address: str, session: Session | None, error: bytes) -> bool:
         """Return whether a client gets a closed connection in place of the error."""
-        return error in WITHOUT_QUORUM and self._may_use_sentinel(address, session) and self._watch.is_blocked()
+        if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._may_use_sentinel(address, session):
+            return False
+        return error == NO_MEMBER or self._watch.is_blocked()
 
     def _may_use_sentinel(self, address: str, session: Session | None) -> bool:
         """The project's own client needs the errors, which tell it that it may send a request to another rack."""
