@@ -1,7 +1,9 @@
 """Where every operation of a client passes: its interceptors, then its plan and its batches, then its figures."""
 
+import itertools
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, Protocol, cast
 
@@ -13,6 +15,7 @@ from dynomite_mp.client.cluster import Cluster
 from dynomite_mp.client.errors import (
     TRANSPORT,
     DynoError,
+    NoAvailableHostsError,
     PipelineKeyError,
     ThrottledError,
     UnknownOutcomeError,
@@ -80,7 +83,8 @@ class Gateway:
         return result
 
     async def _result(self, parse: Any, call: Call) -> Any:
-        plan = self._planner.plan(await self.cluster.ring(), *call.commands[0])
+        ring = await self.cluster.ring()
+        plan = self._planner.plan(ring, *call.commands[0])
         if isinstance(plan, Request):
             await self._batches.run_one(plan, call, parse)
             result = plan.result
@@ -88,6 +92,8 @@ class Gateway:
             await self._batches.run(plan[0], call, parse)
             result = _merged(*plan)
         if isinstance(result, Exception):
+            if _has_no_host(plan) and await self.cluster.ring() is not ring:
+                return await self._result(parse, call)
             raise result
         return result
 
@@ -96,7 +102,11 @@ class Gateway:
         plans = [plan(ring, args, options) for args, options in call.commands]
         for requests in [self._pinned(ring, call, plans)] if is_pinned else _runs(plans):
             await self._batches.run(requests, call, parse, not is_pinned)
-        return [one.result if isinstance(one, Request) else _merged(*one) for one in plans]
+        results = [one.result if isinstance(one, Request) else _merged(*one) for one in plans]
+        left = sum(1 for _ in itertools.takewhile(_has_no_host, reversed(plans)))  # only the end, to keep the order
+        if left and await self.cluster.ring() is not ring:
+            results[-left:] = await self._results(replace(call, commands=call.commands[-left:]), parse, is_pinned)
+        return results
 
     def _pinned(self, ring: Ring, call: Call, plans: list[Request | Pieces]) -> list[Request]:
         replicas, requests = self._planner.replicas_of(ring, call.commands), []
@@ -144,6 +154,12 @@ def _runs(plans: list[Request | Pieces]) -> list[list[Request]]:
             is_ordered = is_ordered or request.has_no_key
             run.append(request)
     return runs
+
+
+def _has_no_host(plan: Request | Pieces) -> bool:
+    """No part of it was executed. If the topology has changed meanwhile, its new owners can take it."""
+    requests = [plan] if isinstance(plan, Request) else plan[0]
+    return bool(requests) and all(isinstance(one.result, NoAvailableHostsError) for one in requests)
 
 
 def _merged(pieces: list[Request], merge: Merge) -> Any:

@@ -5,6 +5,8 @@ import sys
 
 import pytest
 import redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
 
 from dynomite_mp.client import DynoRedis
 from dynomite_mp.local_cluster.cluster import LocalCluster
@@ -44,6 +46,20 @@ def test_the_python_client_gets_no_error_from_a_removed_node(nodes, racks):
     wait_for(lambda: second.call("dyno", "topology").count(b'"client_port"') == 2 * racks - 1, 30)
     with DynoRedis.from_url(f"dyno://{second.host}/?rack=r0&dc=dc1") as client:  # the removed node is its seed
         assert [client.incr(f"counter:{number}") for number in range(50)] == [3] * 50
+
+
+def test_the_python_client_gets_no_error_when_every_node_that_it_knows_is_replaced(nodes):
+    (old,) = started(nodes, {"dc1": {"r1": 1}})
+    url = f"dyno://{old.host}/"
+    options = {"retry": Retry(ConstantBackoff(0.1), 300), "refresh_s": 3600}
+    with DynoRedis.from_url(url, **options) as single, DynoRedis.from_url(url, **options) as batched:
+        assert (single.incr("n"), batched.incr("n")) == (1, 2)
+        (new,) = start_waiting(nodes, old, [("dc1", "r1")])
+        change(old, add=[new])
+        change(new, remove=[old])
+        wait_for(lambda: "not a member" in str(old.call("get", "n")) and new.call("get", "n") == b"2", 60)
+        assert single.incr("n") == 3
+        assert batched.pipeline(transaction=False).incr("n").get("n").execute() == [4, b"4"]
 
 
 def test_a_removed_node_redirects_cluster_clients_and_closes_those_that_wait(nodes):
