@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
 from dynomite_mp.membership.topology import LARGEST_TOKEN
-from dynomite_mp.protocol.log.entries import RESERVED, Position
+from dynomite_mp.protocol.log.entries import RESERVED, START, Position
 from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled, Report
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.ports import Limits
@@ -122,6 +122,13 @@ class LocalSteps:
             self._job, self._is_connected = None, False
             self._host.connect(False)
 
+    def note_missed_switch(self, after: ClusterMap) -> None:
+        """To be called before that later generation of its map is stored. Raises OSError."""
+        if any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas):
+            for disk in (self._host.disk(shard.name) for shard in after.layout.shards_at(self._store.stored.id)):
+                if disk.load("ballot") is None:
+                    disk.save("ballot", next_logs.missed_ballot(), sync=True)
+
     def declare_lost(self, cluster_map: ClusterMap) -> None:
         """The elections of this node's replicas stop waiting for the nodes that the map calls dead."""
         members = [member for one, member in cluster_map.layout.members.items() if one in cluster_map.dead]
@@ -186,7 +193,9 @@ class LocalSteps:
         def look(replica: Replica) -> Job[None]:
             """The deletion of leftovers ends with that record. A datastore that loses its last writes has it again."""
             is_gone = yield from replica.copy.datastore.missing([RESERVED + NAME.encode()])
-            replica.copy.may_be_outdated |= not (is_gone or self.is_active)
+            stored = self._store.stored
+            if stored.map is not None and not self.is_active:
+                replica.copy.may_be_outdated |= not is_gone or bool(self.former_shards(stored.map, stored.id))
 
         node = self._host.log
         if node is not None and node.connection != self._connection and not self.is_active:

@@ -12,6 +12,7 @@ import logging
 import math
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -317,6 +318,9 @@ class Mover:
             # On a new disk it has started with the shards of its file, which a change may have replaced since.
             kept = replace(kept, has_leftovers=kept.has_leftovers or bool(self.steps.former_shards(after, me)))
         obstacles = self.pause_obstacles() if before.is_paused and after.pauses > before.pauses else {}
+        if stored.map is not None and after.generation != before.generation:
+            with suppress(OSError):  # its keys then count as foreign, and `health` says what to do
+                self.steps.note_missed_switch(after)
         if not self.store.save(kept):
             return
         self.last_pause = next((f"{before.participants[one].address}: {why}" for one, why in obstacles.items()), "")

@@ -83,6 +83,11 @@ def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: 
     return pack(Record(FORMAT, log_id, term, 1, 1, (), Contents.EXACT, {}, origins))
 
 
+def missed_ballot() -> bytes:
+    """Of a replica that has missed the switch. Its floor says that its keys are old, and not of another cluster."""
+    return Ballot(floor=(0, 1)).stored()
+
+
 def first_ballot(cluster_map: ClusterMap) -> bytes:
     term = cluster_map.version
     ballot = Ballot(_log_id(cluster_map), term, is_member=True, remembers=True, floor=(term, 1))

@@ -73,6 +73,7 @@ class MovingDisaster(Disaster):
         self._rate, self._states = rng.choice(RATES), sorted(rng.choices(range(len(STATES)), k=3))
         self.events = [f"{shape} {remote} {name} rate={self._rate} {self.level} {log_bytes=}"]
         self.problems, self.declared = [], []
+        self._unmapped, self._restored = set(), set()
         self.has_struck = False  # whether a round of faults has begun during the change
         self.copies = {machine: [] for machine in self.world.machines.values()}
         self.has_wrong_clocks = self._is_over = self._has_chosen_leader = self._has_aborted = False
@@ -89,6 +90,8 @@ class MovingDisaster(Disaster):
         world, disks = self.world, machine.disks
         others = [one for one in world.members if one is not machine and one.stored.map == world.map]
         stored = machine.stored
+        if change in (DAMAGES["older_machine"], DAMAGES["older_datastore"], DAMAGES["power"]):
+            self._restored.add(machine.address)
         if change is DAMAGES["older_machine"]:
             at = self.rng.randrange(len(self.copies[machine]))
             (machine.store.keys, disks), stored = deepcopy(self.copies[machine][at]), self._maps[machine][at]
@@ -98,6 +101,8 @@ class MovingDisaster(Disaster):
             stored = Stored() if machine.disks is not disks else stored
         if others or machine.stored.map != world.map:
             machine.stored = stored
+        if machine.stored.map is None:
+            self._unmapped.add(machine)
         super().damage(machine, change)
         self._maps[machine].append(machine.stored)
         self._kept.pop(machine, None)
@@ -173,6 +178,12 @@ class MovingDisaster(Disaster):
         """Take the first choice that `recover` offers."""
         for machine in self.world.machines.values():
             for replica in machine.node.replicas.values() if machine.node else ():
+                if "FLUSHALL" in replica.trouble and machine in self._unmapped:  # nothing shows whose keys they are
+                    self.note("the operator empties", machine.member)
+                    self.switch_off(machine)
+                    self.damage(machine, DAMAGES["empty_datastore"])
+                    self.switch_on(machine)
+                    return
                 if (stuck := replica.diagnosis()) and stuck.choices[0].leader and replica.trouble:
                     self.note("the operator chooses", stuck.choices[0])
                     self._has_chosen_leader = True
@@ -182,14 +193,12 @@ class MovingDisaster(Disaster):
     def _judge(self):
         world = self.world
         world.shards = world.map.layout.shards["dc1"][:1]  # `contents` covers all
+        gone = self._restored - {one.address for one in world.members}  # a removed node leaves restored keys alone
+        self.problems += [one for one in world.misplaced() if one.split()[0] not in gone]
+        world.machines = {one.address: one for one in world.members}  # the others run no log
         super()._judge()
-        self.problems += world.misplaced()
         if world.map.nodes != self._wanted.target and not self._has_aborted:
             self.problems.append(f"the change has ended with {world.map}")
-
-    def _check_bounds(self):
-        self.world.machines = {one.address: one for one in self.world.members}
-        super()._check_bounds()
 
     def go(self):
         super().go()

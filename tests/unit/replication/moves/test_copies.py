@@ -107,3 +107,20 @@ def test_a_future_owner_of_the_last_release_gets_each_answer_as_one_frame(monkey
 @pytest.mark.parametrize("seed", [9])
 def test_a_change_survives_disasters(seed):
     assert MovingDisaster(seed).go().problems == []
+
+
+def test_a_machine_that_is_restored_from_before_a_switch_is_synced():
+    world = filled()
+    machine = world.members[1]
+    world.change(add=[("dc1", "r9")], rate=50_000)
+    world.run(0.1)
+    keys, disks, stored = machine.store.snapshot(), machine.files(), machine.stored
+    assert stored.map.target
+    finish(world)
+    machine.kill()
+    machine.restore(disks)
+    machine.store.keys, machine.stored = keys, stored
+    machine.start()
+    world.run(1)
+    finish(world)
+    assert world.misplaced() == []
