@@ -104,7 +104,7 @@ def test_a_future_owner_of_the_last_release_gets_each_answer_as_one_frame(monkey
     finish(world, KEYS + 1)
 
 
-@pytest.mark.parametrize("seed", [9])
+@pytest.mark.parametrize("seed", [19, 36])
 def test_a_change_survives_disasters(seed):
     assert MovingDisaster(seed).go().problems == []
 
