@@ -28,7 +28,7 @@ Document = dict[str, Any]
 @conf_option
 @click.option("--lost", metavar="NODES", multiple=True,
               help="Stop waiting for these nodes, given as HOST or HOST:PORT with commas between them.")  # fmt: skip
-@click.option("--elect", metavar="NODE", help="Let this node lead the shards in which no replica has a whole copy.")
+@click.option("--elect", metavar="NODE", help="Prefer this node's keys in the shards that offer it as a choice.")
 @click.option("--accept-loss", is_flag=True, help="End the warning that an election has lost writes.")
 @click.option("--restored", is_flag=True,
               help="Before this machine's node starts: its disk was rolled back to a snapshot.")  # fmt: skip

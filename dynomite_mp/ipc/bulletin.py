@@ -148,6 +148,7 @@ class ReplicaRow:
 
 
 WAITING, UNDECIDED, DECLARED, LOSS = "waiting", "undecided", "declared", "loss"
+CATCHING_UP = "catching up"
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,11 +158,13 @@ class RecoveryRow:
     shard: str
     state: str
     """WAITING for `nodes`; UNDECIDED, and the one of `nodes` could lead; `nodes` are DECLARED lost; or a LOSS of writes
-    that no operator has accepted."""
+    that no operator has accepted. A shard that is CATCHING_UP with another datacenter needs no operator."""
     nodes: tuple[str, ...] = ()
     """Node ids."""
     reason: str = ""
     gives_up: str = ""
+    is_remote: bool = False
+    """The shard has a leader, and `nodes` are of another datacenter."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "nodes", tuple(self.nodes))  # msgpack gives a list

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dynomite_mp.ipc.bulletin import LOSS
+from dynomite_mp.ipc.bulletin import CATCHING_UP, LOSS
 from dynomite_mp.metrics.coverage import SERVING
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
@@ -243,6 +243,11 @@ def _disk(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
 
 
 def _remote_lag(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
+    for one in (one for one in report.recoveries if one.is_remote):
+        if one.state == CATCHING_UP:
+            yield Finding(WARNING, "lag", f"shard {one.shard} is catching up with {one.reason}", "Wait.")
+        else:
+            yield Finding(WARNING, "lag", f"shard {one.shard} is stuck: {one.reason}", "Run `dynomite-mp recover`.")
     for row in report.lags:
         if row.oldest_ms > REMOTE_LAG_MS:
             text = f"datacenter {row.name} is {row.oldest_ms / 1000:.0f} s behind this node"

@@ -22,8 +22,9 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
             rows.setdefault((survey.nodes[name].dc, row.shard), {})[row] = None
     stuck: list[dict[str, Any]] = []
     for dc, shards in survey.shards.items():
-        for shard in (one for one in shards if one.level in ("none", "one")):
+        for shard in shards:
             own = [row for row in rows.get((dc, shard.name), ()) if row.state in OPTIONS]
+            own = [row for row in own if row.is_remote or shard.level in ("none", "one")]
             choices = [_choice(survey, row) for row in own]
             waits_for = sorted({survey.address(one) for row in own if row.state == WAITING for one in row.nodes})
             if own:

@@ -52,6 +52,8 @@ Operation = tuple[int, int, int, bytes | None, Sequence[Write], int]
 Position = tuple[int, int]
 """Epoch and sequence number of an entry. Elections compare positions."""
 START: Final[Position] = (0, 0)
+SEQ_BITS: Final = 40
+"""Other datacenters know a position as one number, with the epoch above these bits."""
 
 NO_DEADLINE: Final = -1
 NEW_KEY: Final = -2

@@ -39,7 +39,7 @@ AT_ANY: Final = 1  # DC_ONE
 AT_EVERY_DATACENTER: Final = 2
 
 Page = tuple[bool, Sequence[Write]]
-"""Of a sync between datacenters: whether it is the last one, and whole values."""
+"""Of a sync from a leader of release 0.3.0: whether it is the last one, and whole values."""
 
 Request = tuple[int, int, int, int, Any, int, int]
 """Number, kind, level, the client's protocol version, payload, the highest sequence number that
@@ -94,6 +94,14 @@ class Keys(IntEnum):
     CHANGED = 2  # those that were written behind an entry
 
 
+class CatchingUp(IntEnum):
+    """Whether a shard lacks writes of another datacenter that no log will send."""
+
+    NO = 0
+    COPIES = 1
+    WAITS = 2  # the datacenter that has them must first get writes of this shard
+
+
 class RemoteStatus(NamedTuple):
     """What an elected leader says about the other datacenters."""
 
@@ -108,6 +116,13 @@ class RemoteStatus(NamedTuple):
     """The number of its last entry for them."""
     is_behind: bool = False
     """It is a sole replica that has not yet merged the writes of its absence, so it serves no client."""
+    first: int | None = None
+    """It sends entries only to a shard that has this position in its log. None: it supplies no catch-up."""
+    catching_up: int = CatchingUp.NO
+
+    @property
+    def supplies(self) -> bool:
+        return self.first is not None and not self.is_filling
 
     @property
     def serves(self) -> bool:
@@ -360,13 +375,46 @@ class Busy(NamedTuple):
     for_ms: float
 
 
+class RemoteFetch(NamedTuple):
+    """Asks the leader of another datacenter for the pages of a catch-up."""
+
+    term: int
+    place: int
+    scan: int
+    """A random number."""
+    until: int
+    """The source may send the pages below this index."""
+    which: int
+    cursor: int | bytes
+    have: dict[int, int]
+    """Keys count as changed if they have a write that this vector lacks."""
+    keys: Sequence[bytes] = ()
+    """In place of a scan: those of them that do not exist are wanted."""
+    is_credit: bool = False
+    """It only raises `until`."""
+
+
+class RemoteValues(NamedTuple):
+    scan: int
+    number: int
+    cursor: int | bytes | None
+    seen: dict[int, int]
+    """The source's vector when it read the page."""
+    floor: dict[int, int]
+    """The source does not know the keys of the writes of this vector."""
+    clock: int
+    moves: dict[int, int]
+    rows: Sequence[tuple[bytes, Sequence[Write], bytes]]
+    """Each key with its whole value and its packed marks."""
+
+
 Message = (
     Heartbeat | Relay | VoteRequest | Vote | Follow | Outline | Append | Ack | Fetch | Values | Requests | Replies
-    | Touch | Part | Receipt | Inquiry | Held | Decide | Busy
+    | Touch | Part | Receipt | Inquiry | Held | Decide | Busy | RemoteFetch | RemoteValues
 )  # fmt: skip
 MESSAGES: Final[tuple[Any, ...]] = (
     Heartbeat, Relay, VoteRequest, Vote, Follow, Outline, Append, Ack, Fetch, Values, Requests, Replies, Touch,
-    Part, Receipt, Inquiry, Held, Decide, Busy,
+    Part, Receipt, Inquiry, Held, Decide, Busy, RemoteFetch, RemoteValues,
 )  # fmt: skip
 COMPRESSED_BYTES_LEAST: Final = 128
 ZLIB_MARK: Final = 0x78  # the first byte of its format; no msgpack array starts so

@@ -14,14 +14,17 @@ with the latest of those writes is asked for its whole value:
     a write arrives that has not seen PUBLISHED       WANTED, to its sender
 
 A large value is offered first, so it does not travel again and again while both sides still write the key.
+If only the marks of a concurrent write are left, the rules cannot be exact. The arriving write is then applied, unless
+it would undo a later one, and WANTED follows.
 WANTED and PUBLISHED are writes in the log, so a change of leader loses neither.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executed, Job
 from dynomite_mp.protocol.log.entries import (
+    EXPECT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     MODIFY,
@@ -35,9 +38,11 @@ from dynomite_mp.protocol.log.entries import (
     remembered,
     unpack,
 )
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page, judge
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY, Lifetime
+from dynomite_mp.replication.datacenters.marks import Marks, Seen, copied_reply, joined
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
-from dynomite_mp.replication.datacenters.origins import Seen, Sync, place_of
+from dynomite_mp.replication.datacenters.origins import Sync, place_of
 from dynomite_mp.replication.datacenters.shipper import by_first_key, published
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -54,9 +59,13 @@ Merged = tuple[Sequence[Write], bytes, int]
 
 
 class Arrivals:
-    """The entries of one origin that one transaction merges. `own` is this shard's origin."""
+    """The entries of one origin that one transaction merges. `own` is this shard's origin, and `absent` are the
+    places that answer no wish."""
 
-    def __init__(self, copy: LocalCopy, window: Window, own: int, host: Host, *, is_filling: bool) -> None:
+    def __init__(
+        self, copy: LocalCopy, window: Window, own: int, host: Host, absent: Collection[int], *, is_filling: bool
+    ) -> None:
+        self._absent = absent
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
         self._is_filling = is_filling
         self._merger = Merger(window, copy.datastore, own, host.wall_us() // 1000, host.note_conflict)
@@ -64,13 +73,16 @@ class Arrivals:
         self.to_publish: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
         self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
         self._sender: Arrived | None = None
+        self._marks: dict[bytes, Marks] = {}
 
     @property
     def _now_us(self) -> int:
         return self._merger.now_ms * 1000
 
-    def merge(self, entry: Arrived, writes: Sequence[Write]) -> Job[list[Merged]]:
+    def merge(self, entry: Arrived, writes: Sequence[Write], marks: Mapping[bytes, Marks]) -> Job[list[Merged]]:
+        """`marks` are those of the writes that the window does not have."""
         self._sender = entry
+        self._marks.update(marks)
         merged: list[Write] = []
         values: list[Merged] = []
         by_key, merge = self._datastore.by_key, self._merger.merge
@@ -80,13 +92,65 @@ class Arrivals:
                 values += self._take_value(entry, whole[2][0], unpack(whole[4]))
             elif whole[0] == WANTED:
                 self._take_wish(entry, whole[2][0], *unpack(whole[4])[:3])
+            elif marks and any(self._is_marked(entry, key) for key in whole[2]):
+                merged += [write for part in by_key(whole) for write in self._merge_marked(entry, part)]
             elif len(whole[2]) > 1:
                 merged += self._merger.merge_parts(entry, whole, by_key(whole))
             else:
                 merged += merge(entry, whole)
         return [(merged, b"", FROM_REMOTE), *values] if merged else values
 
+    def _is_marked(self, entry: Arrived, key: bytes) -> bool:
+        marks, seen = self._marks[key], {**entry.seen, entry.origin: entry.number}
+        is_contained = marks.contains.get(entry.origin, 0) >= entry.number
+        return is_contained or bool(marks.unseen(seen) or marks.unseen_value(seen))
+
+    def _merge_marked(self, entry: Arrived, write: Write) -> list[Write]:
+        key = write[2][0]
+        marks = self._marks[key]
+        if not self._is_marked(entry, key):
+            return self._merger.merge(entry, write)
+        if marks.contains.get(entry.origin, 0) >= entry.number:
+            return []
+        self._want(entry, key, entry.place, False)
+        unseen = marks.unseen({**entry.seen, entry.origin: entry.number})
+        is_outdated = any((one.clock if write[0] == OVERWRITE else one.overwritten) > entry.clock for one in unseen)
+        if is_outdated and write[0] != EXPECT:
+            self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
+        return [] if is_outdated else self._merger.merge(entry, write)
+
+    def take_copied(self, page: Page, marks: Mapping[bytes, Marks]) -> list[Merged]:
+        """Merge a page of a catch-up."""
+        values, lifetimes, now = page.values, self._merger.lifetimes, self._now_us
+        self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
+        self._marks.update(marks)
+        plain: list[Write] = []
+        merged: list[Merged] = []
+        for key, writes, packed in values.rows:
+            if page.is_plain and not (packed or page.has_history):
+                plain += writes
+                self._values[key] = False
+                continue
+            window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
+            ours = self._marks.setdefault(key, Marks())
+            verdict = judge(page, Marks.unpacked(packed), ours, window, self._own)
+            if verdict.publishes:
+                self.to_publish[key] = False, WHOLE
+            if verdict.takes:
+                self._values[key] = page.mode is Mode.ADDS
+            if verdict.marks is None:
+                plain += self._datastore.if_absent(writes) if self._values.get(key) else writes if verdict.takes else ()
+                continue
+            if verdict.publishes and verdict.marks.writes:
+                self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
+            lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
+            ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
+            taken = self._repeated(list(writes), verdict.repeats) if verdict.repeats else writes
+            merged.append((taken if verdict.takes else [], reply, FROM_REMOTE_VALUE))
+        return [(plain, copied_reply(b"", None, Lifetime().packed), FROM_REMOTE_VALUE), *merged] if plain else merged
+
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
+        """Merge a page from a leader of release 0.3.0."""
         self._sender = entry
         taken: list[Write] = []
         for key, own in by_first_key(writes).items():
@@ -121,6 +185,13 @@ class Arrivals:
         is_needed = needed_at == place_of(self._own)
         window = self._window.keys.get(key) or KeyWindow()
         seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
+        if marks := self._marks.get(key):
+            known = joined(seen, {entry.origin: entry.number})
+            if marks.unseen(known):  # those writes cannot be repeated on top of it, so a later value must have them
+                self._want(entry, key, entry.place, False, WHOLE)
+            if marks.unseen(known) or marks.unseen_value(known) > entry.clock:
+                return []
+            marks.contains = seen
         unseen = window.unseen(entry.origin, seen)
         if _has_later(entry, window) or (unseen and not is_needed):
             return []
@@ -195,7 +266,7 @@ class Arrivals:
             values = by_first_key((yield from datastore.values(keys, is_portable, self._merger.now_ms)))
             now = self._host.wall_us()  # a key may have expired just before it was read
             for key, own in values.items():
-                contains = (self._window.keys.get(key) or KeyWindow()).contains
+                contains = (self._marks.get(key) or self._window.keys.get(key) or KeyWindow()).contains
                 is_needed, form = self.to_publish[key]
                 is_offer = form == OFFER and sum(len(write[3]) for write in own) > OFFERED_BYTES
                 lifetime = lifetimes.of(key, now, key in absent)
@@ -204,7 +275,8 @@ class Arrivals:
                 writes.append(published(key, () if is_offer else own, needed_at, contains, lifetime))
         for key, wish in self._merger.to_want.items():
             self._host.count("log_merge_conflicts")
-            writes.append(wanted(key, wish, lifetimes.of(key, self._now_us, key in absent)))
+            asked = sender if wish[0] in self._absent else wish[0]
+            writes.append(wanted(key, (asked, *wish[1:]), lifetimes.of(key, self._now_us, key in absent)))
         return writes
 
     def _is_refused_again(self, key: bytes) -> bool:

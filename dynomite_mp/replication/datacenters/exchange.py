@@ -1,5 +1,5 @@
 """A leader's dealings with the other datacenters: a Shipper for each of their shards that has some of its keys, and
-the merging of what those shards send.
+the merging of what those shards send. A catch-up gets the writes that no log can send.
 
 Invariants:
 - only committed entries leave, and only with the writes of this datacenter's own clients;
@@ -8,82 +8,128 @@ Invariants:
 - an entry's clock is later than that of every entry before it, merged ones included. Last-write-wins uses this clock.
 """
 
+import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, HOME, RESET, Entry, Write, entry_of
-from dynomite_mp.protocol.log.messages import AWAIT, Asked, RemoteStatus, Replies, Request
+from dynomite_mp.protocol.log.entries import (
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
+    HOME,
+    RESET,
+    SEQ_BITS,
+    Entry,
+    Write,
+    entry_of,
+)
+from dynomite_mp.protocol.log.messages import (
+    AWAIT,
+    Asked,
+    CatchingUp,
+    RemoteFetch,
+    RemoteStatus,
+    RemoteValues,
+    Replies,
+    Request,
+)
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged, wanted
+from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, CatchUp
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.homes import Homes
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
+from dynomite_mp.replication.datacenters.marks import Seen
+from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived
 from dynomite_mp.replication.datacenters.origins import (
-    RemoteShard,
-    Seen,
+    WRITTEN,
+    Slot,
     Sync,
-    number_of,
-    origin_of,
-    overlaps,
+    is_base,
     place_of,
-    remote_origins,
-    seq_of,
+    slot,
     sync_number,
     sync_of,
 )
+from dynomite_mp.replication.datacenters.positions import START, Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
-from dynomite_mp.replication.datacenters.window import Window
+from dynomite_mp.replication.datacenters.supplier import Supplier
+from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.surroundings import Surroundings
 
+log = logging.getLogger("dynomite_mp.io")
+
 RANKS: Final = 16  # the lowest digits of a clock are its datacenter's, so two datacenters never have the same one
 QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
-FORGOTTEN_AT_ONCE: Final = 20_000  # writes; all those of a long partition would delay heartbeats
-MEET_SILENCES: Final = 2  # so long an empty shard waits to hear whether another datacenter has its keys
+SLICE_WRITES: Final = 256
 
 
 class Exchange:
     def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy) -> None:
         self._around = around
+        self._name = shard.name
         self._copy = copy
-        self._place = RemoteShard(around.datacenter, shard).place
-        remote = [
-            RemoteShard(name, one) for name, shards in around.remote.items() for one in shards if overlaps(shard, one)
-        ]
-        self.shippers = [Shipper(around, shard, copy, one) for one in remote]
+        self._positions = positions = Positions(around, shard, copy)
+        self.shippers = [Shipper(around, shard, copy, positions, one) for one in positions.remote.values()]
         self._by_place = {one.remote.place: one for one in self.shippers}
-        self._has_third = len(around.remote) > 1
-        self._window = Window(copy, self._has_third)
+        self.history = MergeHistory(around, copy, around.host.disk(shard), positions)
+        self.catch_up = CatchUp(around, shard, copy, positions, self.shippers)
+        self._supplier = Supplier(around, copy, positions)
         self._seen_by: dict[int, Seen] = {}  # by place: what its last entry had seen
-        self._forgotten = 0  # no entry up to this one is concurrent with any that is still to come
+        self.keep_from = 0  # no entry before this one is concurrent with any that is still to come
         self._rank = sorted([around.datacenter, *around.remote]).index(around.datacenter) % RANKS
-        self._clock = self._quiet_bytes = self.last_sent = 0
+        self._clock = self._quiet_bytes = self._written = self.last_sent = 0
         self.homes = Homes(around, shard)
         self._held: dict[int, deque[Asked]] = {}  # by origin
+        self._released: dict[int, int] = {}  # by origin: the number of the last one
         self._awaiting: list[Asked] = []
-        self._was_empty = self._has_begun = self.has_more_to_forget = False
-        self._has_read = False  # a new leader reads all that its predecessor had kept
-        self.is_filling = not (copy.has_position and remote_origins(copy.origins))  # until `begin` has looked
-        self._began_ms = 0.0
+        self._has_begun = False
+        self._begins_with = self._last_page = 0  # entries
+        self._fork: int | None = None  # another datacenter has merged other entries behind this one
         self.is_behind = len(shard.members) == 1
         self._missed: dict[int, int] = {}  # by origin: its last entry when this leader first heard of it
 
     @property
     def origin(self) -> int:
-        """0 until this leader has committed an entry."""
-        log_id = self._copy.ballot.log_id
-        return origin_of(self._place, log_id, self._copy.origins) if log_id and self._has_begun else 0
+        """0 until this leader has committed an entry with it."""
+        return self._positions.origin if self._copy.ballot.log_id and self._has_begun else 0
 
-    def begin(self) -> Job[None]:
-        """Before the leader's first entry."""
+    @property
+    def is_filling(self) -> bool:
+        return self.catch_up.is_filling
+
+    def begin(self, *, has_lost_position: bool, may_lack_entries: bool) -> Job[None]:
+        """Before the leader's first entry, which stores the origins."""
         copy = self._copy
-        newest = copy.log.read(copy.log.last, 0)
-        self._clock = entry_of(newest[0]).clock if newest else 0
-        self._was_empty = not remote_origins(copy.origins) and not (yield from copy.has_keys())
-        self._began_ms = self._around.now_ms
+        self._written = copy.log.number_of(copy.log.last)
+        for newest in map(entry_of, copy.log.read(copy.log.last, 0)):
+            self._clock = newest.clock
+            self._written = self._written if newest.is_sent else newest.seen.get(WRITTEN, self._written)
+        if has_lost_position:
+            base = self._positions.new_base() if (yield from copy.has_keys()) else {}
+            copy.origins = copy.origins_with(({START: copy.log.last, **base},))
+        elif may_lack_entries:
+            copy.origins = copy.origins_with((self._positions.renewed(copy.log.last),))
+        yield from self.catch_up.begin()
         self.find_receivers()
+
+    def new_origins(self) -> dict[int, int] | None:
+        """Return origins if the leader must now send an entry with them."""
+        if self._fork is None:
+            has_named_entry = self._supplier.has_named_entry or any(one.has_skipped for one in self.shippers)
+            self._supplier.has_named_entry = False
+            for shipper in self.shippers:
+                shipper.has_skipped = False
+            if origins := self.catch_up.new_origins() if self.origin else {}:
+                return origins
+            return {} if has_named_entry and not self._has_sent_last else None
+        log.warning("shard %s: another datacenter has writes that this one has lost; they are copied back", self._name)
+        origins, self._fork, self._begins_with = self._positions.renewed(self._fork), None, self._copy.log.last + 1
+        self.history.reset()
+        return origins
 
     def stamp(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
         """`origins` are those behind the entry. It is sent if it has something to say, and otherwise now and then, so
@@ -93,63 +139,77 @@ class Exchange:
         self._quiet_bytes += QUIET_BYTES // QUIET_ENTRIES + sum(len(write[3]) for own in writes for write in own)
         has_moved = max(entry.origins, default=0) >= HOME
         self._around.has_news |= has_moved
-        if is_sent := is_sent or has_moved or len(writes) < len(entry.operations) or self._quiet_bytes >= QUIET_BYTES:
+        seen = {**self._positions.seen(origins), WRITTEN: self._written}
+        if has_news := has_moved or len(writes) < len(entry.operations):
+            self._written = entry.term << SEQ_BITS | entry.seq
+        if is_sent := is_sent or has_news or self._quiet_bytes >= QUIET_BYTES:
             self._quiet_bytes, self.last_sent = 0, entry.seq
-        return entry._replace(clock=self._clock, seen=remote_origins(origins), is_sent=is_sent)
+        return entry._replace(clock=self._clock, seen=seen, is_sent=is_sent)
+
+    @property
+    def _has_sent_last(self) -> bool:
+        return self._copy.log.first <= self.last_sent == self._copy.log.last
 
     def status(self) -> RemoteStatus:
         origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET}
-        sent = number_of(self._copy.log, self.last_sent)
+        sent = self._copy.log.number_of(self.last_sent)
         reaches_all = all(one.status for one in self.shippers)
-        return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, self.is_behind)
+        states = self._positions.first, self.catch_up.state
+        return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, self.is_behind, *states)
 
     @property
     def serves(self) -> bool:
         return not (self.is_filling or self.is_behind)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether neither this shard nor a reachable one needs a catch-up."""
+        is_sending = all(one.is_current for one in self.shippers if one.status)
+        return is_sending and self.catch_up.state is CatchingUp.NO and not self.is_filling
 
     # ---- sending
 
     def find_receivers(self) -> None:
         before = self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]
         for shipper in self.shippers:
+            known = shipper.target
             shipper.find_receiver()
-        self.is_filling = self._lacks_keys()
+            if shipper.status and self._copy.ballot.log_id:
+                self._check_position(shipper.status, is_new=shipper.target != known)
+        self.catch_up.reconsider()
         self.is_behind = self.is_behind and self._lacks_writes()
         if before != (self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]):
             self._around.has_news = True
         self.ship()
 
-    def _lacks_keys(self) -> bool:
-        """Whether it has started empty, and a datacenter that it can reach has not sent it all keys yet."""
-        origins = self._copy.origins
-        for status in (one.status for one in self.shippers if one.status):
-            if sync_of(origins, status.origin) is Sync.FILLS or (self._was_empty and status.origin not in origins):
-                return True
-        is_early = self._around.now_ms < self._began_ms + MEET_SILENCES * self._around.limits.silence_ms
-        self._was_empty = self._was_empty and not remote_origins(origins)
-        return self._was_empty and is_early and self._may_hear_more()
+    def _check_position(self, status: RemoteStatus, *, is_new: bool) -> None:
+        """Notice a rollback of which the shard's replicas know nothing."""
+        entries = self._copy.log
+        is_ahead = status.origins.get(self._positions.origin, 0) > entries.number_of(entries.last)
+        if (is_new or is_ahead) and (fork := self._positions.fork_before(status.origins)) is not None:
+            self._fork, self._has_begun = min(fork, fork if self._fork is None else self._fork), False
 
     def _lacks_writes(self) -> bool:
         """Whether a datacenter that can stand in for this shard has writes from before this leader's start."""
+        if self.catch_up.state is CatchingUp.WAITS:
+            return False
         for status in (one.status for one in self.shippers if one.status and one.status.serves):
             self._missed[status.origin] = missed = min(status.sent, self._missed.get(status.origin, status.sent))
-            if self._copy.origins.get(status.origin, 0) < missed:
+            if self._copy.origins.get(status.origin, 0) < missed or self.catch_up.coming or self._fork is not None:
                 return True
-        return self._around.now_ms < MEET_SILENCES * self._around.limits.silence_ms and self._may_hear_more()
-
-    def _may_hear_more(self) -> bool:
-        silent = (member for one in self.shippers if not one.status for member in one.remote.shard.members)
-        return not all(self._around.peers.all[member].has_ended for member in silent)
+        return self._around.now_ms < MEET_SILENCES * self._around.limits.silence_ms and self.catch_up.may_hear_more()
 
     def on_commit(self, *, is_urgent: bool) -> None:
         """While a request is on its way, entries gather until the next tick. Larger frames compress better."""
-        if not self._has_begun:
+        if not self._has_begun and self._fork is None and self._copy.commit >= self._begins_with:
             self._has_begun = self._around.has_news = True
+        self._supplier.on_commit()
         if is_urgent or not all(one.is_waiting for one in self.shippers):
             self.ship()
 
     def ship(self) -> None:
-        if self.has_unsent and (origin := self.origin):
+        has_work = any(one.status and (one.has_unsent or not one.is_current) for one in self.shippers)
+        if has_work and (origin := self.origin):
             current = [one.status.origin for one in self.shippers if one.status]
             for shipper in self.shippers:
                 shipper.ship(origin, current)
@@ -166,7 +226,7 @@ class Exchange:
     def send_now(self, seq: int) -> tuple[int, ...]:
         """A client in another datacenter waits for that entry. Returns Replies.after for it."""
         self.ship()
-        return (self.origin, number_of(self._copy.log, seq)) if self.origin else ()
+        return (self.origin, self._copy.log.number_of(seq)) if self.origin else ()
 
     def on_replies(self, sender: str, shard: str, message: Replies) -> None:
         for shipper in self.shippers:
@@ -177,6 +237,7 @@ class Exchange:
     def tick(self) -> None:
         for shipper in self.shippers:
             shipper.tick()
+        self.catch_up.tick()
         self.ship()
 
     @property
@@ -184,13 +245,50 @@ class Exchange:
         """A majority of every other datacenter has this shard's writes up to this entry."""
         return min(one.confirmed for one in self.shippers)
 
+    # ---- catching up
+
+    def on_message(self, sender: str, message: RemoteFetch | RemoteValues) -> None:
+        if isinstance(message, RemoteValues):
+            self.catch_up.on_values(message)
+        elif message.place in self._by_place:
+            self._supplier.on_fetch(sender, message)
+
+    def next_job(self) -> Job[None] | None:
+        """Return a short job that makes no entry."""
+        if job := self.catch_up.next_job() or self.history.next_job():
+            return job
+        return self._supplier.next_job(self._clock) if self.origin and not self.is_filling else None
+
+    @property
+    def has_page(self) -> bool:
+        """A page waits for the commit of the one before, so that followers keep up."""
+        if (page := self.catch_up.next_page) is None or self._copy.commit < self._last_page or not self.origin:
+            return False
+        return page[1] is None or self.history.is_ready(page[0], page[1], may_skip=False)
+
+    def merge_page(self) -> Job[tuple[Arrivals, Page, Sequence[Merged]] | None]:
+        if (page := self.catch_up.take_page()) is None:
+            return None
+        values, history, marks = page.values, self.history, {}
+        if page.has_history:
+            yield from history.read(page.place, values.seen, may_skip=False)
+            floor: Seen | None = None if page.mode is Mode.MERGES else {}
+            marks = dict((yield from history.look_up(page.place, values.seen, (row[0] for row in values.rows), floor)))
+        self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
+        self._around.host.count("log_synced_keys", len(values.rows))
+        arrivals = self._new_arrivals(is_filling=False)
+        return arrivals, page, arrivals.take_copied(page, marks)
+
     # ---- merging
 
     def hold(self, asked: Asked) -> None:
         if asked[2][1] == AWAIT:
             self._awaiting.append(asked)
-        else:
-            self._held.setdefault(asked[1], deque()).append(asked)
+        elif place_of(asked[1]) in self._by_place:
+            held = self._held.setdefault(asked[1], deque())
+            is_repeated = held and held[-1][0] == asked[0] and held[0][2][0] <= asked[2][0] <= held[-1][2][0]
+            if not is_repeated:  # the sender repeats its entries for as long as they are held
+                held.append(asked)
 
     def release(self) -> list[Asked]:
         """The entries whose predecessors from third datacenters have been merged, and the requests that have awaited
@@ -205,26 +303,48 @@ class Exchange:
         def has(position: Sequence[int]) -> bool:
             origin, place = position[0], place_of(position[0])
             is_coming = place in reachable and current.get(place, origin) == origin
+            is_coming = is_coming or self.catch_up.coming.get(origin, 0) >= position[1]
             return not is_coming or self._copy.origins.get(origin, 0) >= position[1]
 
         ready = [one for one in self._awaiting if has(one[2][4])]
         self._awaiting = [one for one in self._awaiting if not has(one[2][4])]
-        for origin, held in list(self._held.items()):
-            while held and all(map(has, held[0][2][4][3].items())):
+        is_open = self._fork is None and not self.catch_up.holds_entries
+        for origin, held in list(self._held.items()) if is_open else ():
+            mine, room = self._positions.shared(place_of(origin), self._copy.origins), self._room_for(origin)
+            while held and room > 0 and self._may_merge(origin, held[0][2], mine, has):
                 ready.append(held.popleft())
+                self._released[origin], room = ready[-1][2][0], room - len(ready[-1][2][4][0])
             if not held:
                 del self._held[origin]
         return ready
 
-    def arrivals(self, request: Request) -> Job[Arrivals | None]:
+    def _room_for(self, origin: int) -> int:
+        """Merging against a history on disk is slow, so clients' requests must not queue behind much of that."""
+        if not self.history.window.is_on_disk:
+            return UNLIMITED
+        return SLICE_WRITES if self._copy.origins.get(origin, 0) >= self._released.get(origin, 0) else 0
+
+    def _may_merge(self, origin: int, request: Request, mine: Seen, has: Callable[[Sequence[int]], bool]) -> bool:
+        if request[0] <= self._copy.origins.get(origin, 0):
+            return True
+        seen = self._vector(origin, request)
+        if not all(has(one) for one in seen.items() if one[0] != origin and one[1] > mine.get(one[0], 0)):
+            return False
+        return not _has_writes(request) or self.history.is_ready(place_of(origin), seen)
+
+    def _vector(self, origin: int, request: Request) -> Seen:
+        return {**self._positions.shared(place_of(origin), request[4][3], place_of(origin)), origin: request[0]}
+
+    def arrivals(self, origin: int, request: Request) -> Job[Arrivals | None]:
         """For a transaction from this request on. None: the request has no writes, so the window need not be read."""
-        if not request[4][0] and request[4][4] is None:
+        if not _has_writes(request):
             return None
-        seen = seq_of(self._copy.log, request[4][3].get(self.origin, 0))
-        may_skip = len(self.shippers) == 1 and self._has_read and not self._window.expired
-        yield from self._window.read(self.origin, seen if may_skip else self._forgotten)
-        self._has_read = True
-        return Arrivals(self._copy, self._window, self.origin, self._around.host, is_filling=self.is_filling)
+        yield from self.history.read(place_of(origin), self._vector(origin, request), may_skip=True)
+        return self._new_arrivals(is_filling=self.is_filling)
+
+    def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
+        own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
+        return Arrivals(self._copy, self.history.window, own, self._around.host, absent, is_filling=is_filling)
 
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]
@@ -232,15 +352,21 @@ class Exchange:
         """`origins` are those of the transaction, and get the state of a sync."""
         number, _, _, _, (writes, present, absent, seen, page, moves), _, clock = request
         origins |= {home: move for home, move in moves.items() if move > self._copy.origins.get(home, 0)}
+        origins |= {slot(Slot.NUMBER, origin): number, slot(Slot.CLOCK, origin): clock}
         self._clock = max(self._clock, clock)
         if arrivals is None:
             return ()
-        merged = self._copy.origins
-        is_early = any(place_of(one) in self._by_place and last > merged.get(one, 0) for one, last in seen.items())
+        place, vector = place_of(origin), self._vector(origin, request)
+        mine = {**self._positions.shared(place, self._copy.origins), origin: number}
+        lacking = (one for one, last in vector.items() if last > mine.get(one, 0) and not is_base(last))
+        is_early = any(place_of(one) in self._by_place for one in lacking)
         entry = Arrived(origin, number, clock, seen, present, absent, is_early)
         self._around.host.count("log_merged_writes", len(writes))
+        keys = (key for write in (page[1] if page else writes) for key in write[2])
+        floor = {origin: number + 1} if self._positions.may_have_copied(origin, number) else None
+        marks = yield from self.history.look_up(place, vector, keys, floor)
         if page is None:
-            return (yield from arrivals.merge(entry, writes))
+            return (yield from arrivals.merge(entry, writes, marks))
         is_last, values = page
         known = {**self._copy.origins, **origins}
         sync = sync_of(known, origin)
@@ -249,10 +375,6 @@ class Exchange:
             sync = Sync.REPLACES if origin in known else Sync.FILLS if is_empty else Sync.ADDS
         origins[origin + 1] = sync_number(number, Sync.COMPLETE if is_last else sync)
         self._around.host.count("log_synced_keys", len(values))
-        shipper = self._by_place.get(place_of(origin))
-        is_mutual = sync is Sync.REPLACES and shipper is not None and shipper.is_syncing(seen.get(self.origin, 0))
-        if shipper is not None and is_mutual and self._around.datacenter < shipper.remote.datacenter:
-            sync = Sync.ADDS  # else the two would swap their values
         return arrivals.take_page(entry, values, sync)
 
     def wishes(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
@@ -263,29 +385,30 @@ class Exchange:
 
     def on_merged(self, origin: int, request: Request, entry: Entry, *, has_writes: bool) -> None:
         """The log has the transaction that ended with this request."""
-        self._seen_by[place_of(origin)] = request[4][3]
+        self._seen_by[place_of(origin)] = self._vector(origin, request)
         if has_writes:  # otherwise the window may lack the entries before this one
-            self._window.note(self.origin, entry)
+            self.history.note(entry)
         if not self.serves:
             self.find_receivers()
 
+    def on_page(self, *, is_last: bool) -> None:
+        """The log has the transaction of a page."""
+        self._last_page = self._copy.log.last
+        if is_last:
+            self.catch_up.finish()
+            self.find_receivers()
+
     def forget_old(self) -> None:
-        log, window = self._copy.log, self._window
-        self.has_more_to_forget = window.forget(self._is_seen, FORGOTTEN_AT_ONCE)
-        if self._seen_by.keys() >= self._by_place.keys():
-            seen = min(seq_of(log, self._seen_by[place].get(self.origin, 0)) for place in self._by_place)
-            first = window.first if self._has_third else None
-            self._forgotten = max(self._forgotten, seen if first is None else min(seen, first - 1))
+        """A datacenter with a new origin may have lost what it had seen."""
+        seqs, reachable = [], []
+        for place, shipper in self._by_place.items():
+            seen = self._seen_by.get(place)
+            is_known = seen is not None and (shipper.status is None or shipper.status.origin in seen)
+            seqs.append(self._positions.last_seen(place, seen) if seen and is_known else 0)
+            reachable += [] if self.catch_up.is_absent(place) else seqs[-1:]
+        self.keep_from = min(seqs) + 1 if min(seqs) >= self._copy.log.first else 0
+        self.history.forget(min(reachable, default=min(seqs)))
 
-    def _is_seen(self, origin: int, number: int) -> bool:
-        source = self._by_place.get(place_of(origin))
-        return all(
-            self._seen_by.get(place, {}).get(origin, 0) >= number
-            for place, one in self._by_place.items()
-            if source is None
-            or (one.remote.datacenter != source.remote.datacenter and overlaps(one.remote.shard, source.remote.shard))
-        )
 
-    @property
-    def keep_from(self) -> int:
-        return self._forgotten + 1
+def _has_writes(request: Request) -> bool:
+    return bool(request[4][0]) or request[4][4] is not None

@@ -4,7 +4,7 @@ from typing import Final, final
 from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.replication.datacenters.lifetime import Lifetimes
-from dynomite_mp.replication.datacenters.origins import Seen
+from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.window import Window
 
 OFFER: Final[int]

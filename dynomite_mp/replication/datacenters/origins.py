@@ -4,28 +4,47 @@ Each log is an origin in every other datacenter, and its entries are numbered by
 receiver's position is stored, replicated and rolled back with its data, like that of any other origin.
 
     origin       the highest merged number of that log
-    origin + 1   the state of the last sync from that log
-    RESET        a random number, drawn when this shard has lost its data; its log is another origin from then on
+    origin + 1   the state of the last sync from that log, if a leader of release 0.3.0 has sent one
+    RESET        a random number, drawn when this shard may have lost entries; its log is another origin from then on
+    slot(..)     see Slot
+
+All these numbers only rise.
 """
 
+import functools
 import zlib
 from collections.abc import Mapping
 from enum import IntEnum
+from hashlib import blake2b
 from typing import Final, NamedTuple
 
-from dynomite_mp.protocol.log.entries import HOME, RESET
+from dynomite_mp.protocol.log.entries import HOME, RESET, SEQ_BITS
 from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.shards import Shard
 
 LOG_BITS: Final = 30
-SEQ_BITS: Final = 40
+BASE_LEAST: Final = 1 << 30  # above the numbers of entries from before the first election
 
-Seen = dict[int, int]
-"""The highest merged number of each origin."""
+
+class Slot(IntEnum):
+    """Further numbers among the origins. Their keys are odd, so release 0.3.0 keeps them and does not use them."""
+
+    START = 0  # the last entry before the shard's current origin
+    END = 1  # of a former origin of the shard: its last entry in this log
+    NUMBER = 2  # of an origin: the last entry that it has sent
+    CLOCK = 3  # that entry's clock, which tells it from one with the same number after a rollback
+    RANGE = 4  # of an origin and a place: the position of the keys of that place; without them, 1 if there is any
+    FLOOR = 5  # of an origin: the shard has copied the writes up to here, and does not know their keys
+    FILL = 6  # odd while the shard has only a part of the keys
+    PAGE = 7  # of an origin: the clock of its last page of a catch-up
+    LEFT = 8  # of an origin: the last of those two clocks, when the shard noticed that the origin had gone
+    NOTICE = 9  # the number of the entry of the last such occasion; of an origin: the last one that was heeded
+    COPIED = 10  # of an origin: values may have its writes up to here; without one, the entry of the first such value
+    WRITTEN = 11  # only in Entry.seen: the number of the last earlier entry with writes for other datacenters
 
 
 class Sync(IntEnum):
-    """What the pages of a sync from another datacenter do to this one's keys."""
+    """What the pages from a leader of release 0.3.0 do to this one's keys."""
 
     COMPLETE = 0
     REPLACES = 1  # the sender's log no longer had all entries that this shard lacked
@@ -48,6 +67,19 @@ def origin_of(place: int, log_id: int, origins: Mapping[int, int]) -> int:
     return RESET | place << LOG_BITS | ((log_id ^ origins.get(RESET, 0)) << 1) % (1 << LOG_BITS)
 
 
+@functools.lru_cache(maxsize=4096)
+def slot(kind: Slot, *of: int) -> int:
+    return RESET | int.from_bytes(blake2b(repr((int(kind), *of)).encode(), digest_size=8).digest()) % RESET | 1
+
+
+HAS_RANGES, WRITTEN = slot(Slot.RANGE), slot(Slot.WRITTEN)
+
+
+def is_base(number: int) -> bool:
+    """Whether it is the number of an origin that stands for keys from before a log: their time in seconds."""
+    return BASE_LEAST <= number < 1 << SEQ_BITS
+
+
 def place_of(origin: int) -> int:
     return (origin - RESET) >> LOG_BITS
 
@@ -66,16 +98,16 @@ def sync_number(number: int, sync: Sync) -> int:
     return number * len(Sync) + sync
 
 
-def number_of(log: EntryLog, seq: int) -> int:
-    """It rises even if an unclean election uses a sequence number again."""
-    return log.position_at(seq)[0] << SEQ_BITS | seq
-
-
 def seq_of(log: EntryLog, number: int) -> int:
     """The last entry of the log whose number is not higher."""
     later = (first - 1 for term, first in log.terms if term > number >> SEQ_BITS)
     return min(number % (1 << SEQ_BITS), next(later, log.last))
 
 
-def overlaps(one: Shard, other: Shard) -> bool:
-    return any(first <= end and start <= last for first, last in one.ranges for start, end in other.ranges)
+def overlaps(one: Shard, *others: Shard) -> bool:
+    """Whether some token is in all of them."""
+    ranges = list(one.ranges)
+    for other in others:
+        pairs = ((max(first, start), min(last, end)) for first, last in ranges for start, end in other.ranges)
+        ranges = [(first, last) for first, last in pairs if first <= last]
+    return bool(ranges)

@@ -1,18 +1,13 @@
 """Sends a leader's committed entries to the leader of one shard of another datacenter.
 
 The shipper stores nothing. Whenever either side has a new leader, it resumes at the position that the receiver reports.
-If the log no longer reaches back that far, it syncs: it sends all values, a page at a time, between the entries.
-
-Invariant: a page travels with an empty entry that was appended just after it was read. So it has a place in the order
-of the log, and holds exactly the entries before it.
+If the log no longer reaches back that far, or if the receiver is empty, it waits for the receiver's catch-up.
 """
 
-import logging
-from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from dynomite_mp.datastore.interface import Job, owned_writes
+from dynomite_mp.datastore.interface import owned_writes
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     FROM_REMOTE,
@@ -24,44 +19,40 @@ from dynomite_mp.protocol.log.entries import (
     entry_of,
     pack,
 )
-from dynomite_mp.protocol.log.messages import AT_MAJORITY, REMOTE, Page, RemoteStatus, Replies, known
+from dynomite_mp.protocol.log.messages import AT_MAJORITY, REMOTE, RemoteStatus, Replies, known
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
-from dynomite_mp.replication.datacenters.origins import RemoteShard, number_of, remote_origins, seq_of, sync_of
+from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot
+from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.log.surroundings import Surroundings
 
-log = logging.getLogger("dynomite_mp.io")
-
 IN_FLIGHT_BYTES: Final = 4 << 20
 IN_FLIGHT_REQUESTS: Final = 8192
-PAGE_BYTES: Final = 512 << 10
-PAGE_KEYS_FIRST, PAGE_KEYS_MOST = 16, 2048
 PATIENCE_SILENCES: Final = 2
 
 
 class Shipper:
-    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, remote: RemoteShard) -> None:
+    def __init__(
+        self, around: Surroundings, shard: Shard, copy: LocalCopy, positions: Positions, remote: RemoteShard
+    ) -> None:
+        self._positions = positions
         self._around = around
-        self._name = shard.name
         self._copy = copy
         self.remote = remote
         self._owns = None if remote.shard.ranges == shard.ranges else around.host.keys_in(remote.shard)
         self.status: RemoteStatus | None = None  # of the receiver, while it is reachable
-        self._target = "", 0
+        self.target = "", 0
         self._target_origin = 0  # a receiver with new disks starts its epochs anew
         self._stream: Stream | None = None
         self._cursor = copy.log.first - 1  # the last entry that was read
         self._in_flight_bytes = 0
-        self._scan: int | None = None  # the cursor of a sync
-        self._waits_for_page = False
-        self._pages: deque[tuple[int, Page, int]] = deque()  # with the entry that carries each, and its size
-        self._page_keys = PAGE_KEYS_FIRST
-        self._synced = 0  # the number of the last page
         self._current_ms = around.now_ms
         self.sent = 0
+        self.has_skipped = False
+        """The log has dropped entries without writes, whose numbers a third datacenter may have seen."""
 
     @property
     def confirmed(self) -> int:
@@ -76,7 +67,7 @@ class Shipper:
 
     @property
     def has_unsent(self) -> bool:
-        return self.status is not None and (self._stream is None or self._cursor < self._copy.commit)
+        return self.status is not None and self._stream is not None and self._cursor < self._copy.commit
 
     def lag(self) -> tuple[int, int, int]:
         """In entries, in bytes on their way, and in milliseconds."""
@@ -86,9 +77,10 @@ class Shipper:
             return entries, self._in_flight_bytes, max(self._around.host.wall_us() - oldest_us, 0) // 1000
         return entries, 0, int(self._around.now_ms - self._current_ms) if entries else 0
 
-    def is_syncing(self, seen: int) -> bool:
-        """Whether the receiver had not got all pages when it had merged this log up to `seen`."""
-        return self._scan is not None or seen < self._synced
+    @property
+    def is_current(self) -> bool:
+        """Whether the receiver is reachable, gets this log's entries, and needs no catch-up."""
+        return self.status is not None and self._stream is not None and not self.status.catching_up
 
     # ---- the receiver
 
@@ -98,38 +90,26 @@ class Shipper:
         leading = {one: status for one, status in statuses.items() if status and status.remote and status.remote[0]}
         leader = max(leading, key=lambda one: leading[one].term, default="")
         self.status = known(RemoteStatus, leading[leader].remote or ()) if leader else None
-        if self.status and (leader, leading[leader].term, self.status.origin) != (*self._target, self._target_origin):
-            self._target, self._target_origin, self._stream = (leader, leading[leader].term), self.status.origin, None
+        if self.status and (leader, leading[leader].term, self.status.origin) != (*self.target, self._target_origin):
+            self.target, self._target_origin, self._stream = (leader, leading[leader].term), self.status.origin, None
         if self._stream is not None:
-            self._stream.aim(*(self._target if leader else ("", 0)))
+            self._stream.aim(*(self.target if leader else ("", 0)))
 
-    def _resume(self, origin: int, status: RemoteStatus, current: Sequence[int]) -> None:
-        copy = self._copy
-        patience_ms = PATIENCE_SILENCES * self._around.limits.silence_ms
-        self._stream = Stream(self._around, self.remote.shard.name, origin, self._done, patience_ms)
-        self._stream.aim(*self._target)
-        self._pages.clear()
+    def _resume(self, origin: int, status: RemoteStatus, current: Sequence[int]) -> Stream | None:
+        copy, start = self._copy, self._positions.start
         position = status.origins.get(origin, 0)
-        seq = seq_of(copy.log, position)
-        # The log does not send on what it has merged, so it cannot replace a log that is gone.
-        is_whole = seq + 1 >= copy.log.first and bool(position or remote_origins(copy.origins).keys() <= set(current))
-        self._scan = 0 if not is_whole or sync_of(status.origins, origin) else None
-        # A receiver with keys of its own keeps its values, so pages cannot stand in for the entries before them.
-        adds_keys = not (is_whole or position or status.is_filling)
-        if adds_keys:
-            self._pages.append((0, (False, []), 0))  # the first entry opens the sync
-        self._waits_for_page = not (is_whole or adds_keys)
-        self._cursor = max(seq, copy.log.first) - 1  # that entry too: its reply says that a majority has it
-        self._in_flight_bytes = 0
-        if self._scan is not None:
-            log.info("shard %s: all keys are sent to datacenter %s", self._name, self.remote.datacenter)
-        if position and not is_whole:
-            self._around.host.count("log_incomplete_merges")
-            log.error(
-                "shard %s: the log no longer has all writes for datacenter %s, so whole keys are sent; deletions "
-                "and concurrent writes of that time may be lost. Raise hint_log_bytes_max",
-                self._name, self.remote.datacenter,
-            )  # fmt: skip
+        seq = max(seq_of(copy.log, position), start)
+        self._cursor, self._in_flight_bytes = seq, 0
+        # An empty receiver of release 0.3.0 cannot catch up, and serves after the first entry.
+        has_all = position or remote_origins(copy.origins).keys() <= set(current)
+        if position < self._positions.first or (status.is_filling and (status.first is not None or not has_all)):
+            return None
+        self.has_skipped |= seq + 1 < copy.log.first
+        patience_ms = PATIENCE_SILENCES * self._around.limits.silence_ms
+        stream = Stream(self._around, self.remote.shard.name, origin, self._done, patience_ms)
+        stream.aim(*self.target)
+        self._cursor = max(seq - 1, start, copy.log.first - 1)  # that entry too: its reply says that a majority has it
+        return stream
 
     def on_replies(self, message: Replies) -> None:
         if self._stream is not None and (message.origin, message.term) == (self._stream.origin, self._stream.term):
@@ -153,12 +133,12 @@ class Shipper:
         copy = self._copy
         if self.status is None:
             return
-        if self._stream is None or (self._cursor + 1 < copy.log.first and not self._waits_for_page):
-            self._resume(origin, self.status, current)
-        stream = self._stream
-        assert stream is not None
+        if self._stream is None or self._stream.origin != origin or self._cursor + 1 < copy.log.first:
+            self._stream = self._resume(origin, self.status, current)
+        if (stream := self._stream) is None:
+            return
         fresh: list[Pending] = []
-        while self._has_room and not (fresh or self._waits_for_page) and self._cursor < copy.commit:
+        while self._has_room and not fresh and self._cursor < copy.commit:
             records = copy.log.read(self._cursor + 1)[: copy.commit - self._cursor]
             for packed in records:
                 if pending := self._request_for(entry_of(packed), len(packed)):
@@ -178,13 +158,13 @@ class Shipper:
     def _request_for(self, entry: Entry, size_bytes: int) -> Pending | None:
         if not entry.is_sent:
             return None
-        writes, page = self._writes_of(entry), None
-        if self._pages and self._pages[0][0] <= entry.seq:
-            _, page, size_bytes = self._pages.popleft()
+        writes, seen = self._writes_of(entry), remote_origins(entry.seen)
         states = (entry.present, entry.absent) if writes else ({}, ())
-        payload = writes, *states, entry.seen, page, moves_in(entry.origins)
+        ranges = entry.seen if HAS_RANGES in entry.seen else {}
+        seen = {one: max(last, ranges.get(slot(Slot.RANGE, one, self.remote.place), 0)) for one, last in seen.items()}
+        payload = writes, *states, seen, None, moves_in(entry.origins)
         pending = Pending(REMOTE, AT_MAJORITY, 0, payload, since=entry.seq, timestamp=entry.clock)
-        pending.number, pending.size_bytes = number_of(self._copy.log, entry.seq), size_bytes if writes or page else 0
+        pending.number, pending.size_bytes = self._copy.log.number_of(entry.seq), size_bytes if writes else 0
         return pending
 
     def _writes_of(self, entry: Entry) -> list[Write]:
@@ -198,30 +178,6 @@ class Shipper:
         if self._owns is None:
             return writes
         return [part for write in writes for part in owned_writes(self._copy.datastore, write, self._owns)]
-
-    # ---- a sync
-
-    @property
-    def wants_page(self) -> bool:
-        is_behind = not self._waits_for_page and self._cursor < self._copy.commit
-        return self._scan is not None and self.status is not None and self._has_room and not (is_behind or self._pages)
-
-    def read_page(self) -> Job[None]:
-        """The caller appends an empty entry next."""
-        copy, stream = self._copy, self._stream
-        assert self._scan is not None
-        after, keys = yield from copy.datastore.scan(self._scan, self._page_keys)
-        keys = keys if self._owns is None else list(filter(self._owns, keys))
-        writes = yield from copy.datastore.values(keys, False, self._around.wall_ms())
-        if stream is not self._stream:  # the receiver has changed meanwhile
-            return
-        size_bytes, seq = sum(len(write[3]) for write in writes), copy.log.last + 1
-        self._page_keys = max(1, self._page_keys // 2) if size_bytes > PAGE_BYTES else self._page_keys * 2
-        self._page_keys, self._scan = min(self._page_keys, PAGE_KEYS_MOST), after or None
-        self._pages.append((seq, (not after, writes), size_bytes))
-        self._synced = number_of(copy.log, seq)
-        if self._waits_for_page:
-            self._cursor, self._waits_for_page = seq - 1, False
 
 
 def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:

@@ -38,6 +38,8 @@ cdef class KeyWindow:
     cdef int64_t wanted             # the number of the entry that last asked for the whole value
     cdef bint was_needed
     cdef Lifetime lifetime
+    cdef readonly object marks      # of the writes in a value from a catch-up
+    cdef Py_ssize_t size_bytes
 
     cdef Concurrent concurrent(self, int64_t origin, dict seen, str label, new)
     cdef int read(self, int64_t origin, Concurrent found, Py_ssize_t most) except -1
@@ -51,10 +53,20 @@ cdef class Window:
     cdef bint has_third
     cdef readonly dict keys
     cdef readonly set expired       # keys with a merge after a deadline; `read` must not skip their lifetimes
-    cdef object order               # all Items
-    cdef int64_t since, until       # the entries behind `since` up to `until` have been read
+    cdef object order               # all Items, unless it is on disk
+    cdef public int64_t since
+    cdef readonly int64_t until     # the entries behind `since` up to `until` have been read
+    cdef readonly bint has_marks
+    cdef Py_ssize_t item_bytes
+    cdef object scratch             # None: all writes are in memory
+    cdef list unwritten
+    cdef dict loaded                # on disk: the keys whose writes are also in memory, the least recently used first
+    cdef readonly dict omitted      # for those with too many writes: the entry and clock of the last that is left out
 
     cdef divided(self, writes)
+    cdef int take(self, bytes key, tuple note) except -1
+    cdef int apply(self, bytes key, tuple note) except -1
+    cdef KeyWindow note_copied(self, Item item, reply)
     cdef KeyWindow note_own(self, Item item)
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply)
     cdef str label_of(self, tuple write)

@@ -1,11 +1,10 @@
-from collections.abc import Callable
 from typing import final
 
-from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import Entry, Write
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
-from dynomite_mp.replication.datacenters.origins import Seen
+from dynomite_mp.replication.datacenters.marks import Marks, Seen
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.ports import Scratch
 
 @final
 class Item:
@@ -22,28 +21,45 @@ class KeyWindow:
     def items(self) -> list[Item]: ...
     @property
     def contains(self) -> Seen: ...
+    @property
+    def marks(self) -> Marks | None: ...
     def unseen(self, origin: int, seen: Seen) -> list[Item]:
         """The writes that a whole value lacks, with those that had no effect here."""
     def has_later_value(self, origin: int, seen: Seen, clock: int) -> bool:
         """Whether this shard has sent or taken a whole value that is concurrent with that entry, and later."""
+    def unseen_value(self, seen: Seen) -> int:
+        """The clock of the last whole value if that vector does not have it, and otherwise 0."""
+    def has_sent_value(self, own: int) -> bool: ...
     def awaits_value(self, seen: int) -> bool:
         """Whether this shard needs the whole value, and has asked for it behind its entry with that number."""
 
 @final
 class Window:
-    def __init__(self, copy: LocalCopy, has_third: bool) -> None: ...
+    since: int
+    def __init__(self, copy: LocalCopy, has_third: bool, since: int, scratch: Scratch | None = None) -> None: ...
     @property
     def keys(self) -> dict[bytes, KeyWindow]: ...
     @property
     def expired(self) -> set[bytes]: ...
     @property
-    def first(self) -> int | None:
-        """The oldest entry that it holds."""
+    def omitted(self) -> dict[bytes, tuple[int, int]]: ...
+    @property
+    def until(self) -> int: ...
+    @property
+    def has_marks(self) -> bool: ...
+    @property
+    def is_on_disk(self) -> bool: ...
+    @property
+    def size_bytes(self) -> int:
+        """Of the commands in memory, and an allowance for each key."""
     def lifetime_of(self, key: bytes) -> Lifetime | None: ...
-    def read(self, origin: int, since: int) -> Job[None]:
-        """Afterwards it has every entry behind `since`. `origin` is this shard's."""
-    def note(self, own: int, entry: Entry) -> None: ...
-    def forget(self, is_seen: Callable[[int, int], bool], most: int) -> bool:
-        """Drops the oldest writes for as long as every other datacenter has seen that number of that origin.
-
-        Returns whether it has stopped at `most` writes."""
+    def note(self, own: int, entry: Entry) -> None:
+        """`own` is the shard's origin."""
+    def flush(self) -> None: ...
+    def load(self, key: bytes, most_bytes: int) -> int:
+        """Read the key's latest writes from the disk, unless they are in memory. Return their number."""
+    def evict(self, most_bytes: int) -> None: ...
+    def forget(self, most: int) -> bool:
+        """Drop the writes up to `since` from memory. Return whether it has stopped at `most` writes."""
+    def discard(self, most: int) -> bool:
+        """Free some writes of a window that is no longer used. Return whether there are more."""

@@ -2,6 +2,8 @@
 
 Each entry that arrives says how far its shard had merged every log. A write in the window that lies beyond that is
 concurrent with the entry. The window is read from the log, so any new leader has it.
+
+A window on disk writes a note of each write to a scratch file, and builds a key's window from its notes on demand.
 """
 
 from cpython.object cimport PyObject
@@ -11,10 +13,11 @@ from dynomite_mp.replication.datacenters.lifetime cimport Lifetime
 
 from collections import deque
 
-from dynomite_mp.replication.datacenters.origins import number_of
+from dynomite_mp.replication.datacenters.marks import Marks
+from dynomite_mp.replication.log.ports import NoteKind
 from dynomite_mp.protocol.log.entries import (
     CANCELLED, EXPECT, FROM_REMOTE, FROM_REMOTE_VALUE, MODIFY, NEW_KEY, OVERWRITE, PUBLISHED, REMINDER, REPLAY, RESTATE,
-    WANTED, remembered, unpack,
+    WANTED, pack, remembered, unpack,
 )
 
 cdef extern from "Python.h":
@@ -23,6 +26,11 @@ cdef extern from "Python.h":
 cdef enum:
     WRITES_READ_PER_USE = 64
     LAST_FEW = 8
+    KEY_BYTES = 512
+    ITEM_BYTES = 8
+
+cdef enum:                          # where a write comes from
+    OWN, MERGED, VALUE, COPIED
 
 cdef frozenset UNLABELLED = frozenset({EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED})
 
@@ -116,6 +124,12 @@ cdef class KeyWindow:
     def has_later_value(self, int64_t origin, dict seen not None, int64_t clock):
         return self.value is not None and self.value.is_unseen(origin, seen) and self.value.clock > clock
 
+    def unseen_value(self, dict seen not None):
+        return self.value.clock if self.value is not None and self.value.is_unseen(0, seen) else 0
+
+    def has_sent_value(self, int64_t own):
+        return self.value is not None and self.value.origin == own
+
     def awaits_value(self, int64_t seen):
         return self.was_needed and self.wanted > seen
 
@@ -135,64 +149,141 @@ cdef class KeyWindow:
 
 
 cdef class Window:
-    """`has_third`: there are more than two datacenters, so merged writes can be concurrent with later ones too."""
+    """`has_third`: merged writes can be concurrent with later ones too, as with more than two datacenters."""
 
-    def __init__(self, copy, bint has_third):
-        self.copy, self.has_third = copy, has_third
+    def __init__(self, copy, bint has_third, int64_t since, scratch=None):
+        self.copy, self.has_third, self.scratch = copy, has_third, scratch
         self.label, self.kind = copy.datastore.conflicts().label, copy.datastore.conflicts().kind
         self.keys, self.expired, self.order = {}, set(), deque()
-        self.since = self.until = copy.log.last
+        self.unwritten, self.loaded, self.omitted = [], {}, {}
+        self.since = self.until = since
 
     @property
-    def first(self):
-        return (<Item>self.order[0]).seq if self.order else None
+    def is_on_disk(self):
+        return self.scratch is not None
+
+    @property
+    def size_bytes(self):
+        return self.item_bytes + KEY_BYTES * max(len(self.keys), len(self.loaded))
 
     def lifetime_of(self, bytes key):
         return (<KeyWindow>self.keys[key]).lifetime if key in self.keys else None
 
-    def read(self, origin, int64_t since):
-        if since < self.since or since > self.until:
-            self.keys, self.expired, self.order, self.since, self.until = {}, set(), deque(), since, since
-        for at, page in enumerate(self.copy.log.pages(self.until)):
-            if at:
-                yield from self.copy.datastore.pause()
-            for entry in page:
-                self.note(origin, entry)
-        self.until = self.copy.log.last
-
     def note(self, int64_t own, entry):
-        cdef int64_t seq = entry.seq, now = entry.clock, own_number = number_of(self.copy.log, entry.seq)
-        cdef int64_t origin, number, clock
+        seq, now, own_number = entry.seq, entry.clock, self.copy.log.number_of(entry.seq)
         cdef set absent = set(entry.absent), unnoted = set(absent)
         cdef dict present = entry.present
-        cdef bint is_own, is_value
-        cdef KeyWindow window
-        cdef Item item
+        cdef int source
         cdef tuple write
         for operation in entry.operations:
-            reply, writes, source = operation[3:]
-            is_value = source == FROM_REMOTE_VALUE
-            is_own = not is_value and source != FROM_REMOTE
-            origin, number, clock = (own, own_number, now) if is_own else operation[:3]
+            reply, writes, kind = operation[3:]
+            source = VALUE if kind == FROM_REMOTE_VALUE else MERGED if kind == FROM_REMOTE else OWN
+            origin, number, clock = (own, own_number, now) if source == OWN else operation[:3]
+            if source == VALUE and len(fields := unpack(reply)) > 2:
+                if fields[3]:
+                    write = writes[0] if writes else (EXPECT, 0, (fields[2],), b"", b"", 0)
+                    self.take(fields[2], (seq, 0, 0, clock, now, write, COPIED, reply, 0))
+                continue
             for write in self.divided(writes):
-                write = marked(write, absent) if absent and is_own else write
+                write = marked(write, absent) if absent and source == OWN else write
                 for key in write[2]:
-                    item = new_item(seq, key, origin, number, clock, write)
-                    window = self.note_own(item) if is_own else self.note_merged(item, is_value, reply)
-                    if window is None:
-                        continue
-                    if is_value or write[0] >= PUBLISHED:
-                        window.lifetime = Lifetime.unpacked(unpack(reply)[1] if is_value else unpack(write[4])[3])
-                    else:
-                        if key in unnoted:
-                            unnoted.remove(key)
-                            window.lifetime.note_absent(now)
-                        elif present.get(key, 0) > 0:
-                            window.lifetime.note_found(present[key])
-                        window.lifetime.note(write, clock, now, self.kind)
-                    if window.lifetime.first_deadline <= now and (not is_own or write[0] >= PUBLISHED):
-                        self.expired.add(key)
+                    found = 0
+                    if source != VALUE and write[0] < PUBLISHED:
+                        found = -1 if key in unnoted else max(present.get(key, 0), 0)
+                        unnoted.discard(key)
+                    self.take(key, (seq, origin, number, clock, now, write, source, source == VALUE and reply, found))
         self.until = seq
+
+    cdef int take(self, bytes key, tuple note) except -1:
+        cdef tuple write = note[5]
+        cdef int source = note[6]
+        if self.scratch is not None:
+            kind = NoteKind.WRITE
+            if source == COPIED or (source == VALUE and write[0] == OVERWRITE):
+                kind = NoteKind.TAKEN_VALUE
+            elif write[0] in (PUBLISHED, RESTATE):
+                kind = NoteKind.SENT_VALUE
+            elif write[0] == WANTED:
+                kind = NoteKind.WISH
+            elif write[0] == OVERWRITE:
+                kind = NoteKind.OVERWRITE
+            self.unwritten.append((key, kind, note[0], note[3], pack(note)))
+        if self.scratch is None or key in self.loaded:
+            self.apply(key, note)
+        return 0
+
+    cdef int apply(self, bytes key, tuple note) except -1:
+        cdef int64_t seq, origin, number, clock, now
+        cdef int source
+        cdef tuple write
+        cdef KeyWindow window
+        seq, origin, number, clock, now, write, source, reply, found = note
+        cdef Item item = new_item(seq, key, origin, number, clock, write)
+        if source == COPIED:
+            window = self.note_copied(item, reply)
+        else:
+            window = self.note_own(item) if source == OWN else self.note_merged(item, source == VALUE, reply)
+        if window is None:
+            return 0
+        if source >= VALUE or write[0] >= PUBLISHED:
+            window.lifetime = Lifetime.unpacked(unpack(reply)[1] if source >= VALUE else unpack(write[4])[3])
+        else:
+            if found < 0:
+                window.lifetime.note_absent(now)
+            elif found:
+                window.lifetime.note_found(found)
+            window.lifetime.note(write, clock, now, self.kind)
+        if window.lifetime.first_deadline <= now and (source != OWN or write[0] >= PUBLISHED):
+            self.expired.add(key)
+        return 0
+
+    cdef KeyWindow note_copied(self, Item item, reply):
+        item.is_write = False
+        cdef KeyWindow window = self.add(item)
+        window.marks = Marks.unpacked(unpack(reply)[3])
+        window.contains, window.wanted, window.was_needed = window.marks.contains, 0, False
+        self.has_marks = True
+        return window
+
+    # ---- on disk
+
+    def flush(self):
+        if self.unwritten:
+            unwritten, self.unwritten = self.unwritten, []
+            self.scratch.add(unwritten)
+
+    def load(self, bytes key, Py_ssize_t most_bytes):
+        if self.loaded.pop(key, False):
+            self.loaded[key] = True
+            return 0
+        self.flush()
+        self.loaded[key] = True
+        notes, omitted = self.scratch.get(key, self.since, most_bytes)
+        for note in notes:
+            self.apply(key, unpack(note))
+        if omitted is not None:
+            self.omitted[key] = omitted
+        return len(notes) + 1
+
+    def evict(self, Py_ssize_t most_bytes):
+        cdef KeyWindow window
+        if self.size_bytes <= most_bytes:
+            return
+        evicted = []
+        cdef Py_ssize_t left = self.size_bytes - most_bytes + most_bytes // 16  # finding the first key takes a while
+        for key in self.loaded:
+            if left <= 0:
+                break
+            evicted.append(key)
+            window = self.keys.pop(key, None)
+            left -= KEY_BYTES + (0 if window is None else window.size_bytes)
+            self.item_bytes -= 0 if window is None else window.size_bytes
+        for key in evicted:
+            del self.loaded[key]
+            self.omitted.pop(key, None)
+            self.expired.discard(key)
+
+    # ---- one write
 
     cdef divided(self, writes):
         """Writes of at most one key each."""
@@ -246,23 +337,39 @@ cdef class Window:
         window.all.append(item)
         if item.label is not None:
             window.labels[item.label] = window.labels.get(item.label, 0) + 1
-        self.order.append(item)
+        if self.scratch is None:
+            self.order.append(item)
+        window.size_bytes += size_of(item)
+        self.item_bytes += size_of(item)
         return window
 
-    def forget(self, is_seen, Py_ssize_t most):
-        cdef Item item, known = None
+    def forget(self, Py_ssize_t most):
+        cdef Item item
         cdef KeyWindow window
         for _ in range(min(most, len(self.order))):
             item = self.order[0]
-            is_known = known is not None and item.origin == known.origin and item.number == known.number
-            if not (is_known or is_seen(item.origin, item.number)):
+            if item.seq > self.since:
                 return False
-            known, window = self.order.popleft(), self.keys[item.key]
+            self.order.popleft()
+            window = self.keys[item.key]
             window.drop_first()
+            self.item_bytes -= size_of(item)
             if not window.all:
                 del self.keys[item.key]
                 self.expired.discard(item.key)
+        self.has_marks &= bool(self.keys)
         return bool(self.order)
+
+    def discard(self, Py_ssize_t most):
+        for _ in range(min(most, len(self.order))):
+            self.order.pop()
+        while most > 0 and self.keys and not self.order:
+            most -= 1 + len((<KeyWindow>self.keys.popitem()[1]).all)
+        return bool(self.keys)
+
+
+cdef Py_ssize_t size_of(Item item) except -1:
+    return ITEM_BYTES + len(item.write[3]) + len(item.write[4])
 
 
 cdef void note_value(KeyWindow window, Item value) noexcept:

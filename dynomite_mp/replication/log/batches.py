@@ -44,6 +44,7 @@ KEYS_MOST: Final = 4096
 BYTES_MOST: Final = 4 << 20
 REMOTE_WRITES_MOST: Final = 4096
 """Far fewer than a shipper has in flight, so that the next ones are here when a transaction ends."""
+LOADED_PER_WRITE: Final = 2  # reading so many writes of the history from the disk costs as much as merging one
 MERGE_IDLE_ROUNDS: Final = 30
 UNLOGGED_BYTES_MOST: Final = 64 << 10  # of a transaction whose requests stay in memory for a second
 
@@ -78,6 +79,8 @@ class Batch:
     arrivals: Arrivals | None = None
     last_remote: tuple[int, Request] | None = None
     """The last request of another datacenter, behind its origin."""
+    is_sent: bool = False
+    """The other datacenters get the entry even if it has no writes for them."""
 
     def add(self, work: Work, origin: int, number: int, timestamp: int, reply: bytes | None, source: int) -> None:
         self.works.append(work)
@@ -343,13 +346,28 @@ class Batches:
     def _add_remote(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         assert self._exchange is not None
         if batch.arrivals is None:
-            batch.arrivals = yield from self._exchange.arrivals(request)
+            batch.arrivals = yield from self._exchange.arrivals(origin, request)
+        loaded = self._exchange.history.loaded
         for writes, reply, source in (yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)):
             batch.add(self._executor.prepare_writes(writes), origin, request[0], request[6], reply, source)
         if batch.arrivals is not None:  # so that a restart publishes them too
             batch.journal |= dict.fromkeys(batch.arrivals.to_publish)
-        batch.remote_writes += len(request[4][0])
+        batch.remote_writes += len(request[4][0]) + (self._exchange.history.loaded - loaded) // LOADED_PER_WRITE
         batch.origins[origin], batch.last_remote = request[0], (origin, request)
+
+    def copy_page(self) -> Job[Batch]:
+        """An entry with the next page of a catch-up from another datacenter."""
+        assert self._exchange is not None
+        batch = Batch(self._around.host.wall_us())
+        if found := (yield from self._exchange.merge_page()):
+            batch.arrivals, page, merged = found
+            for writes, reply, source in merged:
+                batch.add(self._executor.prepare_writes(writes), 0, 0, page.values.clock, reply, source)
+            batch.journal |= dict.fromkeys(batch.arrivals.to_publish)
+            batch.origins |= page.origins | ({0: 0} if batch.journal else {})
+            batch.is_sent = page.is_last
+            yield from self._run(batch)
+        return batch
 
     def _run(self, batch: Batch) -> Job[None]:
         copy, host = self._copy, self._around.host
@@ -393,7 +411,7 @@ class Batches:
                 self._term, seq, copy.commit, operations, keys, executed.present, executed.absent, batch.origins
             )
             if self._exchange is not None:
-                batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=False)
+                batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=batch.is_sent)
             elif self._around.remote:  # an isolated leader's entries are sent if it is elected later
                 batch.entry = batch.entry._replace(clock=batch.started_us, seen=remote_origins(origins), is_sent=True)
 

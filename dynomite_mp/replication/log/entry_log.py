@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterator, Sequence
 from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import RESERVED, START, Entry, Position, entry_of
+from dynomite_mp.protocol.log.entries import RESERVED, SEQ_BITS, START, Entry, Position, entry_of
+from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.ports import Change, Disk
 
@@ -93,6 +94,10 @@ class EntryLog:
                     return term, seq
                 seq = first - 1
         return START
+
+    def number_of(self, seq: int) -> int:
+        """Return the entry's number for other datacenters. It rises even if a sequence number is used again."""
+        return self.position_at(seq)[0] << SEQ_BITS | seq
 
     def common(self, terms: Sequence[tuple[int, int]], last: int) -> int:
         """The last entry that this log shares with another."""
@@ -193,8 +198,21 @@ class EntryLog:
                 for _, _, timestamp, _, writes, _ in entry.operations:
                     change = Change(entry.seq, timestamp)
                     rows |= {key: change for write in writes for key in write[2] or (ALL_KEYS,)}
-            changes.add(page[-1].seq, rows)
+            changes.add(page[-1].seq, self._with_marks(page, rows) if page[-1].clock else rows)
         return changes.span[1] >= until
+
+    def _with_marks(self, page: Sequence[Entry], rows: dict[bytes, Change]) -> dict[bytes, Change]:
+        """Only with several datacenters do entries have clocks."""
+        keys = marked_keys(page).union(rows)
+        stored = self.changes.get(keys)
+        marks = {key: Marks.unpacked(stored[key].marks if key in stored else b"") for key in keys}
+        for entry in page:
+            for key in note_marks(entry, self.number_of(entry.seq), marks).difference(rows):
+                rows[key] = stored.get(key, Change(0, 0))
+        rows = {key: Change(row.seq, row.timestamp, marks[key].packed) for key, row in rows.items()}
+        if self.changes.span[0] == self.changes.span[1]:
+            rows[FLOOR_KEY] = Change(0, 0, Marks(contains=page[0].seen).packed)
+        return rows
 
     @property
     def known_after(self) -> int:

@@ -11,7 +11,7 @@ leader is a leader without an epoch and without followers, all of whose replies 
 
 import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -36,7 +36,6 @@ from dynomite_mp.protocol.log.messages import (
 )
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.exchange import Exchange
-from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.admission import Admission
 from dynomite_mp.replication.log.batches import Answer, Batch, Batches
 from dynomite_mp.replication.log.bulk import ENTRIES
@@ -98,6 +97,7 @@ class Leader:
         self.in_sync: tuple[str, ...] = (around.me,)
         self.has_quorum = term > 0
         self.is_leaving = False
+        self.is_unclean = False  # it may lack committed entries
         self.awaits_successor = True  # if its keys have expired early: a follower that has them is catching up
         self.admission = Admission()
         self.step_ms = self._commit_ms = around.now_ms  # when its datastore last answered, and the last commit
@@ -161,8 +161,6 @@ class Leader:
             if self.exchange is not None:
                 self.exchange.forget_old()
             self._copy.trim(min(self._keep_from(), self._source.keep_from), self._around.limits)
-        elif self.exchange is not None and self.exchange.has_more_to_forget:
-            self.exchange.forget_old()
         self._copy.log.compact()
         if self.term > 0 and self._copy.dirty:
             return self._restate()
@@ -171,16 +169,31 @@ class Leader:
             return None
         if self.term > 0 and self._copy.expired_ms:
             return None if self.awaits_successor else self._accept_expiry()
-        syncing = [one for one in self.exchange.shippers if one.wants_page] if self.exchange is not None else []
-        return self._sync(syncing[0]) if syncing else self._execute() if self._batches.waiting else None
+        if self.exchange is not None and (job := self._remote_job(self.exchange)):
+            return self._before_clients(job)
+        return self._execute(self._batches.execute) if self._batches.waiting else None
+
+    def _remote_job(self, exchange: Exchange) -> Job[None] | None:
+        if (origins := exchange.new_origins()) is not None:
+            self._copy.origins = self._copy.origins_with((origins,))
+            return self._restate()
+        return self._execute(self._batches.copy_page) if exchange.has_page else exchange.next_job()
+
+    def _before_clients(self, job: Job[None]) -> Job[None]:
+        """Clients get a turn behind each job for another datacenter."""
+        yield from job
+        self._release()
+        if self._batches.waiting:
+            yield from self._execute(self._batches.execute)
 
     def _begin(self) -> Job[None]:
         copy = self._copy
         if self.term > 0:
-            if not copy.has_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST:
+            has_lost_position = not copy.has_position
+            if has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST:
                 yield from self._rebase()
             if self.exchange is not None:
-                yield from self.exchange.begin()
+                yield from self.exchange.begin(has_lost_position=has_lost_position, may_lack_entries=self.is_unclean)
             yield from self._restate()
             if copy.ballot.unmerged_from:
                 self._early = copy.log.last
@@ -236,15 +249,9 @@ class Leader:
             copy.dirty, copy.contents = {}, Contents.EXACT
             yield from copy.save()
 
-    def _sync(self, shipper: Shipper) -> Job[None]:
-        yield from shipper.read_page()
-        yield from self._restate()  # an empty entry, since no key is dirty
-        if self._batches.waiting:  # clients get a turn behind each page
-            yield from self._execute()
-
-    def _execute(self) -> Job[None]:
+    def _execute(self, make: Callable[[], Job[Batch]]) -> Job[None]:
         jumps = self._around.clock_jumps
-        batch = yield from self._batches.execute()
+        batch = yield from make()
         if jumps != self._around.clock_jumps:  # the datastore may have taken keys for expired that are not
             raise DatastoreTrouble("this node's clock has jumped during a transaction, which is discarded")
         self._append(batch)
@@ -261,6 +268,8 @@ class Leader:
             self._around.host.on_written(entry.keys)
             if self.exchange is not None and batch.last_remote is not None:
                 self.exchange.on_merged(*batch.last_remote, entry, has_writes=batch.arrivals is not None)
+            elif self.exchange is not None and batch.arrivals is not None:
+                self.exchange.on_page(is_last=batch.is_sent)
         self._round += 1
         sent = self.exchange.last_sent if self.exchange is not None else 0
         by_level: dict[int, list[Answer]] = {}

@@ -1,6 +1,7 @@
 """What the replication log needs from its surroundings. The io worker provides it, and so does the simulator."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
 from dynomite_mp.datastore.interface import Commands, Datastore, Exchange
@@ -18,6 +19,8 @@ class Limits(NamedTuple):
     """The most that a shard keeps for replicas that lag."""
     recent_bytes: int = 16 << 20
     """The least that it keeps, for retried requests."""
+    history_bytes: int = 32 << 20
+    """A leader keeps so much of the writes for merges between datacenters in memory."""
     part_bytes: int = 64 << 10
     """A larger message travels in parts."""
     is_cache: bool = False
@@ -70,6 +73,8 @@ class Change(NamedTuple):
 
     seq: int
     timestamp: int
+    marks: bytes = b""
+    """With several datacenters; see replication.datacenters.marks."""
 
 
 class Changes(Protocol):
@@ -93,6 +98,28 @@ class Changes(Protocol):
         """Return the first keys from `start` on, in order."""
 
 
+class NoteKind(IntEnum):
+    WRITE = 0
+    OVERWRITE = 1  # it replaces the key's earlier writes and overwrites, unless their clocks are later
+    TAKEN_VALUE = 2  # this and the next kinds replace the key's earlier note of the same kind
+    SENT_VALUE = 3
+    WISH = 4
+
+
+Note = tuple[bytes, NoteKind, int, int, bytes]
+"""Key, kind, the entry's sequence number, clock, and content."""
+
+
+class Scratch(Protocol):
+    """Notes on disk, by key, that need not outlive the process. Any method may raise OSError."""
+
+    def add(self, notes: Sequence[Note]) -> None: ...
+
+    def get(self, key: bytes, since: int, most_bytes: int) -> tuple[list[bytes], tuple[int, int] | None]:
+        """Return the key's notes behind that entry, in order. Of the kind WRITE, only the last `most_bytes` count.
+        If there are more, also return the sequence number and the clock of the last one that is left out."""
+
+
 class Disk(Protocol):
     """The files of one shard."""
 
@@ -105,6 +132,7 @@ class Disk(Protocol):
 
     def records(self, name: str) -> Records: ...
     def changes(self) -> Changes: ...
+    def scratch(self) -> Scratch: ...
     def load(self, name: str) -> bytes | None: ...
 
     def save(self, name: str, content: bytes, *, sync: bool) -> None:

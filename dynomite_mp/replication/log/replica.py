@@ -127,6 +127,10 @@ class Replica:
     def diagnosis(self) -> Diagnosis | None:
         return diagnose(self.shard, self.statuses(), self.copy.ballot.decision)
 
+    def remote_diagnosis(self) -> Diagnosis | None:
+        """Why this leader cannot catch up with another datacenter."""
+        return self.role.exchange.catch_up.diagnosis() if isinstance(self.role, Leader) and self.role.exchange else None
+
     @property
     def trouble(self) -> str:
         """Why this replica does not take part as it should; mostly nothing."""
@@ -339,6 +343,9 @@ class Replica:
         elif kind is messages.Inquiry:
             if isinstance(role, Leader):
                 role.on_inquiry(sender, message)
+        elif kind in (messages.RemoteFetch, messages.RemoteValues):
+            if isinstance(role, Leader) and role.exchange and getattr(message, "term", role.term) == role.term:
+                role.exchange.on_message(sender, message)
         elif kind is messages.Decide:
             self._on_decide(message)
         elif kind is messages.Touch:
@@ -402,6 +409,8 @@ class Replica:
         stuck = self.diagnosis()
         is_offered = stuck is not None and any(choice.leader == order.leader for choice in stuck.choices)
         self.decide(order.lost, order.leader if is_offered else "")
+        if isinstance(self.role, Leader) and self.role.exchange:
+            self.role.exchange.catch_up.decide(order)
         if order.accepts_loss:
             self.accept_loss()
 
@@ -663,7 +672,8 @@ class Replica:
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
             self._votes = None
-            self._set_role(Leader(self._around, self.shard, self.copy, self.source, epoch))
+            self._set_role(leader := Leader(self._around, self.shard, self.copy, self.source, epoch))
+            leader.is_unclean = outcome is Verdict.UNCLEAN
             self._set_leader(me)
         elif self._around.now_ms > self._campaign_ends_ms:
             self._votes = None

@@ -9,10 +9,10 @@ import zlib
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import HOME, pack
+from dynomite_mp.protocol.log.entries import HOME, SEQ_BITS, pack
 from dynomite_mp.protocol.log.messages import Contents, Remains
 from dynomite_mp.replication.datacenters.homes import moves_in
-from dynomite_mp.replication.datacenters.origins import LOG_BITS, SEQ_BITS, RemoteShard, origin_of, overlaps
+from dynomite_mp.replication.datacenters.origins import LOG_BITS, RemoteShard, origin_of, overlaps
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import FORMAT, Ballot, Record
@@ -29,23 +29,19 @@ def is_settled(replica: Replica, lost: Collection[str]) -> bool:
     if not is_exact(replica) or replica.status().leader in lost:
         return False
     shippers = _shippers(replica.role, lost) if isinstance(replica.role, Leader) else ()
-    return all(_is_current(one) and one.confirmed >= replica.copy.log.last for one in shippers)
+    return all(one.is_current and one.confirmed >= replica.copy.log.last for one in shippers)
 
 
 def lagging(leader: Leader, lost: Collection[str], most_ms: float) -> str:
     """A follower or a datacenter that would need long to catch up, or nothing."""
     followers = (member for member, _, lag_ms in leader.lags() if member not in lost and lag_ms > most_ms)
-    remote = (one for one in _shippers(leader, lost) if not _is_current(one) or one.lag()[2] > REMOTE_LAGS * most_ms)
+    remote = (one for one in _shippers(leader, lost) if not one.is_current or one.lag()[2] > REMOTE_LAGS * most_ms)
     return next(followers, "") or next((f"datacenter {one.remote.datacenter}" for one in remote), "")
 
 
 def _shippers(leader: Leader, lost: Collection[str]) -> list[Shipper]:
     shippers = leader.exchange.shippers if leader.exchange is not None else ()
     return [one for one in shippers if any(member not in lost for member in one.remote.shard.members)]
-
-
-def _is_current(shipper: Shipper) -> bool:
-    return shipper.status is not None and not shipper.is_syncing(1 << 64)
 
 
 def latest_homes(origins: Iterable[dict[int, int]]) -> dict[int, int]:

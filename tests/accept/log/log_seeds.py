@@ -12,7 +12,7 @@ from concurrent.futures import ProcessPoolExecutor
 
 from dynomite_mp.replication.log.ports import Limits
 from tests.kit.one_node import Findings
-from tests.sim.log import disasters
+from tests.sim.log import disasters, outages
 from tests.sim.log.mutants import MUTANTS
 from tests.sim.log.runs import FAULTS, Plan, Run
 
@@ -34,14 +34,15 @@ MUTANT_PLANS = {
     "without reconnecting": Plan(level="DC_ONE", overlap=1, faults=("kill", "term")),
 }
 MUTANT_SEEDS, DISASTER_SEEDS = 200, 5000
-PARTS = [*PLANS, "disasters", "mutants"]
+WIDE = {"disasters": disasters.problems_of, "outages": outages.problems_of}
+PARTS = [*PLANS, *WIDE, "mutants"]
 SHOWN = 3
 
 
-def problems_of(plan: Plan | None, seed: int) -> list[str]:
+def problems_of(plan: Plan | str, seed: int) -> list[str]:
     logging.disable(logging.CRITICAL)
-    if plan is None:
-        return disasters.problems_of(seed)
+    if isinstance(plan, str):
+        return WIDE[plan](seed)
     run = Run(plan, seed)
     try:
         run.go()
@@ -63,15 +64,15 @@ def first_catch(name: str) -> str:
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
     parser.add_argument("--only", choices=PARTS, nargs="+", default=PARTS)
-    parser.add_argument("--seeds", type=int, help="per plan; default: 5,000 disasters, 1,000 at DC_QUORUM, else 100")
+    parser.add_argument("--seeds", type=int, help="per plan; default: 100 to 5,000")
     parser.add_argument("--short", action="store_const", dest="seeds", const=10)
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--jobs", type=int, default=2)
     options = parser.parse_args(list(argv))
     findings = Findings()
     with ProcessPoolExecutor(options.jobs) as pool:
-        for name in (name for name in (*PLANS, "disasters") if name in options.only):
-            plan, count = PLANS.get(name, (None, DISASTER_SEEDS))
+        for name in (name for name in (*PLANS, *WIDE) if name in options.only):
+            plan, count = PLANS.get(name, (name, DISASTER_SEEDS))
             seeds = range(options.first, options.first + (options.seeds or count))
             runs = zip(seeds, pool.map(problems_of, [plan] * len(seeds), seeds), strict=True)
             failed = {seed: problems for seed, problems in runs if problems}

@@ -116,10 +116,10 @@ def remote_differences(world):
             held.setdefault(member.split("/")[0] + member.partition("@")[2], {}).update(contents)
     keys = sorted({key for contents in held.values() for key in contents})
     each = {key: {rack: contents.get(key) for rack, contents in held.items()} for key in keys}
-    return [f"racks differ in {key!r}: {own}" for key, own in each.items() if _differ(list(own.values()))]
+    return [f"racks differ in {key!r}: {own}" for key, own in each.items() if differ(list(own.values()))]
 
 
-def _differ(values):
+def differ(values):
     return any(value != values[0] for value in values)
 
 

@@ -3,6 +3,7 @@
 import errno
 
 from dynomite_mp.replication.log import checksums
+from dynomite_mp.workers.io.log.scratch import ScratchFile
 
 
 def _no_space():
@@ -113,6 +114,9 @@ class MemoryDisk:
 
     def changes(self):
         return self.table
+
+    def scratch(self):
+        return ScratchFile(None)
 
     def load(self, name):
         return self.files.get(name)

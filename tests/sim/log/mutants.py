@@ -5,6 +5,10 @@ from unittest import mock
 from dynomite_mp.protocol.log.entries import RELOAD
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, frame_of
 from dynomite_mp.replication.copy import Copier
+from dynomite_mp.replication.datacenters import arrivals
+from dynomite_mp.replication.datacenters.catch_up import CatchUp
+from dynomite_mp.replication.datacenters.merge_history import MergeHistory
+from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log import checksums, election, replica
 from dynomite_mp.replication.log.batches import Batches
 from dynomite_mp.replication.log.bulk import Bulk
@@ -154,4 +158,57 @@ RECOVERY_MUTANTS = {
     "without parts": (without_parts, ("kill",)),
     "with hanging requests sent again": (with_hanging_requests_sent_again, ("poison",)),
     "without reloading expired keys": (without_reloading_expired_keys, ("clock",)),
+}
+
+
+# ---- one for each rule between datacenters
+
+
+def with_a_scan_as_a_snapshot():
+    """A shard takes the positions of a catch-up's last page, and misses the writes to keys that it had passed."""
+    advance = CatchUp._advance
+
+    def advancing(self, own, values):
+        own.results[own.sources[0][0].remote.place] = values.seen
+        return advance(self, own, values)
+
+    return mock.patch.object(CatchUp, "_advance", advancing)
+
+
+def without_supply_by_a_third():
+    """A shard gets an origin's writes only from that origin."""
+    return mock.patch.object(CatchUp, "_has_gone", lambda *_: False)
+
+
+def with_numbers_used_again():
+    return mock.patch.multiple(Positions, renewed=lambda *_: {}, fork_before=lambda *_: None)
+
+
+def with_the_source_always_winning():
+    """A whole value replaces a key, whichever side has written it."""
+    judge = arrivals.judge
+
+    def judging(page, theirs, _ours, _window, own):
+        return judge(page, theirs, arrivals.Marks(), arrivals.KeyWindow(), own)
+
+    return mock.patch.object(arrivals, "judge", judging)
+
+
+def with_all_history_in_memory():
+    begin = MergeHistory._begin
+
+    def beginning(self, since, *, is_on_disk=False):
+        if not is_on_disk:
+            begin(self, since)
+
+    return mock.patch.object(MergeHistory, "_begin", beginning)
+
+
+DATACENTER_MUTANTS = {
+    # name: the mutant, and the faults and the number of datacenters of the runs that must catch it
+    "with a scan as a snapshot": (with_a_scan_as_a_snapshot, ("replaced",), 2),
+    "without supply by a third": (without_supply_by_a_third, ("lost_datacenter",), 3),
+    "with numbers used again": (with_numbers_used_again, ("restored",), 2),
+    "with the source always winning": (with_the_source_always_winning, ("outage",), 2),
+    "with all history in memory": (with_all_history_in_memory, ("outage",), 2),
 }

@@ -174,7 +174,7 @@ class World:
                 return False
             last = leader.node.replicas[shard.name].copy.log.last
             exchange = leader.node.replicas[shard.name].role.exchange
-            if exchange and (exchange.confirmed < last or any(one.is_syncing(2**64) for one in exchange.shippers)):
+            if exchange and (exchange.confirmed < last or not exchange.is_settled):
                 return False
             for machine in map(self.machines.get, shard.members):
                 own = machine.node and machine.node.replicas[shard.name].copy

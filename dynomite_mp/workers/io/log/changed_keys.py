@@ -1,4 +1,5 @@
-"""The table of changed keys of one shard: an SQLite file that exists only while the log has overflowed.
+"""The table of changed keys of one shard: an SQLite file that exists only while the log has overflowed, or while
+another replica or datacenter gets the changed keys.
 
 The table only saves work. So it is never synced, and it is deleted after a power failure or when a row fails its
 checksum. A replica that would have needed it then gets a full sync.
@@ -20,7 +21,9 @@ log = logging.getLogger("dynomite_mp.io")
 SCHEMA: Final = """
 PRAGMA synchronous = OFF;
 PRAGMA journal_mode = TRUNCATE;
-CREATE TABLE IF NOT EXISTS changes (key BLOB PRIMARY KEY, seq INTEGER, timestamp INTEGER, sum INTEGER) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS changes (
+    key BLOB PRIMARY KEY, seq INTEGER, timestamp INTEGER, marks BLOB, sum INTEGER
+) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS span (id INTEGER PRIMARY KEY, after INTEGER, through INTEGER, sum INTEGER);
 """
 
@@ -63,7 +66,7 @@ class ChangedKeysFile:
     def add(self, through: int, rows: Mapping[bytes, Change]) -> None:
         with self._checked(), self._open() as connection:
             summed = (_summed(key, *change) for key, change in rows.items())
-            connection.executemany("INSERT OR REPLACE INTO changes VALUES (?, ?, ?, ?)", summed)
+            connection.executemany("INSERT OR REPLACE INTO changes VALUES (?, ?, ?, ?, ?)", summed)
             connection.execute("INSERT OR REPLACE INTO span VALUES (?, ?, ?, ?)", _summed(0, self.span[0], through))
             self.span = self.span[0], through
 
@@ -84,7 +87,7 @@ class ChangedKeysFile:
         if self._connection is not None:
             with self._checked():
                 rows = (_verified(row) for own in arguments for row in self._open().execute(query, own))
-                found = {key: Change(seq, timestamp) for key, seq, timestamp in rows}
+                found = {key: Change(*fields) for key, *fields in rows}
         return found
 
     def close(self) -> None:

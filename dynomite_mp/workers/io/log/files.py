@@ -6,6 +6,7 @@
     SHARD/ballot, SHARD/terms  see replication.log.local_copy and entry_log
     SHARD/identity             its own inode and birth time, which no copy of it has
     SHARD/changes              see changed_keys
+    SHARD/scratch              see scratch; it is unlinked at once
     SHARD/spare                disk space for the entries of the transaction during which the disk fills up
     SHARD/entries-N, outbox-N  segments; N is the number of the first record
     SHARD/newest               the N of the newest segment of entries, so that its loss is noticed
@@ -32,6 +33,7 @@ from typing import Final
 from dynomite_mp.checked_files import UNREADABLE, content_of
 from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
+from dynomite_mp.workers.io.log.scratch import ScratchFile
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -300,6 +302,9 @@ class ShardFiles:
         if self._changes is None:
             self._changes = ChangedKeysFile(self._directory / "changes", has_crashed=self._has_crashed or self.is_copy)
         return self._changes
+
+    def scratch(self) -> ScratchFile:
+        return ScratchFile(self._directory / "scratch")
 
     def records(self, name: str) -> SegmentFiles:
         if name not in self._records:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from dynomite_mp.ipc.bulletin import DECLARED, LOSS, UNDECIDED, WAITING, LagRow, RecoveryRow, ReplicaRow
+from dynomite_mp.ipc.bulletin import CATCHING_UP, DECLARED, LOSS, UNDECIDED, WAITING, LagRow, RecoveryRow, ReplicaRow
 from dynomite_mp.protocol.log.messages import Contents, Status
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.node import LogNode
@@ -44,11 +44,16 @@ def node_id_of(member: str) -> str:
 def recovery_rows(node: LogNode) -> tuple[RecoveryRow, ...]:
     rows = []
     for name, replica in node.replicas.items():
-        stuck, ballot = replica.diagnosis(), replica.copy.ballot
+        remote, ballot = replica.remote_diagnosis(), replica.copy.ballot
+        stuck = remote or replica.diagnosis()
         for choice in stuck.choices if stuck else ():
             assert stuck is not None
             state, members = (UNDECIDED, [choice.leader]) if choice.leader else (WAITING, choice.lost)
-            rows.append(RecoveryRow(name, state, tuple(map(node_id_of, members)), stuck.reason, choice.gives_up))
+            nodes = tuple(map(node_id_of, members))
+            rows.append(RecoveryRow(name, state, nodes, stuck.reason, choice.gives_up, is_remote=bool(remote)))
+        exchange = replica.role.exchange if isinstance(replica.role, Leader) else None
+        if exchange and exchange.catch_up.state and not remote:
+            rows.append(RecoveryRow(name, CATCHING_UP, reason=exchange.catch_up.source, is_remote=True))
         if ballot.decision.lost:
             rows.append(RecoveryRow(name, DECLARED, tuple(map(node_id_of, ballot.decision.lost))))
         if ballot.has_lost_writes:

@@ -310,21 +310,6 @@ def test_datacenters_that_have_keys_when_they_first_meet_keep_all_of_them():
     assert {len(contents) for shard in world.shards for contents in world.contents(shard).values()} == {100}
 
 
-def test_a_log_that_overflows_sends_whole_keys_and_reports_it():
-    world, one, other = datacenters(limits=Limits(log_bytes=2000, recent_bytes=500))
-    ask(one, "SET", "k0", "old")
-    settled(world)
-    heal = cut_off(world, one)
-    for number in range(100):
-        ask(one, "SET", f"k{number}", "new")
-    ask(other, "SET", "other", "kept")
-    world.run(3)
-    heal()
-    settled(world)
-    assert [ask(other, "GET", key) for key in ("k0", "k99", "other")] == [b"new", b"new", b"kept"]
-    assert world.counts["log_incomplete_merges"]
-
-
 def test_the_log_is_trimmed_although_only_one_datacenter_writes(monkeypatch):
     monkeypatch.setattr(exchange, "QUIET_ENTRIES", 20)
     world, one, other = datacenters(limits=Limits(recent_bytes=500))

@@ -160,8 +160,8 @@ def test_the_table_of_changed_keys_outlives_the_process_but_not_damage_or_a_powe
 
     filled()
     table = ShardFiles(tmp_path).changes()
-    assert table.span == (4, 7) and table.get([b"first", b"none"]) == {b"first": (7, 70)}
-    assert table.page(b"first\0", 5) == {b"second": (6, 60)} and list(table.page(b"", 1)) == [b"first"]
+    assert table.span == (4, 7) and table.get([b"first", b"none"]) == {b"first": Change(7, 70)}
+    assert table.page(b"first\0", 5) == {b"second": Change(6, 60)} and list(table.page(b"", 1)) == [b"first"]
     table.close()
     flip_byte(tmp_path / "changes", (tmp_path / "changes").read_bytes().index(b"second") + 3)
     table = ShardFiles(tmp_path).changes()

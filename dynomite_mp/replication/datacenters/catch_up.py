@@ -1,0 +1,415 @@
+"""Gets the writes that no log will send, as whole values from any datacenter that has them.
+
+    the shard is empty                                     all keys, from the shards of one datacenter
+    the sender's log has dropped entries                   the changed keys, from the sender
+    a datacenter is absent, or has a new origin            the changed keys, from a shard that has more of its log
+    the source no longer knows which keys have changed     all keys, and then those that the source lacks
+    the source has keys that predate its log               all keys
+    the source has noticed that another origin has gone    the changed keys
+
+An origin that has gone may have left two things at one shard only: values from an unfinished catch-up, and keys whose
+whole values it was asked for. So that shard asks the others to look at its changed keys.
+
+A scan is no snapshot, so each value carries the source's vector at the time of its page (see copied_values.py). After
+the last page, the shard takes the vector of the first page, and follows all logs from there. It skips the writes that a
+value already has.
+
+Invariants:
+- positions rise only with the last page. So a catch-up that is interrupted claims nothing, and begins again;
+- a shard takes values only if it knows all its writes that the source lacks. Otherwise it waits for the source to
+  catch up. If the source cannot do that either, an operator decides.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.messages import CatchingUp, Decide, Keys, RemoteFetch, RemoteStatus, RemoteValues
+from dynomite_mp.replication.copy import FULL, Cursor, Pass
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page
+from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
+from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
+from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
+from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
+from dynomite_mp.replication.log.entry_log import UNLIMITED
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+log = logging.getLogger("dynomite_mp.io")
+
+FILL, NOTICE = slot(Slot.FILL), slot(Slot.NOTICE)
+PAGES_AHEAD: Final = 8
+MEET_SILENCES: Final = 2  # so long an empty shard waits to hear whether another datacenter has its keys
+ABSENT_SILENCES: Final = 4  # longer than an election
+PATIENCE_SILENCES: Final = 4
+CHANGED: Final = Pass(which=Keys.CHANGED)
+"""It also follows a scan of all keys, for the marks of the deleted ones."""
+
+
+@dataclass(slots=True)
+class Round:
+    """One catch-up. Only that of an empty shard has several sources."""
+
+    mode: Mode
+    sources: deque[tuple[Shipper, tuple[str, int]]]
+    logged: Seen | None
+    """After a notice: the writes that are left to the logs. The shard's positions then stay as they are."""
+    passes: deque[Pass] = field(default_factory=deque)
+    has_keys: bool | None = None
+    is_full: bool = False
+    keeps_keys: bool = False
+    """The shard has keys from an earlier source, of which these sources know nothing."""
+    results: dict[int, Seen] = field(default_factory=dict)
+    floor: Seen = field(default_factory=dict)
+    cursor: Cursor = 0
+    own_after: int = 0  # where the scan of this shard's keys goes on
+    fetch: RemoteFetch | None = None
+    index: int = 0
+    arrived: dict[int, RemoteValues] = field(default_factory=dict)
+    moved_ms: float = 0.0
+    failures: int = 0
+    notices: dict[int, int] = field(default_factory=dict)
+
+
+class CatchUp:
+    def __init__(
+        self, around: Surroundings, shard: Shard, copy: LocalCopy, positions: Positions, shippers: Sequence[Shipper]
+    ) -> None:
+        self._around = around
+        self._name = shard.name
+        self._copy = copy
+        self._positions = positions
+        self._shippers = {one.remote.place: one for one in shippers}
+        self._round: Round | None = None
+        self._began_ms = self._busy_ms = around.now_ms
+        self._heard_ms = dict.fromkeys(self._shippers, around.now_ms)
+        self._blocked: list[Shipper] = []
+        self._has_served = self._gives_up = False
+        self._left: dict[int, int] = {}  # see Slot.LEFT
+        self.is_filling = not (copy.has_position and remote_origins(copy.origins)) or self._has_begun_fill
+        self.coming: Seen = {}
+        """What the shard lacks, and can get by a catch-up."""
+
+    def begin(self) -> Job[None]:
+        self._has_served = self._is_new and (yield from self._copy.has_keys())
+        self._began_ms = self._around.now_ms
+
+    @property
+    def _is_new(self) -> bool:
+        return not remote_origins(self._copy.origins)
+
+    @property
+    def _has_begun_fill(self) -> bool:
+        return bool(self._copy.origins.get(FILL, 0) % 2)
+
+    @property
+    def holds_entries(self) -> bool:
+        return self._has_begun_fill or (self._round is not None and self._round.mode is Mode.FILLS)
+
+    @property
+    def state(self) -> CatchingUp:
+        return CatchingUp.COPIES if self._round else CatchingUp.WAITS if self._blocked else CatchingUp.NO
+
+    @property
+    def source(self) -> str:
+        """The datacenter from which it copies, or for which it waits."""
+        sources = [one for one, _ in self._round.sources] if self._round else self._blocked
+        return sources[0].remote.datacenter if sources else "another datacenter"
+
+    def is_absent(self, place: int) -> bool:
+        return self._around.now_ms > self._heard_ms[place] + ABSENT_SILENCES * self._around.limits.silence_ms
+
+    def may_hear_more(self) -> bool:
+        silent = (member for one in self._shippers.values() if not one.status for member in one.remote.shard.members)
+        return not all(self._around.peers.all[member].has_ended for member in silent)
+
+    # ---- what the shard needs
+
+    def reconsider(self) -> None:
+        now_ms = self._around.now_ms
+        heard = {place: now_ms for place, one in self._shippers.items() if one.status}
+        if any(map(self.is_absent, heard)):  # a partition has ended, so the others may be about to return too
+            heard = dict.fromkeys(self._shippers, now_ms)
+        self._heard_ms |= heard
+        sources = {one: one.status for one in self._shippers.values() if one.status and one.status.supplies}
+        if self._round and not all(one in sources and one.target == own for one, own in self._round.sources):
+            self._round = None
+        is_filling, self._left = self._needs_fill(sources), dict(self._departures())
+        self._blocked, self.coming = [], {}
+        if is_filling and self._round is None and sources:
+            names = [one.remote.datacenter for one in self._shippers.values()]
+            own = {name: [one for one in sources if one.remote.datacenter == name] for name in names}
+            best = max(own, key=lambda name: len(own[name]) / names.count(name))
+            if len(own[best]) == names.count(best) or not self._is_early:
+                self._start(Mode.FILLS, own[best])
+        elif not is_filling:
+            self._choose(sources)
+        self.is_filling = is_filling or self._awaits_pages() or (self._is_undecided and self._is_early)
+        self._has_served |= not self.is_filling
+        if not self._blocked or self._round or any(one.catching_up == CatchingUp.COPIES for one in sources.values()):
+            self._busy_ms = now_ms
+
+    @property
+    def _is_undecided(self) -> bool:
+        return self._is_new and not self._has_served
+
+    @property
+    def _is_early(self) -> bool:
+        is_soon = self._around.now_ms < self._began_ms + MEET_SILENCES * self._around.limits.silence_ms
+        return is_soon and self.may_hear_more()
+
+    def _needs_fill(self, sources: dict[Shipper, RemoteStatus]) -> bool:
+        if self.holds_entries or not self._is_new:
+            return self.holds_entries
+        if not self._has_served:
+            return bool(sources)
+        is_known = covers({}, self._positions.floor(next(iter(self._shippers))))
+        return is_known and any(remote_origins(status.origins) for status in sources.values())
+
+    def _awaits_pages(self) -> bool:
+        """A leader of release 0.3.0 sends its keys to an empty shard by itself."""
+        statuses = (one.status for one in self._shippers.values() if one.status and one.status.first is None)
+        return any(self._is_undecided or sync_of(self._copy.origins, one.origin) is Sync.FILLS for one in statuses)
+
+    def _choose(self, sources: dict[Shipper, RemoteStatus]) -> None:
+        """A shard that its own source blocks may be unblocked by a third datacenter, so those come last."""
+        modes = {one: self._mode(one, status) for one, status in sources.items() if self._has_gap(one, status)}
+        unsent, origins = {one.remote.place for one, mode in modes.items() if mode is None}, self._copy.origins
+        for one, status in sources.items():
+            lacking = self._lacking(one, status, unsent)
+            heeded, notice = origins.get(slot(Slot.NOTICE, status.origin), 0), status.origins.get(NOTICE, 0)
+            if not (lacking or heeded < notice <= origins.get(status.origin, 0)):
+                continue
+            if (mode := modes[one] if one in modes else self._mode(one, status)) is None:
+                self._blocked += [one] if lacking else []
+                continue
+            self.coming = joined(self.coming, {own: last for own, last in lacking.items() if not is_base(last)})
+            if self._round is None:
+                logged = {**self._vector_of(one, status), status.origin: UNLIMITED}
+                self._start(mode, [one], None if lacking else logged)
+
+    def _vector_of(self, shipper: Shipper, status: RemoteStatus) -> Seen:
+        return self._positions.shared(shipper.remote.place, status.origins, shipper.remote.place)
+
+    def _has_gap(self, shipper: Shipper, status: RemoteStatus) -> bool:
+        return self._copy.origins.get(status.origin, 0) < (status.first or 0)
+
+    def _lacking(self, shipper: Shipper, status: RemoteStatus, unsent: set[int]) -> Seen:
+        place, positions = shipper.remote.place, self._positions
+        mine = positions.now(place)
+        found = {status.origin: status.first or 0} if self._has_gap(shipper, status) else {}
+        for origin, last in self._vector_of(shipper, status).items():
+            is_more = last > mine.get(origin, 0) and origin != positions.origin
+            if is_more and (place_of(origin) in unsent or is_base(last) or self._has_gone(origin)):
+                found[origin] = last
+        return found
+
+    def _has_gone(self, origin: int) -> bool:
+        if (sender := self._shippers.get(place_of(origin))) is None:
+            return True
+        return sender.status.origin != origin if sender.status else self.is_absent(place_of(origin))
+
+    def _departures(self) -> Iterator[tuple[int, int]]:
+        origins = self._copy.origins
+        for origin in filter(self._has_gone, remote_origins(origins)):
+            clock = max(origins.get(slot(Slot.CLOCK, origin), 0), origins.get(slot(Slot.PAGE, origin), 0))
+            sender = self._shippers.get(place_of(origin))
+            has_listener = len(self._around.remote) > 1 or (sender is not None and sender.status is not None)
+            if has_listener and clock > origins.get(slot(Slot.LEFT, origin), 0):
+                yield slot(Slot.LEFT, origin), clock
+
+    def _mode(self, shipper: Shipper, status: RemoteStatus) -> Mode | None:
+        """Return None if the shard may have writes that the source lacks, and that it cannot name.
+
+        Of two shards with keys from before their logs, the one with the older keys first adds the other's."""
+        place, positions = shipper.remote.place, self._positions
+        mine, theirs = positions.now(place), self._vector_of(shipper, status)
+        own = [(last, one) for one, last in mine.items() if is_base(last) and not theirs.get(one)]
+        others = [(last, one) for one, last in theirs.items() if is_base(last) and not mine.get(one)]
+        floor = {one: last for one, last in positions.floor(place).items() if one != status.origin}
+        if not own and covers(theirs, floor):
+            return Mode.MERGES
+        return Mode.ADDS if others and (not own or min(own) < min(others)) else None
+
+    # ---- an operator
+
+    def diagnosis(self) -> Diagnosis | None:
+        around = self._around
+        if self._has_begun_fill and self._round is None and all(map(self.is_absent, self._shippers)):
+            absent = [member for one in self._shippers.values() for member in one.remote.shard.members]
+            reason = "its full sync from another datacenter is unfinished, and no other datacenter is reachable"
+            return Diagnosis(reason, absent, [Choice("the keys that it has not copied", absent)])
+        if around.now_ms <= self._busy_ms + around.limits.timeout_ms:
+            return None
+        names = " and ".join(sorted({one.remote.datacenter for one in self._blocked}))
+        choices = [
+            Choice(f"writes of {around.datacenter} that {one.remote.datacenter} lacks", leader=one.target[0])
+            for one in self._blocked
+        ]
+        return Diagnosis(f"it and {names} no longer know which keys they have written since they last met", (), choices)
+
+    def decide(self, order: Decide) -> None:
+        if not (stuck := self.diagnosis()):
+            return
+        self._gives_up |= bool(stuck.waits_for) and set(stuck.waits_for) <= set(order.lost)
+        for one in self._blocked if self._round is None else ():
+            if order.leader in one.remote.shard.members:
+                self._around.host.count("log_incomplete_merges")
+                self._start(Mode.REPLACES, [one])
+
+    def new_origins(self) -> dict[int, int]:
+        """Return the origins of a notice, or those that end an unfinished full sync by an operator's order."""
+        origins = self._copy.origins
+        gives_up, self._gives_up = self._gives_up and self._has_begun_fill and self._round is None, False
+        if gives_up:
+            return {FILL: origins[FILL] + 1, **self._positions.new_base()}
+        left, self._left = {one: clock for one, clock in self._left.items() if clock > origins.get(one, 0)}, {}
+        return {**left, NOTICE: self._copy.log.number_of(self._copy.log.last + 1)} if left else {}
+
+    # ---- asking
+
+    def _start(self, mode: Mode, sources: Sequence[Shipper], logged: Seen | None = None) -> None:
+        self._round = Round(mode, deque((one, one.target) for one in sources), logged)
+        for status in (one.status for one in sources if one.status and NOTICE in one.status.origins):
+            self._round.notices[slot(Slot.NOTICE, status.origin)] = status.origins[NOTICE]
+        known = {origin for one in sources if one.status for origin in one.status.origins}
+        known |= {one.status.origin for one in sources if one.status}
+        self._round.keeps_keys = mode is Mode.FILLS and not remote_origins(self._copy.origins).keys() <= known
+        self._around.has_news = True
+        log.info("shard %s: a catch-up from %s begins", self._name, self.source)
+
+    def next_job(self) -> Job[None] | None:
+        own = self._round
+        if own is None or own.fetch is not None or not own.sources:
+            return None
+        if own.has_keys is None or own.passes[0].is_own:
+            return self._look(own)
+        self._ask(own, ())
+        return None
+
+    def _look(self, own: Round) -> Job[None]:
+        if own.has_keys is None:
+            own.has_keys = own.mode is not Mode.FILLS or (yield from self._copy.has_keys())
+            self._plan(own, is_full=own.mode is not Mode.MERGES)
+            return
+        assert isinstance(own.cursor, int)
+        own.own_after, keys = yield from self._copy.datastore.scan(own.cursor, 4 * PAGE_KEYS_MOST)
+        keys = list(filter(self._around.host.keys_in(own.sources[0][0].remote.shard), keys))
+        if keys:
+            self._ask(own, keys)
+        elif own.own_after:
+            own.cursor = own.own_after
+        else:
+            own.passes.popleft()
+            own.cursor = 0
+
+    def _plan(self, own: Round, *, is_full: bool) -> None:
+        deletes = own.has_keys and own.mode is not Mode.ADDS and not own.keeps_keys
+        scans = FULL[: 1 + bool(deletes)] if is_full else ()
+        own.passes, own.is_full, own.cursor, own.fetch = deque((*scans, CHANGED)), is_full, 0, None
+
+    def _ask(self, own: Round, keys: Sequence[bytes]) -> None:
+        shipper, (_, term) = own.sources[0]
+        have, number = joined(self._positions.now(shipper.remote.place), own.logged or {}), self._around.host.nonce()
+        cursor, which = 0 if keys else own.cursor, own.passes[0].which
+        own.fetch = RemoteFetch(term, self._positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
+        own.index, own.arrived, own.moved_ms = 0, {}, self._around.now_ms
+        self._send(own, own.fetch)
+
+    def _send(self, own: Round, fetch: RemoteFetch) -> None:
+        shipper, (member, _) = own.sources[0]
+        self._around.send(member, shipper.remote.shard.name, fetch)
+
+    def tick(self) -> None:
+        """A page that is lost is asked for again. The patience doubles, because a large value may be on its way."""
+        own, patience_ms = self._round, PATIENCE_SILENCES * self._around.limits.silence_ms
+        if own and own.index not in own.arrived and self._around.now_ms > own.moved_ms + patience_ms * 2**own.failures:
+            own.failures += own.fetch is not None
+            own.fetch = None
+
+    # ---- taking
+
+    def on_values(self, values: RemoteValues) -> None:
+        own = self._round
+        if own is not None and own.fetch is not None and values.scan == own.fetch.scan and values.number >= own.index:
+            own.arrived[values.number] = values
+
+    @property
+    def next_page(self) -> tuple[int, Seen | None] | None:
+        """The source's place, and its vector unless the page needs no history."""
+        own = self._round
+        if own is None or own.fetch is None or own.index not in own.arrived:
+            return None
+        return own.sources[0][0].remote.place, own.arrived[own.index].seen if own.has_keys else None
+
+    def take_page(self) -> Page | None:
+        """The caller's transaction merges the page and stores its origins. If it fails, this leader's term ends."""
+        own, positions = self._round, self._positions
+        assert own is not None and own.fetch is not None
+        shipper, values = own.sources[0][0], own.arrived.pop(own.index)
+        place, mode = shipper.remote.place, own.mode
+        if mode is Mode.MERGES and not covers(values.seen, positions.floor(place)):
+            self._round = None
+            return None
+        mine = positions.now(place)
+        if not (own.is_full or own.logged or covers(mine, values.floor)):
+            log.warning("shard %s: %s does not know which keys have changed, and sends all", self._name, self.source)
+            self._plan(own, is_full=True)
+            return None
+        is_first, first = not own.results, own.results.setdefault(place, values.seen)
+        is_plain = mode is Mode.FILLS and covers(first, values.floor)
+        own.floor = joined(own.floor, values.floor) if is_plain else own.floor
+        assert shipper.status is not None
+        origin = shipper.status.origin
+        origins = {**values.moves, origin: 0, slot(Slot.PAGE, origin): values.clock}
+        origins |= {slot(Slot.COPIED, one): last for one, last in values.seen.items() if last > mine.get(one, 0)}
+        if is_first:
+            origins[slot(Slot.COPIED)] = self._copy.log.last + 1
+        if is_first and mode is Mode.FILLS and not self._has_begun_fill:
+            origins[FILL] = self._copy.origins.get(FILL, 0) + 1
+        page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins)
+        is_last = self._advance(own, values)
+        if is_last:
+            origins |= self._result(own)
+            log.info("shard %s: the catch-up from %s is complete", self._name, shipper.remote.datacenter)
+        if mode is Mode.REPLACES and (is_first or is_last):  # a third datacenter may have the writes that are given up
+            origins |= positions.new_base()
+        return page._replace(is_last=is_last)
+
+    def finish(self) -> None:
+        """The log has the last page."""
+        self._round, self._around.has_news = None, True
+
+    def _advance(self, own: Round, values: RemoteValues) -> bool:
+        """Return whether that was the last page."""
+        assert own.fetch is not None
+        own.index, own.moved_ms, own.failures = own.index + 1, self._around.now_ms, 0
+        if values.cursor is not None:
+            own.cursor = own.cursor if own.fetch.keys else values.cursor
+            self._send(own, own.fetch._replace(until=own.index + PAGES_AHEAD, have={}, keys=(), is_credit=True))
+            return False
+        own.cursor, own.fetch = own.own_after if own.fetch.keys else 0, None
+        if not own.cursor:
+            own.passes.popleft()
+        if not own.passes:
+            own.sources.popleft()
+            self._plan(own, is_full=True)
+        return not own.sources
+
+    def _result(self, own: Round) -> dict[int, int]:
+        if own.logged:
+            return own.notices
+        if own.mode is Mode.ADDS:
+            bases = {place: {one: n for one, n in seen.items() if is_base(n)} for place, seen in own.results.items()}
+            return self._positions.raised(bases)
+        origins = self._positions.raised(own.results) | own.notices
+        if own.mode is Mode.FILLS:
+            origins[FILL] = self._copy.origins.get(FILL, 0) // 2 * 2 + 2
+            origins |= {slot(Slot.FLOOR, one): last for one, last in own.floor.items() if not is_base(last)}
+        return origins | self._positions.new_base() if own.keeps_keys else origins

@@ -1,0 +1,87 @@
+"""What a shard does with a whole value from a catch-up.
+
+    the value has no write that the key lacks            it is ignored
+    the key has no write that the value lacks            the value replaces the key, whatever the clocks say
+    the log has the key's other writes, and they         the value replaces the key, and those writes are repeated on
+      only modify it                                       top of it
+    otherwise                                            the side with the latest write wins
+
+After a conflict, the shard sends its result to all datacenters, as after any conflict that no rule settles. That makes
+a third datacenter equal too, which may have merged the same writes one by one.
+"""
+
+from collections.abc import Sequence
+from enum import Enum
+from typing import NamedTuple
+
+from dynomite_mp.protocol.log.entries import OVERWRITE, RELOAD
+from dynomite_mp.protocol.log.messages import RemoteValues
+from dynomite_mp.replication.datacenters.marks import Marks, Seen, joined
+from dynomite_mp.replication.datacenters.origins import is_base
+from dynomite_mp.replication.datacenters.window import Item, KeyWindow
+
+
+class Mode(Enum):
+    MERGES = 0
+    FILLS = 1  # the shard began empty, and serves no client until it has all keys
+    ADDS = 2  # the source has keys from before its log; existing keys are kept
+    REPLACES = 3  # an operator has given up the writes that the shard cannot name
+
+
+class Page(NamedTuple):
+    place: int
+    origin: int
+    values: RemoteValues
+    mode: Mode
+    mine: Seen
+    has_history: bool
+    """False: the shard had no keys."""
+    is_plain: bool
+    """A value without marks has no write that the shard will get again."""
+    origins: dict[int, int]
+    """What the transaction stores with the page."""
+    is_last: bool = False
+
+
+class Verdict(NamedTuple):
+    takes: bool = False
+    marks: Marks | None = None
+    """What the log keeps of the value's history."""
+    repeats: Sequence[Item] = ()
+    publishes: bool = False
+
+
+def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -> Verdict:
+    """`ours` are the marks of the writes that `window` does not have, and `own` is the shard's origin."""
+    floor, mine = page.values.floor, joined(page.mine, ours.contains)
+    is_untouched = not (window.items or ours.writes or ours.value)
+    if page.is_plain and is_untouched and theirs == Marks():
+        return Verdict(True)
+    is_wanted, seen = bool(theirs.wish), joined(page.values.seen, theirs.contains)
+    theirs.contains, theirs.wish = seen, 0
+    theirs.add_unknown({one: last for one, last in floor.items() if not is_base(last)})
+    if page.mode is Mode.FILLS and is_untouched:
+        return Verdict(True, theirs, publishes=is_wanted)
+    news, new_value = theirs.unseen(mine), theirs.unseen_value(mine)
+    unnamed, items = ours.unseen(seen), window.unseen(0, seen)
+    value = max(ours.unseen_value(seen), window.unseen_value(seen))
+    if page.mode is Mode.ADDS:
+        return Verdict(not (news or new_value or unnamed or items or value))
+    if not (news or new_value):
+        if not any(is_base(last) and not page.mine.get(one) for one, last in floor.items()):
+            return Verdict(publishes=is_wanted)
+        is_kept = bool(is_wanted or unnamed or items or value)
+        return Verdict(not is_kept, publishes=is_kept)
+    kept = Marks(dict(theirs.writes), theirs.value, 0, seen)
+    kept.join(Marks(dict(window.marks.writes) if window.marks else {}, None, 0, ours.contains))
+    if not (unnamed or items):
+        if not news and value > new_value:  # of two whole values with the same writes, the later one wins everywhere
+            return Verdict(False, kept)
+        kept.contains = seen
+        has_sent = window.has_sent_value(own) or (ours.value is not None and ours.value[0] == own)
+        return Verdict(True, kept, publishes=is_wanted or bool(news and (value or has_sent)))
+    if not (unnamed or any(item.write[0] in (OVERWRITE, RELOAD) for item in items)):
+        overwritten = max((mark.overwritten for mark in news), default=0)
+        return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
+    latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
+    return Verdict(max((mark.clock for mark in news), default=0) > latest, kept, publishes=True)

@@ -1,0 +1,137 @@
+"""What is left of a key's history when the log no longer has its writes: the last write of each origin.
+
+The table of changed keys stores these marks, and a whole value carries them in a catch-up. They tell whether one value
+has all writes of another, whatever the clocks say.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from dynomite_mp.protocol.log.entries import (
+    EXPECT,
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
+    OVERWRITE,
+    PUBLISHED,
+    RESERVED,
+    RESTATE,
+    WANTED,
+    Entry,
+    pack,
+    unpack,
+)
+
+FLOOR_KEY: Final = RESERVED + b"floor"
+"""The row of the table whose `contains` is what the shard had merged when the table began."""
+OWN: Final = 0
+"""In the table, in place of the shard's origin. A follower does not know that."""
+
+Seen = dict[int, int]
+"""A version vector: the highest merged number of each origin."""
+
+
+def covers(seen: Mapping[int, int], other: Mapping[int, int]) -> bool:
+    return all(seen.get(origin, 0) >= number for origin, number in other.items())
+
+
+def joined(seen: Seen, other: Mapping[int, int]) -> Seen:
+    return seen | {origin: number for origin, number in other.items() if number > seen.get(origin, -1)}
+
+
+class Mark(NamedTuple):
+    number: int
+    clock: int = 0
+    """0: it is unknown."""
+    overwritten: int = 0
+    """The clock of the origin's last overwrite."""
+
+
+@dataclass(slots=True)
+class Marks:
+    writes: dict[int, Mark] = field(default_factory=dict)
+    value: tuple[int, int, int] | None = None
+    """Origin, number and clock of the last whole value that a datacenter has sent after a conflict."""
+    wish: int = 0
+    """The number of the entry that has asked for the whole value, if nothing has happened to the key since."""
+    contains: Seen = field(default_factory=dict)
+    """The value has these writes, even if the shard's positions are lower."""
+
+    @property
+    def packed(self) -> bytes:
+        return pack((self.writes, self.value, self.wish, self.contains))
+
+    @staticmethod
+    def unpacked(packed: bytes) -> "Marks":
+        if not packed:
+            return Marks()
+        writes, *others = unpack(packed)
+        return Marks({origin: Mark(*mark) for origin, mark in writes.items()}, *others)
+
+    def add(self, origin: int, mark: Mark) -> None:
+        self.writes[origin] = Mark(*map(max, mark, self.writes[origin])) if origin in self.writes else mark
+
+    def add_unknown(self, vector: Mapping[int, int], clock: int = 0) -> None:
+        """Take note that any write of that vector may have been one of this key."""
+        for origin, number in vector.items():
+            self.add(origin, Mark(number, clock))
+
+    def join(self, other: "Marks") -> None:
+        for origin, mark in other.writes.items():
+            self.add(origin, mark)
+        if other.value and (not self.value or other.value[2] > self.value[2]):
+            self.value = other.value
+        self.contains = joined(self.contains, other.contains)
+
+    def resolved(self, origin_of: Callable[[int], int]) -> "Marks":
+        if own := self.writes.pop(OWN, None):
+            self.add(origin_of(own.number), own)
+        if self.value and self.value[0] == OWN:
+            self.value = origin_of(self.value[1]), *self.value[1:]
+        self.writes.pop(OWN, None)  # it is from before the shard lost its position
+        return self
+
+    def unseen(self, seen: Mapping[int, int]) -> list[Mark]:
+        return [mark for origin, mark in self.writes.items() if mark.number > seen.get(origin, 0)]
+
+    def unseen_value(self, seen: Mapping[int, int]) -> int:
+        """Return the clock of the whole value if that vector does not have it, and otherwise 0."""
+        return self.value[2] if self.value and self.value[1] > seen.get(self.value[0], 0) else 0
+
+
+def copied_reply(key: bytes, marks: Marks | None, lifetime: Any) -> bytes:
+    """Return what an operation keeps of a value from a catch-up. Without marks, its keys have no history."""
+    return pack((marks.contains if marks else {}, lifetime, key, marks.packed if marks else b""))
+
+
+def marked_keys(entries: Iterable[Entry]) -> set[bytes]:
+    """Return the keys that `note_marks` may need."""
+    operations = [operation for entry in entries for operation in entry.operations]
+    keys = {key for operation in operations for write in operation[4] for key in write[2]}
+    replies = (unpack(one[3]) for one in operations if one[5] == FROM_REMOTE_VALUE and one[3])
+    return keys | {fields[2] for fields in replies if fields[3:] and fields[3]}
+
+
+def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> set[bytes]:
+    """Add an entry to the marks of its keys. Return the keys whose marks have changed."""
+    changed: set[bytes] = set()
+    for origin, number, clock, reply, writes, source in entry.operations:
+        fields: Any = unpack(reply) if source == FROM_REMOTE_VALUE and reply else ()
+        if fields[2:]:
+            if fields[3]:
+                changed.add(fields[2])
+                marks[fields[2]].join(Marks.unpacked(fields[3]))
+                marks[fields[2]].wish = 0
+            continue
+        if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
+            origin, number, clock = OWN, own_number, entry.clock
+        for kind, _, keys, *_ in writes:
+            for key in keys if kind != EXPECT else ():
+                changed.add(key)
+                own = marks[key]
+                own.wish = number if kind == WANTED else own.wish if source == FROM_REMOTE else 0
+                if fields or kind in (PUBLISHED, RESTATE):
+                    own.value, own.contains = (origin, number, clock), fields[0] if fields else own.contains
+                elif kind != WANTED:
+                    own.add(origin, Mark(number, clock, clock if kind == OVERWRITE else 0))
+    return changed

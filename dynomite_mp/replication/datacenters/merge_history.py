@@ -1,0 +1,181 @@
+"""The history against which a leader merges: the writes of its log that the sender has not seen, by key.
+
+    the log has them, and they are few       a Window in memory
+    the log has them, and they are many      a Window in a scratch file, with the keys in use in memory
+    the log has dropped them                 the marks in the table of changed keys
+    the table has dropped them too           any key may have such a write
+
+The log is the only durable copy. So the window holds only what a reachable datacenter has not seen, and is read again
+from the log when an absent one returns.
+
+Invariant: the window's memory is limited by Limits.history_bytes, and it is read in slices between clients' requests.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import Entry, entry_of
+from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
+from dynomite_mp.replication.datacenters.origins import is_base
+from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.window import Window
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.ports import Disk
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+UNREAD_MOST: Final = 8  # entries; a merge reads so many by itself
+SLICE_ENTRIES_LEAST: Final = 4  # more than clients append between two slices
+EARLIER_ENTRIES: Final = 1000  # a new leader reads these too, for the lifetimes of their keys
+DROPPED_AT_ONCE: Final = 20_000  # writes
+KEY_SHARE: Final = 32  # of history_bytes; a key's older writes count as marks
+LOADED_PER_PAUSE: Final = 5000
+
+
+class MergeHistory:
+    def __init__(self, around: Surroundings, copy: LocalCopy, disk: Disk, positions: Positions) -> None:
+        self._around = around
+        self._copy = copy
+        self._disk = disk
+        self._positions = positions
+        self._has_third = len(around.remote) > 1
+        self.window = Window(copy, self._has_third, copy.log.last)
+        self._former: list[Window] = []  # freeing all their writes at once would delay clients
+        self._base: Seen | None = None  # behind `window.since`; None until the first merge
+        self._bases: dict[int, Seen] = {}
+        self._first = 0  # `since` when the window began
+        self._is_wanted = self._has_more_to_forget = False
+        self.loaded = 0
+        """Counts the writes that were read from the scratch file."""
+
+    def _begin(self, since: int, *, is_on_disk: bool = False) -> None:
+        self._former.append(self.window)
+        self.window = Window(self._copy, self._has_third, since, self._disk.scratch() if is_on_disk else None)
+        self._first = since
+        self._move_base(since)
+
+    def _move_base(self, since: int) -> None:
+        self.window.since, self._base, self._bases = since, self._positions.behind(since), {}
+
+    def reset(self) -> None:
+        """The shard has a new origin."""
+        self._base = None
+
+    def _is_covered(self, place: int, seen: Seen) -> bool:
+        """Whether the window has all writes that this vector lacks."""
+        if place not in self._bases:
+            self._bases[place] = self._positions.shared(place, self._base or {})
+        return covers(seen, self._bases[place])
+
+    # ---- reading the log
+
+    def is_ready(self, place: int, seen: Seen, *, may_skip: bool = True) -> bool:
+        """Whether writes of that shard with this vector can be merged now. Otherwise `next_job` prepares that."""
+        log, positions, window = self._copy.log, self._positions, self.window
+        if not self._has_third:
+            merged = positions.shared(place, self._copy.origins).items()
+            if any(last > seen.get(one, 0) and not is_base(last) for one, last in merged):  # the sender has lost some
+                self._has_third, self._base = True, None
+        if self._base is None or window.until + 1 < log.first:
+            self._begin(max(positions.last_seen(place, seen) - EARLIER_ENTRIES, log.first - 1))
+        elif not self._is_covered(place, seen):
+            if window.since >= log.first and (since := positions.last_seen(place, seen)) < window.since:
+                self._begin(since)
+        elif may_skip and not (window.expired or self._has_third or positions.remote.keys() - {place}):
+            since = positions.last_seen(place, seen) if positions.last_sent_to(seen) > window.until else 0
+            if since > window.until:
+                self._begin(since)
+        is_ready = log.last - self.window.until <= UNREAD_MOST
+        self._is_wanted |= not is_ready
+        return is_ready
+
+    def next_job(self) -> Job[None] | None:
+        return self._work() if self._is_wanted or self._former or self._has_more_to_forget else None
+
+    def _work(self) -> Job[None]:
+        if self._former:
+            self._former = self._former[not self._former[0].discard(DROPPED_AT_ONCE) :]
+        if self._has_more_to_forget:
+            self._has_more_to_forget = self.window.forget(DROPPED_AT_ONCE)
+        if self._is_wanted:
+            self._read_slice()
+            self._is_wanted = self.window.until < self._copy.log.last
+        if self._is_wanted or self._former or self._has_more_to_forget:
+            yield from self._copy.datastore.pause()
+
+    def _read_slice(self) -> None:
+        log, count = self._copy.log, 0
+        while count < SLICE_ENTRIES_LEAST and self.window.until < log.last:
+            if not (page := log.read(self.window.until + 1)):
+                self._begin(log.first - 1)
+            for entry in map(entry_of, page):
+                self.note(entry)
+            count += len(page)
+        self.window.flush()
+
+    def note(self, entry: Entry) -> None:
+        window, most_bytes = self.window, self._around.limits.history_bytes
+        if entry.seq == window.until + 1:
+            window.note(self._positions.origin_at(entry.seq), entry)
+            if window.is_on_disk:
+                window.evict(most_bytes)
+            elif window.size_bytes > most_bytes:
+                self._begin(max(window.since, self._copy.log.first - 1), is_on_disk=True)
+
+    def read(self, place: int, seen: Seen, *, may_skip: bool) -> Job[None]:
+        """Bring the window up to the end of the log, before a transaction."""
+        self.is_ready(place, seen, may_skip=may_skip)
+        self._read_slice()
+        while self.window.until < self._copy.log.last:
+            yield from self._copy.datastore.pause()
+            self._read_slice()
+        if self.window.is_on_disk:
+            self.window.evict(self._around.limits.history_bytes)
+
+    def forget(self, seq: int) -> None:
+        """Drop the writes up to that entry, which every reachable datacenter has seen."""
+        window, seq = self.window, max(seq, self._copy.log.first - 1)
+        if self._base is None or self._is_wanted or seq <= window.since:
+            return
+        if seq > window.until or (window.is_on_disk and 2 * seq >= self._first + window.until):
+            self._begin(seq)
+        else:
+            self._move_base(seq)
+            self._has_more_to_forget = window.forget(DROPPED_AT_ONCE)
+
+    # ---- one entry or page
+
+    def look_up(self, place: int, seen: Seen, keys: Iterable[bytes], floor: Seen | None) -> Job[Mapping[bytes, Marks]]:
+        """Make the window ready for these keys. Return the marks of the writes that it does not have.
+
+        `floor`: see Positions.floor; None: that of the shard."""
+        window, positions = self.window, self._positions
+        is_covered, ranges = self._is_covered(place, seen), positions.ranges()
+        if floor is None:
+            floor = positions.floor(place)
+        floor = {} if covers(seen, floor) else floor
+        if is_covered and not (window.is_on_disk or window.has_marks or ranges or floor):
+            return {}
+        found = {key: Marks() for key in keys}
+        for key, marks in () if is_covered else positions.marks_of(found).items():
+            base = self._bases[place]  # the table may also have entries that the window has
+            writes = marks.writes.items()
+            marks.writes = {one: own._replace(number=min(own.number, base.get(one, 0))) for one, own in writes}
+            found[key] = marks
+        paused = self.loaded
+        for key, marks in found.items():
+            if window.is_on_disk:
+                self.loaded += window.load(key, self._around.limits.history_bytes // KEY_SHARE)
+            if self.loaded > paused + LOADED_PER_PAUSE:
+                paused = self.loaded
+                yield from self._copy.datastore.pause()
+            if own := window.keys.get(key):
+                marks.join(own.marks or Marks(contains=own.contains))
+                marks.contains = joined(marks.contains, own.contains)
+            if key in window.omitted:
+                seq, clock = window.omitted[key]
+                marks.add_unknown(positions.shared(place, positions.behind(seq)), clock)
+            marks.add_unknown(floor)
+            for owns, vector in ranges:
+                marks.contains = joined(marks.contains, vector) if owns(key) else marks.contains
+        return found

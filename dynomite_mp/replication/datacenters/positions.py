@@ -1,0 +1,221 @@
+"""What a shard has of every log, its own included: its version vector, now and behind each of its entries.
+
+A vector is always for the keys that the shard shares with one shard of another datacenter. That matters if datacenters
+have unequal shapes. A catch-up from a third datacenter raises a position only for the keys of its source, and the
+position of the whole shard is the lowest of those.
+
+A shard takes a new origin when it may have lost entries that were sent, so that no number is used twice. Its former
+origin is then a log like any other, and the shard catches up with it from the other datacenters.
+
+Invariant: a vector never claims a write that the datastore lacks, unless a merge has dropped that write.
+"""
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS, Entry, entry_of
+from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, Seen, covers, joined
+from dynomite_mp.replication.datacenters.origins import (
+    BASE_LEAST,
+    HAS_RANGES,
+    LOG_BITS,
+    WRITTEN,
+    RemoteShard,
+    Slot,
+    is_base,
+    origin_of,
+    overlaps,
+    place_of,
+    remote_origins,
+    seq_of,
+    slot,
+)
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+START: Final = slot(Slot.START)
+SEQ_MASK: Final = (1 << SEQ_BITS) - 1
+
+
+class Positions:
+    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy) -> None:
+        self._around = around
+        self._copy = copy
+        self.place = RemoteShard(around.datacenter, shard).place
+        remote = (RemoteShard(name, one) for name, shards in around.remote.items() for one in shards)
+        self.remote = {one.place: one for one in remote if overlaps(shard, one.shard)}
+        self._sharing = {
+            place: {self.place} | {own for own, other in self.remote.items() if overlaps(shard, one.shard, other.shard)}
+            for place, one in self.remote.items()
+        }
+        self._owns = {place: around.host.keys_in(one.shard) for place, one in self.remote.items()}
+        self._floor: tuple[object, Seen] = None, {}
+        self._first = -1, 0
+
+    # ---- the shard's own origins
+
+    @property
+    def origin(self) -> int:
+        return origin_of(self.place, self._copy.ballot.log_id, self._copy.origins)
+
+    @property
+    def start(self) -> int:
+        """The entries behind this one have the current origin."""
+        return self._copy.origins.get(START, 0)
+
+    def origin_at(self, seq: int) -> int:
+        """Return 0 for an entry from before the shard lost its position."""
+        if seq > self.start:
+            return self.origin
+        origins = self._copy.origins
+        ends = ((origins.get(slot(Slot.END, one), 0), one) for one in remote_origins(origins))
+        return min((one for one in ends if one[0] >= seq > 0), default=(0, 0))[1]
+
+    def renewed(self, fork: int) -> dict[int, int]:
+        """Return the origins that give the entries behind `fork` a new origin."""
+        reset = self._copy.origins.get(RESET, 0) + 1 + self._around.host.nonce() % (1 << LOG_BITS - 2)
+        if fork <= self.start or not self._copy.ballot.log_id:
+            return {RESET: reset}
+        former = {self.origin: self._copy.log.number_of(fork), slot(Slot.END, self.origin): fork}
+        return {**former, RESET: reset, START: fork}
+
+    def new_base(self) -> dict[int, int]:
+        """Return an origin for the keys that no entry has written. The other datacenters then scan all keys."""
+        return {origin_of(self.place, self._around.host.nonce(), {}): max(self._around.wall_ms() // 1000, BASE_LEAST)}
+
+    def fork_before(self, theirs: Mapping[int, int]) -> int | None:
+        """If another datacenter has merged entries that this log does not have, return the last one that it has."""
+        log, origin = self._copy.log, self.origin
+        number = theirs.get(origin, 0)
+        seq = seq_of(log, number)
+        is_checked = number == theirs.get(slot(Slot.NUMBER, origin))
+        clock = theirs.get(slot(Slot.CLOCK, origin), 0) if is_checked else 0
+        if seq < log.first and (not log.terms or seq < log.terms[0][1]):
+            return None
+        if not number or (log.number_of(seq) == number and not (clock and self._clock_at(seq) not in (0, clock))):
+            return None
+        later = range(log.first, seq + 1)  # an entry is later than the lost ones if it was made after the rollback
+        return seq - len(later) + bisect_left(later, True, key=lambda one: 0 < clock < self._clock_at(one))
+
+    def _entry(self, seq: int) -> Entry | None:
+        return next(map(entry_of, self._copy.log.read(seq, 0)), None)
+
+    def _clock_at(self, seq: int) -> int:
+        return entry.clock if (entry := self._entry(seq)) else 0
+
+    # ---- vectors
+
+    def shared(self, place: int, origins: Mapping[int, int], holder: int = 0) -> Seen:
+        """Return the positions for the keys of that shard. `holder`: they are that shard's, and not this one's."""
+        sharing, source = self._sharing[place], self.place if holder else place
+        found = {one: last for one, last in remote_origins(origins).items() if place_of(one) in sharing}
+        if HAS_RANGES not in origins:
+            return found
+        return {one: max(last, origins.get(slot(Slot.RANGE, one, source), 0)) for one, last in found.items()}
+
+    def seen(self, origins: Mapping[int, int]) -> Seen:
+        """Return Entry.seen."""
+        found = remote_origins(origins)
+        if HAS_RANGES in origins:
+            slots = ((slot(Slot.RANGE, one, place), last) for one, last in found.items() for place in self.remote)
+            if ranges := {own: origins[own] for own, last in slots if origins.get(own, 0) > last}:
+                return {**found, **ranges, HAS_RANGES: 1}
+        return found
+
+    def ranges(self) -> list[tuple[Callable[[bytes], bool], Seen]]:
+        """Return the positions that only some keys have, each with the test for those keys."""
+        origins = self._copy.origins
+        if HAS_RANGES not in origins:
+            return []
+        ahead = (
+            (owns, {one: last for one, last in self.shared(place, origins).items() if last > origins[one]})
+            for place, owns in self._owns.items()
+        )
+        return [one for one in ahead if one[1]]
+
+    def now(self, place: int) -> Seen:
+        return {**self.shared(place, self._copy.origins), self.origin: self._copy.log.number_of(self._copy.log.last)}
+
+    def behind(self, seq: int) -> Seen:
+        """Return at least what the shard had behind that entry, for `shared`."""
+        return self._with_own(self._seen_at(seq), self._copy.log.number_of(seq))
+
+    def _seen_at(self, seq: int) -> Seen:
+        entry = self._entry(max(seq, self._copy.log.first)) if seq else None
+        return entry.seen if entry else self.seen(self._copy.origins) if seq else {}
+
+    def _with_own(self, seen: Seen, number: int) -> Seen:
+        own = self.origin_at(number & SEQ_MASK)
+        found = {one: last for one, last in seen.items() if one % 2 or not is_base(last)}
+        return {**found, own: number} if own else found
+
+    @property
+    def first(self) -> int:
+        """See RemoteStatus. Dropped entries count only if they had writes for other datacenters."""
+        log = self._copy.log
+        if self._first[0] != log.first:
+            self._first = log.first, self._written(self._seen_at(log.first - 1), log.first - 1)
+        return self._first[1] if self._first[1] & SEQ_MASK > self.start else 0
+
+    def _written(self, following: Seen, seq: int) -> int:
+        """`following` is Entry.seen of the next entry."""
+        number = self._copy.log.number_of(seq)
+        return min(number, following.get(WRITTEN, number))
+
+    def last_sent_to(self, seen: Seen) -> int:
+        """Return the last entry whose own writes that vector has."""
+        log = self._copy.log
+        return max(seq_of(log, seen.get(self.origin, 0)), min(self.start, log.last))
+
+    def last_seen(self, place: int, seen: Seen) -> int:
+        """Return the last entry up to which that vector has all writes, or the one before the log's first."""
+        candidates = range(self._copy.log.first, self.last_sent_to(seen) + 1)
+
+        def is_unseen(seq: int) -> bool:
+            return not covers(seen, self.shared(place, self.behind(seq)))
+
+        if not (candidates and is_unseen(candidates[-1])):
+            return candidates.start + len(candidates) - 1
+        return candidates.start + bisect_left(candidates, True, key=is_unseen) - 1
+
+    def floor(self, place: int) -> Seen:
+        """Return the vector of the writes whose keys neither the log nor the table of changed keys names."""
+        log, origins = self._copy.log, self._copy.origins
+        after = log.known_after
+        if self._floor[0] != (after, self.origin):
+            row = log.changes.get([FLOOR_KEY]).get(FLOOR_KEY) if after + 1 < log.first else None
+            seen = Marks.unpacked(row.marks).contains if row and after else self._seen_at(after)
+            self._floor = (after, self.origin), self._with_own(seen, self._written(seen, after))
+        copied = {one: last for one in remote_origins(origins) if (last := origins.get(slot(Slot.FLOOR, one), 0))}
+        return self.shared(place, joined(self._floor[1], copied))
+
+    def may_have_copied(self, origin: int, number: int) -> bool:
+        """Whether a value may already have that entry's writes, and the shard has lost the marks that say so."""
+        origins = self._copy.origins
+        is_contained = number <= origins.get(slot(Slot.COPIED, origin), 0)
+        return is_contained and self._copy.log.known_after >= origins[slot(Slot.COPIED)]
+
+    def marks_of(self, keys: Iterable[bytes]) -> dict[bytes, Marks]:
+        return {key: self.resolved(row.marks) for key, row in self._copy.log.changes.get(keys).items() if row.marks}
+
+    def resolved(self, packed: bytes) -> Marks:
+        """Give the shard's own writes in a row of the table their origin."""
+        return Marks.unpacked(packed).resolved(lambda number: self.origin_at(number & SEQ_MASK))
+
+    def raised(self, results: Mapping[int, Seen]) -> dict[int, int]:
+        """Return the origins after a catch-up. `results` has the vector that each source has supplied, by place."""
+        origins, found = self._copy.origins, dict[int, int]()
+        for place, vector in results.items():
+            siblings = [own for own, one in self.remote.items() if one.datacenter == self.remote[place].datacenter]
+            for origin in vector.keys() - {self.origin}:
+                ranges = {
+                    own: max(results.get(own, {}).get(origin, 0), origins.get(slot(Slot.RANGE, origin, own), 0))
+                    for own in siblings
+                    if place_of(origin) in self._sharing[own]
+                }
+                found[origin] = max(min(ranges.values()), found.get(origin, 0))
+                if ranges[place] > max(found[origin], origins.get(origin, 0)):
+                    found |= {slot(Slot.RANGE, origin, place): ranges[place], HAS_RANGES: 1}
+        return found

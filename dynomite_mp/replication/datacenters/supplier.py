@@ -1,0 +1,104 @@
+"""The source's side of a catch-up between datacenters: it reads pages of whole values with their marks.
+
+A page is read at the end of the leader's log, and is sent when that entry is committed. The cursor travels with the
+pages, so the source keeps nothing that a lost message could spoil.
+"""
+
+from collections import deque
+from dataclasses import dataclass
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import RESERVED, Write
+from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteValues
+from dynomite_mp.replication.copy import Cursor
+from dynomite_mp.replication.datacenters.homes import moves_in
+from dynomite_mp.replication.datacenters.marks import Marks, joined
+from dynomite_mp.replication.datacenters.origins import is_base
+from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.shipper import by_first_key
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.surroundings import Surroundings
+from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, next_page_keys
+
+PAGE_KEYS_MOST, PAGE_BYTES = 512, 512 << 10  # the clients of both sides wait for one page
+
+
+@dataclass(slots=True)
+class Scan:
+    member: str
+    fetch: RemoteFetch
+    cursor: Cursor | None
+    page_keys: int
+    index: int = 0
+
+
+class Supplier:
+    def __init__(self, around: Surroundings, copy: LocalCopy, positions: Positions) -> None:
+        self._around = around
+        self._copy = copy
+        self._positions = positions
+        self._scans: dict[int, Scan] = {}  # by the receiver's place
+        self._uncommitted: deque[tuple[int, str, str, RemoteValues]] = deque()
+        self.has_named_entry = False
+        """A receiver may take the number of an entry that is not sent. A third datacenter would wait for that number,
+        so a later entry must be sent."""
+
+    def on_fetch(self, member: str, fetch: RemoteFetch) -> None:
+        scan = self._scans.get(fetch.place)
+        if scan is None or scan.fetch.scan != fetch.scan:
+            if not fetch.is_credit:
+                self._scans[fetch.place] = Scan(member, fetch, fetch.cursor, PAGE_KEYS_FIRST)
+        elif fetch.until > scan.fetch.until:
+            scan.fetch = scan.fetch._replace(until=fetch.until)
+
+    def next_job(self, clock: int) -> Job[None] | None:
+        for place, scan in self._scans.items():
+            if scan.cursor is not None and scan.index < scan.fetch.until:
+                self._scans[place] = self._scans.pop(place)  # the receivers take turns
+                return self._read(scan, clock)
+        return None
+
+    def on_commit(self) -> None:
+        while self._uncommitted and self._uncommitted[0][0] <= self._copy.commit:
+            self._around.send(*self._uncommitted.popleft()[1:])
+
+    def _read(self, scan: Scan, clock: int) -> Job[None]:
+        around, copy, positions, fetch = self._around, self._copy, self._positions, scan.fetch
+        jumps, remote = around.clock_jumps, positions.remote[fetch.place].shard
+        yield from copy.datastore.pause()
+        cursor, found = scan.cursor, dict[bytes, Marks]()
+        if any(copy.log.index(copy.log.last) for _ in range(2)):  # otherwise an empty page shows the progress
+            cursor, found = yield from self._keys(scan)
+        keys = list(filter(around.host.keys_in(remote), found))
+        writes: list[Write] = yield from copy.datastore.values(keys, False, around.wall_ms())
+        if jumps != around.clock_jumps:  # the datastore may have taken keys for expired that are not
+            return
+        for owns, vector in positions.ranges():
+            for key in filter(owns, keys):
+                found[key].contains = joined(found[key].contains, vector)
+        unmarked, values = Marks(), by_first_key(writes).items()
+        rows = [(key, own, b"" if found[key] == unmarked else found[key].packed) for key, own in values]
+        seen = positions.now(fetch.place)
+        floor = positions.floor(fetch.place) | {one: last for one, last in seen.items() if is_base(last)}
+        page = RemoteValues(fetch.scan, scan.index, cursor, seen, floor, clock, moves_in(copy.origins), rows)
+        self.has_named_entry |= not scan.index
+        scan.cursor, scan.index = cursor, scan.index + 1
+        scan.page_keys = next_page_keys(scan.page_keys, writes, PAGE_KEYS_MOST, PAGE_BYTES)
+        self._uncommitted.append((copy.log.last, scan.member, remote.name, page))
+        self.on_commit()
+
+    def _keys(self, scan: Scan) -> Job[tuple[Cursor | None, dict[bytes, Marks]]]:
+        """Return the next cursor, and the keys of the page."""
+        fetch, positions, cursor = scan.fetch, self._positions, scan.cursor
+        if fetch.which == Keys.CHANGED:
+            rows = self._copy.log.changes.page(cursor if isinstance(cursor, bytes) else b"", scan.page_keys)
+            marked = ((key, positions.resolved(row.marks)) for key, row in rows.items() if not key.startswith(RESERVED))
+            have = fetch.have
+            found = {key: one for key, one in marked if one.unseen(have) or one.unseen_value(have) or one.wish}
+            return max(rows) + b"\0" if len(rows) == scan.page_keys else None, found
+        if fetch.keys:
+            after, keys = 0, (yield from self._copy.datastore.missing(fetch.keys))
+        else:
+            assert isinstance(cursor, int)
+            after, keys = yield from self._copy.datastore.scan(cursor, scan.page_keys)
+        return after or None, {key: Marks() for key in keys} | positions.marks_of(keys)

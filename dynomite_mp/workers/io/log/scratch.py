@@ -1,0 +1,79 @@
+"""The scratch file of a leader's merge history: an SQLite table of the writes of a long outage, by key.
+
+It is only an index of the log. So it has no journal and no name, and its space is free as soon as it is closed.
+"""
+
+import errno
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from dynomite_mp.replication.log.checksums import checksum_of, is_intact
+from dynomite_mp.replication.log.ports import Note, NoteKind
+
+SCHEMA: Final = """
+PRAGMA synchronous = OFF;
+PRAGMA journal_mode = OFF;
+PRAGMA locking_mode = EXCLUSIVE;
+CREATE TABLE notes (key BLOB, kind INTEGER, number INTEGER, seq INTEGER, clock INTEGER, sum INTEGER, note BLOB);
+CREATE INDEX by_key ON notes (key, kind, number);
+"""
+LATEST: Final = "SELECT number, seq, clock, sum, note FROM notes WHERE key = ? AND kind = 0 ORDER BY number DESC"
+OTHERS: Final = "SELECT number, seq, clock, sum, note FROM notes WHERE key = ? AND kind > 0"
+OVERWRITTEN: Final = "DELETE FROM notes WHERE key = ? AND kind < 2 AND number < ? AND clock <= ?"
+REPLACED: Final = "DELETE FROM notes WHERE key = ? AND kind = ? AND number < ?"
+
+
+class ScratchFile:
+    """See replication.log.ports.Scratch. Without a path, it is in memory."""
+
+    def __init__(self, path: Path | None) -> None:
+        self._count = 0
+        with _as_os_error():
+            if path is not None:
+                path.unlink(missing_ok=True)
+                path.touch(0o600)
+            self._connection = sqlite3.connect(path or ":memory:")
+            self._connection.executescript(SCHEMA)
+        if path is not None:
+            path.unlink()
+
+    def __del__(self) -> None:
+        if hasattr(self, "_connection"):
+            self._connection.close()
+
+    def add(self, notes: Sequence[Note]) -> None:
+        numbered = list(enumerate(notes, self._count))
+        rows = ((key, int(kind), at, *when, checksum_of(note), note) for at, (key, kind, *when, note) in numbered)
+        self._count += len(notes)
+        with _as_os_error(), self._connection as connection:
+            connection.executemany("INSERT INTO notes VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
+            lasts = {(key, int(kind)): (at, clock) for at, (key, kind, _, clock, _) in numbered if kind}.items()
+            overwrite = NoteKind.OVERWRITE
+            connection.executemany(OVERWRITTEN, ((key, *last) for (key, kind), last in lasts if kind == overwrite))
+            connection.executemany(REPLACED, ((*own, last[0]) for own, last in lasts if own[1] != overwrite))
+
+    def get(self, key: bytes, since: int, most_bytes: int) -> tuple[list[bytes], tuple[int, int] | None]:
+        omitted = None
+        with _as_os_error():
+            rows = [row for row in self._connection.execute(OTHERS, (key,)) if row[1] > since]
+            for row in self._connection.execute(LATEST, (key,)):
+                most_bytes -= len(row[4])
+                if row[1] <= since or most_bytes < 0:
+                    omitted = row[1:3] if row[1] > since else None
+                    break
+                rows.append(row)
+        if not all(is_intact(row[4], row[3]) for row in rows):
+            raise OSError(errno.EIO, "the scratch file of the merge history is damaged")
+        return [row[4] for row in sorted(rows)], omitted
+
+
+@contextmanager
+def _as_os_error() -> Iterator[None]:
+    try:
+        yield
+    except sqlite3.Error as problem:
+        is_full = getattr(problem, "sqlite_errorcode", 0) == sqlite3.SQLITE_FULL
+        raise OSError(errno.ENOSPC if is_full else errno.EIO, str(problem)) from problem

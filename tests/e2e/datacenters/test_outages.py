@@ -1,0 +1,119 @@
+"""Datacenters are replaced, restored, lost and cut off. tests/unit/replication/log/test_catch_up.py has more."""
+
+import pytest
+
+from tests.kit import damage, releases
+from tests.kit.cluster import contents, is_normal, many, running_cluster
+from tests.kit.nodes import wait_for
+from tests.kit.scenarios.outage import cut_off
+
+pytestmark = pytest.mark.slow
+LAYOUT = {name: {"r1": "o"} for name in ("dc1", "dc2", "dc3")}
+SETTINGS = {"replication": "log", "datastore_persistence": "aof_everysec", "anti_entropy_interval_ms": 0}
+PATIENCE_S = 90
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster(LAYOUT, hint_log_bytes_max=1 << 20, **SETTINGS) as running:
+        yield running
+        assert not any("Traceback" in node.log() for node in running.nodes)
+
+
+def write(node, *texts):
+    with node.connect(30) as client:
+        replies = many(client, [tuple(text.encode().split()) for text in texts])
+    assert not any(isinstance(reply, Exception) for reply in replies), replies
+
+
+def wait_held(nodes, prefix, expected):
+    def held():
+        return [{key.decode(): value for key, (value, _) in contents(node, prefix.encode()).items()} for node in nodes]
+
+    wait_for(lambda: held() == [held()[0]] * len(nodes) and held()[0].keys() == expected.keys(), PATIENCE_S, poll_s=0.2)
+    for key, value in list(expected.items())[:5]:
+        wait_for(lambda key=key, value=value: all(one.call("GET", key) == value for one in nodes), PATIENCE_S, key)
+
+
+def overflow(node):
+    (first,) = damage.log_files(node, "entries-*")[-1:]
+    write(node, *[f"SET filler:{node.host} {'x' * 100_000}"] * 50)
+    wait_for(lambda: not first.exists(), PATIENCE_S, "the log to overflow")
+
+
+def test_a_replaced_machine_is_filled_from_one_of_two_other_datacenters(cluster):
+    new, *others = cluster.nodes
+    for node in cluster.nodes:
+        write(node, *(f"INCR new:{number}" for number in range(500)))
+    wait_held(cluster.nodes, "new:", {f"new:{number}": b"3" for number in range(500)})
+    new.stop()
+    damage.lose_disk(new)
+    for node in others:
+        write(node, "INCR new:0")
+    new.start()
+    wait_for(lambda: is_normal(new), PATIENCE_S, "the node to be filled")
+    assert len(contents(new, b"new:")) == 500
+    wait_held(cluster.nodes, "new:", {f"new:{number}": b"3" if number else b"5" for number in range(500)})
+
+
+def test_writes_without_a_conflict_survive_an_overflow_of_both_logs(cluster):
+    first, writer, third = cluster.nodes
+    write(first, "SET long:text old", "SET long:count 1", *(f"SET long:gone{number} v" for number in range(100)))
+    wait_for(lambda: writer.call("EXISTS", "long:gone99"), PATIENCE_S)
+    with cut_off(writer, [first, third]):
+        write(writer, "SET long:text new", "INCR long:count", *(f"DEL long:gone{number}" for number in range(100)))
+        overflow(first)
+        overflow(writer)
+    wait_held(cluster.nodes, "long:", {"long:text": b"new", "long:count": b"2"})
+    cluster.wait_equal(timeout_s=PATIENCE_S)
+
+
+def test_a_restored_datacenter_gets_its_own_writes_back_and_sends_its_new_ones(cluster):
+    node = cluster.nodes[1]
+    write(node, "INCR back:count", "SET back:gone v")
+    node.stop()
+    damage.keep_copy(node)
+    node.start()
+    write(node, "INCR back:count", "DEL back:gone", "SET back:later v")
+    wait_held(cluster.nodes, "back:", {"back:count": b"2", "back:later": b"v"})
+    node.stop()
+    damage.restore_copy(node)
+    node.start()
+    write(node, "INCR back:count", "SET back:new v")
+    wait_held(cluster.nodes, "back:", {"back:count": b"3", "back:later": b"v", "back:new": b"v"})
+
+
+def test_the_survivors_of_a_lost_datacenter_become_equal_without_a_repair(cluster):
+    first, second, lost = cluster.nodes
+    write(lost, "SET last:gone v", "INCR last:count")
+    wait_held(cluster.nodes, "last:", {"last:gone": b"v", "last:count": b"1"})
+    with cut_off(second, [first, lost]):
+        write(lost, "DEL last:gone", "INCR last:count", "SET last:new v")
+        wait_for(lambda: first.call("EXISTS", "last:new"), PATIENCE_S)
+        lost.stop()
+        damage.lose_disk(lost)
+        write(second, "INCR last:count")
+    try:
+        wait_held([first, second], "last:", {"last:count": b"3", "last:new": b"v"})
+    finally:
+        lost.start()
+        wait_for(lambda: is_normal(lost), PATIENCE_S, "the node to be filled")
+
+
+def test_a_datacenter_of_the_last_release_fills_an_upgraded_one_and_exchanges_writes_with_it():
+    with releases.earlier_cluster(releases.LAST, dict(list(LAYOUT.items())[:2]), **SETTINGS) as cluster:
+        old, new = cluster.nodes
+        for node in cluster.nodes:
+            write(node, *(f"INCR k{number}" for number in range(100)))
+        wait_held(cluster.nodes, "k", {f"k{number}": b"2" for number in range(100)})
+        for count in (b"4", b"6"):  # with its data, and then empty
+            new.stop()
+            if count == b"6":
+                damage.lose_disk(new)
+            releases.install_current(new)
+            new.start()
+            wait_for(lambda: is_normal(new), PATIENCE_S, "the upgraded node")
+            for node in cluster.nodes:
+                write(node, *(f"INCR k{number}" for number in range(100)))
+            wait_held(cluster.nodes, "k", {f"k{number}": count for number in range(100)})
+        assert "Traceback" not in old.log() + new.log()

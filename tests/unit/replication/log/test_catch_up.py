@@ -1,0 +1,228 @@
+"""Datacenters that are lost, replaced, restored, or cut off for longer than their logs reach, in the simulator."""
+
+import copy
+
+import pytest
+
+from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.workers.io.log.report import recovery_rows
+from tests.sim.log.datacenters import call, datacenter_of, datacenters, remote_differences, settle_all
+from tests.sim.log.runs import FAULTS, ask, partition, send, started
+from tests.sim.log.scripts import stored
+from tests.sim.log.world import UNIX_START_US, World
+
+SHORT_LOG = Limits(log_bytes=6000, recent_bytes=1500)
+
+
+def write(machine, *texts):
+    for text in texts:
+        assert isinstance(call(machine, *text.split()), bytes | int), text
+
+
+def cut_off(machine):
+    """Until a leader notices that, it keeps the entries that it sends in memory."""
+    heal = partition(machine.world, datacenter_of(machine.world, machine))
+    machine.world.run(2.3)
+    return heal
+
+
+def settled(world):
+    settle_all(world)
+    assert remote_differences(world) == []
+
+
+def leader(machine):
+    (replica,) = machine.node.replicas.values()
+    return replica.role
+
+
+def overflow(*machines):
+    for machine in machines:
+        first = machine.node.replicas[machine.node.shards[0].name].copy.log.last
+        write(machine, *[f"SET filler:{machine.datacenter} {'x' * 500}"] * 20)
+        machine.world.run(2.2)
+        assert machine.node.replicas[machine.node.shards[0].name].copy.log.first > first
+
+
+@pytest.mark.parametrize("shapes", [[(1, 1), (1, 1)], [(1, 2), (1, 3)]], ids=["equal", "unequal"])
+@pytest.mark.parametrize("limits", [None, SHORT_LOG], ids=["whole logs", "trimmed logs"])
+def test_a_replaced_machine_is_filled_while_two_other_datacenters_count(shapes, limits):
+    world = started(0, 1, 1, limits, remote=shapes)
+    new, one, *_, other = world.machines.values()
+    for machine in (new, one, other):
+        write(machine, *(f"INCR k{number}" for number in range(30)))
+    world.run(2.5)
+    counts = [3] * 30
+
+    def count(machine, number):
+        counts[number % 30] += 1
+        send(machine, (b"INCR", b"k%d" % (number % 30)), "DC_QUORUM", lambda *_: None)
+
+    for number in range(100):
+        world.at(number * 15_000, count, (one, other)[number % 2], number // 2)
+    FAULTS["new_machine"](world, new)()
+    assert int(ask(new, "GET", "k29")) >= 3
+    world.run(1.5)
+    settled(world)
+    assert [int(stored(new, f"k{number}")) for number in range(30)] == counts
+
+
+@pytest.mark.parametrize("writer", [0, 1])
+def test_writes_without_a_conflict_survive_an_overflow_of_both_logs(writer):
+    world, *sides = datacenters(limits=SHORT_LOG)
+    write(sides[0], "SET text old", "SET count 1", "SADD set a", *(f"SET gone{number} v" for number in range(100)))
+    settled(world)
+    heal = cut_off(sides[0])
+    write(sides[writer], "SET text new", "INCR count", "SADD set b", *(f"DEL gone{number}" for number in range(100)))
+    overflow(*sides)
+    heal()
+    settled(world)
+    assert [stored(sides[1 - writer], key) for key in ("text", "count", "set")] == [b"new", b"2", {b"a", b"b"}]
+    assert not any(key.startswith(b"gone") for machine in sides for key in machine.store.keys.values)
+
+
+@pytest.mark.parametrize("overflowing", [(0,), (1,), (0, 1)])
+def test_of_concurrent_overwrites_the_later_wins_after_an_overflow(overflowing):
+    world, *sides = datacenters(limits=SHORT_LOG)
+    heal = cut_off(sides[0])
+    for machine, text in zip(sides * 2, ("SET a earlier", "SET b earlier", "SET b later", "SET a later"), strict=True):
+        write(machine, text)
+    overflow(*(sides[at] for at in overflowing))
+    heal()
+    settled(world)
+    assert [stored(sides[0], key) for key in "ab"] == [b"later", b"later"]
+
+
+def test_increments_of_both_sides_are_added_if_one_log_still_has_its_own():
+    world, one, other = datacenters(limits=SHORT_LOG)
+    heal = cut_off(one)
+    write(one, "INCRBY n 10")
+    write(other, "INCR n", "INCR n")
+    overflow(one)
+    heal()
+    settled(world)
+    assert stored(one, "n") == b"12"
+
+
+def test_a_value_that_has_all_writes_wins_although_its_clock_was_behind():
+    world, one, other = datacenters(limits=SHORT_LOG)
+    one.clock_offset_us = 900_000
+    write(one, "SET k first")
+    world.run(0.2)
+    heal = cut_off(one)
+    write(other, "SET k second")
+    overflow(one, other)
+    heal()
+    settled(world)
+    assert stored(one, "k") == b"second"
+
+
+@pytest.mark.parametrize("limits", [None, SHORT_LOG], ids=["whole logs", "trimmed logs"])
+@pytest.mark.parametrize("is_noticed", [True, False], ids=["copied files", "snapshot"])
+@pytest.mark.parametrize("is_cut_off", [False, True], ids=["linked", "cut off"])
+def test_a_restored_datacenter_gets_its_own_writes_back_and_sends_its_new_ones(is_cut_off, is_noticed, limits):
+    world, one, other = datacenters(limits=limits)
+    write(one, "SET kept v", "SET gone v", "INCR n")
+    settled(world)
+    restart = FAULTS["kill"](world, one)
+    keys, disks = one.store.snapshot(), one.files()
+    restart()  # so both histories have the same epoch
+    write(one, "DEL gone", *(f"SET later{number} v" for number in range(10)), "INCR n")
+    settled(world)
+    restart, heal = FAULTS["kill"](world, one), cut_off(one) if is_cut_off else lambda: None
+    one.store.keys = keys
+    one.restore(copy.deepcopy(disks))
+    for disk in one.disks.values():
+        disk.is_copy = is_noticed
+    restart()
+    write(one, *(f"SET new{number} v" for number in range(15)), "INCR n")
+    heal()
+    settled(world)
+    assert [stored(other, key) for key in ("kept", "gone", "later9", "new0", "n")] == [b"v", None, b"v", b"v", b"3"]
+
+
+@pytest.mark.parametrize("shapes", [[(1, 1), (1, 1)], [(1, 2), (1, 3)]], ids=["equal", "unequal"])
+def test_the_survivors_of_a_lost_datacenter_become_equal_without_a_repair(shapes):
+    world = started(0, 1, 1, remote=shapes)
+    one, other, *_, lost = world.machines.values()
+    write(lost, *(f"SET gone{number} v" for number in range(10)))
+    settled(world)
+    partition(world, datacenter_of(world, lost), datacenter_of(world, other))
+    write(lost, *(text for number in range(10) for text in (f"DEL gone{number}", f"SET new{number} v", "INCR n")))
+    world.run(0.2)
+    for member in datacenter_of(world, lost):
+        world.machines[member].kill()
+    for _ in range(40):
+        write(one, "INCR n")
+        write(other, "INCR n")
+        world.run(0.15)
+    world.run(1)
+    for machine in (one, other):
+        assert [ask(machine, "GET", f"{kind}{at}") for kind in ("gone", "new") for at in range(10)] == (
+            [None] * 10 + [b"v"] * 10
+        )
+        assert ask(machine, "GET", "n") == b"90"
+
+
+def test_memory_does_not_grow_while_a_datacenter_is_down_nor_when_it_returns():
+    world, one, other, absent = datacenters(3, limits=Limits(history_bytes=20_000))
+    heal, sizes = cut_off(absent), []
+
+    def watch():
+        sizes.extend(leader(machine).exchange.history.window.size_bytes for machine in (one, other, absent))
+        world.at(5000, watch)
+
+    watch()
+    for number in range(150):
+        for machine in (one, other, absent):
+            write(machine, f"SET k{number % 10} {machine.datacenter}{'x' * 1000}", f"INCR n{number % 3}")
+        world.run(0.03)
+    heal()
+    settled(world)
+    assert max(sizes) < 40_000, "450 kB were written"
+    assert (stored(one, "k9")[:3], stored(one, "n0")) == (b"dc3", b"150")
+
+
+def test_nothing_is_merged_if_both_tables_overflow_until_an_operator_chooses():
+    world, one, other = datacenters(limits=Limits(log_bytes=2000, recent_bytes=500))
+    heal = cut_off(one)
+    for machine in (one, other):
+        write(machine, *(f"SET {machine.datacenter}:{number} v" for number in range(150)))
+    world.run(8)
+    heal()
+    world.run(8)
+    assert (stored(one, "dc2:0"), stored(other, "dc1:0")) == (None, None)
+    (row,) = recovery_rows(one.node)
+    assert (row.nodes, row.gives_up) == (("dc2/r0/0",), "writes of dc1 that dc2 lacks")
+    one.happen(one._life, one.node.decide, Decide(leader=other.member))
+    settled(world)
+    assert [stored(other, key) for key in ("dc2:0", "dc1:0")] == [b"v", None]
+    assert recovery_rows(one.node) == recovery_rows(other.node) == ()
+
+
+def test_a_shard_with_a_part_of_the_keys_serves_only_when_its_source_is_declared_lost():
+    world, one, other = datacenters()
+    write(one, *(f"SET k{number} v" for number in range(200)))
+    settled(world)
+    FAULTS["new_machine"](world, other)()
+    assert world.run(5, lambda: world.counts["log_synced_keys"])
+    one.kill()
+    world.run(5)
+    assert "nothing was executed" in ask(other, "GET", "k0").text
+    assert [row.nodes for row in recovery_rows(other.node)] == [("dc1/r0/0",)]
+    other.happen(other._life, other.node.decide, Decide([one.member]))
+    assert ask(other, "INCR", "n") == 1
+
+
+def test_datacenters_with_different_values_end_equal_when_they_first_meet():
+    world = World(0, 1, remote=[(1, 1), (1, 2)])
+    for machine in world.machines.values():
+        for key in ("both", machine.datacenter):
+            if machine.member in world.shards_by_datacenter[machine.datacenter][
+                world.shard_index(key.encode(), machine.datacenter)
+            ].members:  # fmt: skip
+                machine.store.execute([b"SET", key.encode(), machine.member.encode()], UNIX_START_US // 1000)
+    world.start()
+    settled(world)
+    assert all(stored(next(iter(world.machines.values())), key) for key in ("both", "dc1", "dc2", "dc3"))

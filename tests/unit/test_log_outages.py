@@ -1,0 +1,37 @@
+"""The simulator of several datacenters. `make accept TOPIC=log_seeds ARGS="--only outages"` runs 5,000 seeds."""
+
+import logging
+
+import pytest
+
+from tests.sim.log.mutants import DATACENTER_MUTANTS
+from tests.sim.log.outages import problems_of
+
+SEEDS_AT_ONCE = 4
+MUTANT_SEEDS = 100
+
+
+@pytest.fixture(autouse=True)
+def quiet():
+    logging.disable(logging.CRITICAL)
+    yield
+    logging.disable(logging.NOTSET)
+
+
+@pytest.mark.parametrize(
+    "first", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in range(SEEDS_AT_ONCE, 24, SEEDS_AT_ONCE))]
+)
+def test_datacenters_end_equal_and_keep_the_writes_without_a_conflict(first):
+    for seed in range(first, first + SEEDS_AT_ONCE):
+        assert not (problems := problems_of(seed)), "\n".join([f"seed {seed}", *problems])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", DATACENTER_MUTANTS)
+def test_a_mutant_without_one_rule_between_datacenters_is_caught(name):
+    """A mutant that merely crashes proves nothing about the checks, and neither does a seed that fails without it."""
+    mutant, *plan = DATACENTER_MUTANTS[name]
+    with mutant():
+        runs = ((seed, problems_of(seed, *plan)) for seed in range(MUTANT_SEEDS))
+        caught = next((seed for seed, problems in runs if problems and not problems[0].startswith("Traceback")), None)
+    assert caught is not None and not problems_of(caught, *plan)
