@@ -90,7 +90,7 @@ class MovingDisaster(Disaster):
         world, disks = self.world, machine.disks
         others = [one for one in world.members if one is not machine and one.stored.map == world.map]
         stored = machine.stored
-        if change in (DAMAGES["older_machine"], DAMAGES["older_datastore"], DAMAGES["power"]):
+        if change in map(DAMAGES.get, ("older_machine", "older_datastore", "power", "new_disk", "new_data_dir")):
             self._restored.add(machine.address)
         if change is DAMAGES["older_machine"]:
             at = self.rng.randrange(len(self.copies[machine]))
@@ -193,7 +193,8 @@ class MovingDisaster(Disaster):
     def _judge(self):
         world = self.world
         world.shards = world.map.layout.shards["dc1"][:1]  # `contents` covers all
-        gone = self._restored - {one.address for one in world.members}  # a removed node leaves restored keys alone
+        # A node that returns on another disk after its removal deletes nothing.
+        gone = self._restored - {one.address for one in world.members}
         self.problems += [one for one in world.misplaced() if one.split()[0] not in gone]
         world.machines = {one.address: one for one in world.members}  # the others run no log
         super()._judge()
