@@ -67,10 +67,25 @@ def read(path: Path) -> dict[str, Any]:
 
 
 def write(path: Path, fields: Mapping[str, Any]) -> None:
-    """Replace the copy and the file, each atomically and durably. Raise OSError."""
+    """Replace the copy and the file, one after the other and durably. Raise OSError."""
     content = json.dumps({**fields, CHECKSUM: _checksum(fields)}).encode()
     for target in (_copy_of(path), path):
-        write_atomically(target, content)
+        try:
+            write_atomically(target, content)
+        except OSError as failure:
+            if failure.errno not in (errno.ENOSPC, errno.EDQUOT) or not target.exists():
+                raise
+            _overwrite(target, content)
+
+
+def _overwrite(path: Path, content: bytes) -> None:
+    """On a full disk, use the file's own blocks. If this is torn, the other copy is intact."""
+    with path.open("r+b") as file:
+        os.posix_fallocate(file.fileno(), 0, len(content))
+        file.write(content)
+        file.truncate()
+        file.flush()
+        os.fsync(file.fileno())
 
 
 def heal(path: Path, data_dir: Path) -> None:

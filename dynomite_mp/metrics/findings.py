@@ -288,7 +288,7 @@ def _service(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
 def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
     if shards := ", ".join(row.shard for row in report.recoveries if row.state == LOSS):
         advice = "Check the application's data, or restore a backup. Then run `dynomite-mp recover --accept-loss`."
-        yield Finding(WARNING, "election", f"was elected in shard {shards} without some committed writes", advice)
+        yield Finding(WARNING, "election", f"shard {shards} elected a leader without some committed writes", advice)
     elif report.unclean_elections:
         text = "has won an unclean election since its start, so acknowledged writes may be lost"
         yield Finding(NOTE, "election", text, "Check the application's data. The node's log has the time.")
@@ -310,7 +310,9 @@ def _replicas(survey: Survey, explained: Collection[str]) -> Iterator[Finding]:
     for row in rows:
         name, address = row.address, survey.address(row.address)
         is_working = row.role == SERVING or is_current(row)
-        if name in explained or name not in survey.reports or is_working:
+        if name not in survey.reports or is_working:
+            continue
+        if name in explained and not (row.trouble and row.role == "no datastore" and survey.reports[name].datastore):
             continue
         if row.trouble:
             yield Finding(WARNING, "replica", f"{address}: {row.trouble}", SEE_LOG, (name,))

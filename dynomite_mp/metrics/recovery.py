@@ -25,7 +25,7 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
         for shard in shards:
             own = [row for row in rows.get((dc, shard.name), ()) if row.state in OPTIONS]
             own = [row for row in own if row.is_remote or shard.level in ("none", "one")]
-            choices = [_choice(survey, row) for row in own]
+            choices = [_choice(survey, row) for row in own if row.gives_up]
             waits_for = sorted({survey.address(one) for row in own if row.state == WAITING for one in row.nodes})
             if own:
                 stuck.append({"datacenter": dc, "shard": shard.name, "reason": own[0].reason})
@@ -62,7 +62,7 @@ def objection_to(survey: Survey, verb: str, names: list[str], topology: Mapping[
     if verb == "lost":
         answering = {*survey.reports, *joining_nodes(topology).keys() - set(topology.get("unreachable", ()))}
         rows = (row for report in survey.reports.values() for row in report.recoveries)
-        awaited = {one for row in rows if row.state == WAITING for one in row.nodes}
+        awaited = {one for row in rows if row.state == WAITING and row.gives_up for one in row.nodes}
         roles = ((name, row) for name, report in survey.reports.items() for row in report.replicas)
         answering -= {name for name, row in roles if row.address == name and row.role == "no datastore"} & awaited
         running = ", ".join(survey.address(name) for name in names if name in answering)

@@ -25,7 +25,7 @@ from dynomite_mp.protocol.log.entries import CANCELLED, NEW_KEY, OVERWRITE, RELO
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.per_write import EntryKeys, Run, about_each, are_plain, is_simple, steps_of, survey
-from dynomite_mp.datastore.redis.script_journal import with_journal
+from dynomite_mp.datastore.redis.script_journal import UNFINISHED_MARK, with_journal
 from dynomite_mp.datastore.redis.unknown_effects import with_values
 from dynomite_mp.protocol.redis.function_scripts import functions_in
 from dynomite_mp.protocol.redis.refusals import BECAUSE, fate
@@ -201,13 +201,13 @@ cdef class RedisExecutor:
                 self.uses_names = False
 
     def _execute_while_full(self, list plans, list probes, record, protocol):
-        """Each plan by itself, so that the datastore decides which it takes. The record comes first: after a crash it
-        names the keys that may have been written."""
+        """Each plan by itself, so that the datastore decides which it takes. An unfinished record comes first: after a
+        crash it names the keys that may have been written."""
         cdef Plan plan
         cdef list steps = list(probes), said, replies, own
         cdef Py_ssize_t at = len(probes), count
         if record:
-            yield from self.connection.forced((), record)
+            yield from self.connection.forced((), UNFINISHED_MARK + record)
         for plan in plans:
             if plan.given:
                 steps += [(database, self.connection.force(command)) for database, command in plan.steps]
@@ -216,7 +216,7 @@ cdef class RedisExecutor:
             else:
                 steps += plan.steps
         said = yield from self.connection.one_by_one(steps, protocol)
-        if record and any([plan.has_other_keys for plan in plans]):    # a flush has deleted it
+        if record:
             yield from self.connection.forced((), record)
         replies = said[:at]
         for plan in plans:

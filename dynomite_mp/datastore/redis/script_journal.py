@@ -17,12 +17,14 @@ from typing import Final
 
 import msgpack  # type: ignore[import-untyped]
 
-from dynomite_mp.datastore.interface import JournalledRecord
+from dynomite_mp.datastore.interface import InterruptedRecord, JournalledRecord
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_probes import JOURNAL_MARK, UNKNOWN_KEYS
 
+UNFINISHED_MARK: Final = b"\xc0"
+"""Begins a stored position whose writes follow outside a transaction, because the datastore is full."""
 LENGTH_BYTES: Final = 4
 HEAD_BYTES: Final = len(JOURNAL_MARK) + LENGTH_BYTES
 TRIAL: Final = (
@@ -38,6 +40,8 @@ def with_journal(record: bytes) -> bytes:
 
 def record_in(stored: bytes, owns: Callable[[bytes], bool]) -> bytes:
     """Return the record of a stored position. It is a JournalledRecord if the journal is complete."""
+    if stored.startswith(UNFINISHED_MARK):
+        return InterruptedRecord(stored[len(UNFINISHED_MARK) :])
     if not stored.startswith(JOURNAL_MARK):
         return stored
     end = HEAD_BYTES + int.from_bytes(stored[len(JOURNAL_MARK) : HEAD_BYTES], "big")

@@ -125,6 +125,7 @@ class RedisStore:
         self._has_expiretime = not is_error(expiretime)
         self._transactions.is_redis_6 = not self._has_expiretime
         yield from self._read_policy()
+        yield from self._transactions.note_counts()
         stored = yield from self._transactions.read_record()
         return stored and record_in(stored, self._owns)
 
@@ -132,10 +133,10 @@ class RedisStore:
         (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
         is_bounded = b"\nmaxmemory:" in memory and b"\nmaxmemory:0\r" not in memory
         self._transactions.evicts = is_bounded and b"maxmemory_policy:noeviction" not in memory
-        is_near = _number(rb"\nused_memory:", memory) > ROOM_SHARE * _number(rb"\nmaxmemory:", memory)
-        self._is_near_limit = is_bounded and is_near and not self.evicts
-        if self.evicts:
-            self._transactions.evicted_keys = yield from self._transactions.count_evicted()
+        self._transactions.evicts_record = is_bounded and b"maxmemory_policy:allkeys" in memory
+        limit_bytes = _number(rb"\nmaxmemory:", memory) * (1 if self.evicts else ROOM_SHARE)
+        is_near = _number(rb"\nused_memory:", memory) > limit_bytes
+        self._is_near_limit = is_bounded and is_near and not self._transactions.evicts_record
 
     def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
         groups = (remove[at : at + MSET_KEYS] for at in range(0, len(remove), MSET_KEYS))
@@ -150,8 +151,8 @@ class RedisStore:
 
     def check(self) -> Job[None]:
         self._transactions.full_checks = max(self._transactions.full_checks - 1, 0)
-        yield from self._transactions.check()
         yield from self._read_policy()
+        yield from self._transactions.check()
 
     def may_expire_early(self, skew_ms: int) -> Job[bool]:
         return self._own_clock.is_in_doubt(skew_ms, evicts=self.evicts)

@@ -8,6 +8,7 @@ follower has to apply what the leader accepted, and a leader has to let clients 
 script that has written before, which Redis lets finish whatever it allocates.
 """
 
+import re
 from collections.abc import Sequence
 from operator import itemgetter
 from typing import Final
@@ -38,6 +39,7 @@ end
 return replies"""
 UNUSED_KEY: Final = RESERVED + b"unused"
 FULL_CHECKS: Final = 10
+FLUSHES: Final = re.compile(rb"cmdstat_(?:flushall|flushdb|swapdb):calls=\d+")
 EXCHANGE_BYTES: Final = 8 << 20
 COMMAND_OF: Final = itemgetter(1)  # a step
 
@@ -73,7 +75,8 @@ class Transactions:
         self.may_journal = False
         self.full_checks = 0  # for so many checks after a refusal, it does not count as having room
         self.has_successor = False
-        self.evicted_keys = b""  # the datastore's count when the record was last seen
+        self.evicts_record = False  # a policy for keys with deadlines cannot
+        self._counts = b"", b""  # of evictions and of flushes, from before the record was last seen
 
     def reset(self) -> None:
         """Takes note of a new connection."""
@@ -138,18 +141,20 @@ class Transactions:
 
     def check(self) -> Job[None]:
         """Verify that no other client has touched the record. An evicted one is stored again."""
+        counts = yield from self._read_counts()
         _, result, _ = yield Exchange(MULTI + self._end, 3)
         if result in NULLS:
             yield from self._require_eviction()
             yield from self._store_again()
         elif is_error(result):
             raise trouble(result)
+        self._counts = counts
 
     def _require_eviction(self) -> Job[None]:
         """Raise unless the record is gone and an eviction explains that. Otherwise the keys may be flushed."""
-        if self.evicts and (yield from self.read_record()) is None:
-            before, self.evicted_keys = self.evicted_keys, (yield from self.count_evicted())
-            if before != self.evicted_keys:
+        if self.evicts_record and (yield from self.read_record()) is None:
+            (evictions, flushes), self._counts = self._counts, (yield from self._read_counts())
+            if evictions != self._counts[0] and flushes == self._counts[1]:
                 return
         raise DatastoreTrouble("another client has changed or deleted the stored position")
 
@@ -157,9 +162,15 @@ class Transactions:
         if self._record is not None:
             yield Exchange(request(b"UNWATCH") + self._storing(self._record) + self._watch, 3)
 
-    def count_evicted(self) -> Job[bytes]:
-        (statistics,) = yield Exchange(request(b"INFO", b"stats"), 1)
-        return statistics.partition(b"\nevicted_keys:")[2].partition(b"\r")[0]
+    def note_counts(self) -> Job[None]:
+        """To be called before the record is read."""
+        self._counts = yield from self._read_counts()
+
+    def _read_counts(self) -> Job[tuple[bytes, bytes]]:
+        if not self.evicts_record:
+            return b"", b""
+        statistics, calls = yield Exchange(request(b"INFO", b"stats") + request(b"INFO", b"commandstats"), 2)
+        return statistics.partition(b"\nevicted_keys:")[2].partition(b"\r")[0], b",".join(FLUSHES.findall(calls))
 
     def attempt(
         self, steps: Sequence[Step], record: bytes | None, protocol: int, is_stored: bool

@@ -30,6 +30,8 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
         following = (one.is_member and one.epoch == leader.epoch for one in statuses.values() if leader)
         if leader is not None and (leader.has_quorum or all(following)):
             return None
+        if not any(one.is_open for one in statuses.values()):
+            return Diagnosis("no reachable replica can write to its datastore and disk; see `health`", absent, [])
         if all(map(is_new, statuses.values())):
             reason = "no reachable replica has a log, and only all replicas together may start one"
             return Diagnosis(reason, absent, [Choice("any keys that those nodes have", absent)])

@@ -8,6 +8,7 @@ Invariants:
 import logging
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from operator import itemgetter
 from typing import Final
 
@@ -68,7 +69,8 @@ class EntryLog:
                 break
         if found:
             self.terms = found
-            self._save(found)
+            with suppress(OSError):  # on a full disk, the next start finds them again
+                self._save(found)
         else:
             self.reset([], 0)
 

@@ -17,6 +17,7 @@ Invariants:
 
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import astuple, dataclass, replace
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -129,13 +130,23 @@ class LocalCopy:
         self.expires_early = False  # at the last reading of the datastore's clock, so a reload would be in vain
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
         self.needs_full_scan = False  # during a sync, an entry has moved keys that it does not name
-        self.ballot = self._load_ballot()
+        self.ballot = self._loaded = self._load_ballot()
+        self._is_claimed = False
         if has_crashed or self.log.was_damaged:
             self._doubt("the machine has failed" if has_crashed else "its log is damaged")
         if disk.is_copy:  # the original may have voted since, and may have seen an operator's decision end
             self._doubt("its files are copies")
-            self.promise(is_member=False, decision=Decision())
-        disk.claim()
+            self._lower(is_member=False, decision=Decision())
+        with suppress(OSError):  # on a full disk, the host tries again before the first job
+            self.claim()
+
+    def claim(self) -> None:
+        """Store the doubts of this start, and then mark the files as this replica's own. Raise OSError."""
+        if not self._is_claimed:
+            if self.ballot != self._loaded:
+                self._disk.save("ballot", self.ballot.stored(), sync=True)
+            self._disk.claim()
+            self._is_claimed = True
 
     def _load_ballot(self) -> Ballot:
         stored = self._disk.load("ballot")
@@ -153,7 +164,14 @@ class LocalCopy:
     def _doubt(self, why: str) -> None:
         if self.ballot.remembers:
             log.warning("shard %s: %s, so this replica counts in no clean election until it catches up", self.name, why)
-            self.promise(remembers=False)
+            self._lower(remembers=False)
+
+    def _lower(self, **changes: Any) -> None:
+        """Claim less than the stored ballot. That is safe to tell before `claim` has stored it."""
+        if self._is_claimed:
+            self.promise(**changes)
+        else:
+            self.ballot = replace(self.ballot, **changes)
 
     def promise(self, **changes: Any) -> None:
         ballot = replace(self.ballot, **changes)
@@ -288,6 +306,9 @@ class LocalCopy:
             elif record.expired_ms:
                 self.note_early_expiry(record.expired_ms)
             if self.has_position:
+                if isinstance(stored, InterruptedRecord) and record.previous < record.seq <= self.log.last:
+                    self._raise_floor()  # the log has the entry, and the datastore has lost the end of it
+                    self.mark_dirty([ORIGINS, *record.journal], record.previous + 1)
                 yield from self._meet_log(record)
                 if isinstance(stored, InterruptedRecord) and ORIGINS in self.dirty:
                     # `origins` may name requests that were never executed, so this state must not lead.

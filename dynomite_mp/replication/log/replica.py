@@ -427,7 +427,7 @@ class Replica:
 
     def force_election(self) -> None:
         """Do without every replica that is absent, if the shard is waiting."""
-        if self.diagnosis() is not None:
+        if (stuck := self.diagnosis()) is not None and stuck.choices:
             statuses = self.statuses()
             present = [one for one, status in statuses.items() if status.is_open]
             leader = max(best(statuses) or present, key=lambda one: self._rank(one, statuses), default="")

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import shutil
 import signal
 import time
@@ -190,6 +191,8 @@ def test_no_rack_builds_on_a_key_that_it_alone_has_evicted_and_a_full_datastore_
 
         for node in cluster.nodes:
             limit_memory(node, 1 << 30, "allkeys-lru")
+        epoch = max(map(int, re.findall(r"leader of epoch (\d+)", "".join(node.log() for node in cluster.nodes))))
+        wait_for(lambda: f"leader of epoch {epoch}" in cluster.leader_of(b"k").log(), 30, "the status to be current")
         leader, follower, other = leader_first(cluster)
         wait_policy_read(follower)
         stored(follower, "DEL", "list")

@@ -8,11 +8,13 @@ import time
 
 import pytest
 
-from tests.e2e.log.stage import PATIENT, leader_first, log_stage, stored
+from tests.e2e.log.stage import PATIENT, is_error, leader_first, log_stage, stored, total
+from tests.e2e.recovery.test_lost_disks import kill, recover, start
 from tests.kit import damage
 from tests.kit.cluster import many
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import Resp, wait_for
+from tests.kit.scenarios.disk_full import SmallDisk, can_mount
 from tests.kit.wall_clock import give_own_clock, set_clock
 
 pytestmark = pytest.mark.slow
@@ -115,3 +117,62 @@ def test_a_memcached_whose_nodes_clock_was_behind_gets_the_right_deadlines():
         wait_for(lambda: seconds_left(victim) > 3600 and "behind the others" in victim.log(), 30, "a wrong deadline")
         set_clock(victim, 0)
         wait_for(lambda: 0 < seconds_left(victim) <= 601, 30, "the right deadline")
+
+
+@pytest.mark.parametrize("policy", ["volatile-lru", "allkeys-lru"])
+def test_evictions_do_not_explain_a_flushed_datastore(policy):
+    with log_stage(datastore_maxmemory_bytes=12 << 20, datastore_eviction_policy=policy, **PATIENT) as stage:
+        leader = leader_first(stage.cluster)[0]
+        assert leader.call("INCR", "n") == 1
+        with leader.store() as store:
+            for number in range(300):
+                store.call("SET", f"cached{number}", "x" * 50_000, "EX", 1000)
+            store.call("FLUSHALL")
+        wait_for(lambda: total(stage.cluster, "log_full_syncs"), 30, "a full sync")
+        stage.cluster.wait_leading()
+        assert leader.call("INCR", "n") == 2
+
+
+def test_a_full_leader_whose_append_only_file_loses_a_write_reloads_its_key():
+    with log_stage(datastore_persistence=None, **PATIENT) as stage:
+        nodes = stage.cluster.nodes
+        assert nodes[0].call("RPUSH", "jobs", "one", "two") == 2
+        for node in nodes:
+            stored(node, "CONFIG", "SET", "maxmemory", 1)
+        assert nodes[0].call("LPOP", "jobs") == b"one"
+        victim = leader_first(stage.cluster)[0]
+        kill(victim)
+        damage.note_power_failure(victim)
+        path = damage.append_only_files(victim)[-1]
+        os.truncate(path, path.read_bytes().rindex(b"*2\r\n$4\r\nLPOP"))
+        start(victim)
+        wait_for(lambda: stored(victim, "LRANGE", "jobs", 0, -1) == [b"two"], 30, "the reload")
+
+
+def test_a_node_starts_on_a_full_disk_and_full_disks_are_named(tmp_path):
+    if not can_mount(tmp_path):
+        pytest.skip("it needs root to mount a small file system")
+    disks = {}
+
+    def prepare(nodes):
+        for node in nodes:
+            damage.data_dir(node).mkdir(parents=True, exist_ok=True)
+            disks[node] = SmallDisk(damage.data_dir(node), 32)
+
+    with log_stage(prepare=prepare, peer_silence_ms=2000) as stage, contextlib.ExitStack() as stack:
+        for disk in disks.values():
+            stack.callback(disk.close)
+        *others, victim = leader_first(stage.cluster)
+        victim.stop()
+        disks[victim].fill()
+        victim.start()
+        assert victim.call("INCR", "n") == 1
+        for node in others:
+            disks[node].fill()
+        wait_for(lambda: is_error(victim.call("APPEND", "text", "x" * 100_000)), 60, "the disks to be full")
+        wait_for(lambda: "can write to its datastore and disk" in recover(victim), 30, poll_s=0.5)
+        assert "--lost" not in recover(victim)
+        assert "No space left" in victim.command("health", "--conf", str(victim.conf_path)).stdout
+        for disk in disks.values():
+            disk.clear()
+        wait_for(lambda: stored(victim, "GET", "n") == b"1", 30, "it to catch up")

@@ -332,7 +332,7 @@ class Disaster:
                     self.damage(machine, _empty_datastore)
                     self.switch_on(machine)
                     return
-                if (stuck := replica.diagnosis()) and stuck.choices[0].leader and replica.trouble:
+                if (stuck := replica.diagnosis()) and stuck.choices and stuck.choices[0].leader and replica.trouble:
                     self.note("the operator chooses", stuck.choices[0])
                     self._has_chosen_leader = True
                     machine.happen(machine._life, replica.decide, (), stuck.choices[0].leader)

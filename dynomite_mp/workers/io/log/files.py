@@ -24,7 +24,7 @@ import shutil
 import struct
 from array import array
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -92,13 +92,17 @@ def _content_of(path: Path, start: int = 0, size_bytes: int = -1) -> bytes:
 
 class SpareSpace:
     """An entry is logged after the datastore has executed it. If a full disk refused it then, the datastore would be
-    ahead of its log, and could need a full sync. So that write gets this space, and the replica stops afterwards."""
+    ahead of its log, and could need a full sync. So that write gets this space, and the replica stops afterwards.
 
-    def __init__(self, path: Path) -> None:
+    `first` makes the other writes without which the replica must not go on."""
+
+    def __init__(self, path: Path, first: Callable[[], None] = lambda: None) -> None:
         self._path = path
+        self._first = first
         self.is_reserved = False
 
     def reserve(self) -> None:
+        self._first()
         with self._path.open("ab") as file:
             os.posix_fallocate(file.fileno(), 0, SPARE_BYTES)
         self.is_reserved = True
@@ -269,11 +273,11 @@ class SegmentFiles:
 class ShardFiles:
     """See replication.log.ports.Disk."""
 
-    def __init__(self, directory: Path, *, has_crashed: bool = False) -> None:
+    def __init__(self, directory: Path, *, has_crashed: bool = False, first: Callable[[], None] = lambda: None) -> None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._directory = directory
         self._has_crashed = has_crashed
-        self._spare = SpareSpace(directory / "spare")
+        self._spare = SpareSpace(directory / "spare", first)
         self._records: dict[str, SegmentFiles] = {}
         self._changes: ChangedKeysFile | None = None
 
@@ -370,10 +374,12 @@ class RunningMark:
 
     def begin(self) -> None:
         """To be called when the replicas have taken note of `has_crashed`."""
-        self._files.save("running", BOOT_ID.read_bytes(), sync=True)
+        if self._files.load("running") != BOOT_ID.read_bytes():
+            self._files.save("running", BOOT_ID.read_bytes(), sync=True)
         self.has_crashed = False
 
     def end(self) -> None:
         for path in self._directory.glob("*/*"):
             sync_path(path)
-        (self._directory / "running").unlink(missing_ok=True)
+        if not self.has_crashed:  # else the replicas could not store their doubts
+            (self._directory / "running").unlink(missing_ok=True)

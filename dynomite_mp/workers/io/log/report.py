@@ -54,6 +54,8 @@ def recovery_rows(node: LogNode) -> tuple[RecoveryRow, ...]:
         exchange = replica.role.exchange if isinstance(replica.role, Leader) else None
         if exchange and exchange.catch_up.state and not remote:
             rows.append(RecoveryRow(name, CATCHING_UP, reason=exchange.catch_up.source, is_remote=True))
+        if stuck and not stuck.choices:
+            rows.append(RecoveryRow(name, WAITING, tuple(map(node_id_of, stuck.waits_for)), stuck.reason))
         if ballot.decision.lost:
             rows.append(RecoveryRow(name, DECLARED, tuple(map(node_id_of, ballot.decision.lost))))
         if ballot.has_lost_writes:

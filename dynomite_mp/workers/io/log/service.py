@@ -4,6 +4,7 @@ The other io workers pass every request with a key to the first one.
 """
 
 import asyncio
+import contextlib
 import gc
 import logging
 import math
@@ -117,7 +118,8 @@ class LogService:
         self._me = member_of(topology.local)
         self._has_one_shard = sum(self._me in shard.members for shard in shards) == 1
         self.node = LogNode(self._me, shards, self, self._limits, self._mark.has_crashed, _remote_shards(topology))
-        self._mark.begin()
+        with contextlib.suppress(OSError):  # the replicas stay closed and report it, and the coordinators serve
+            self._claim_files()
         self._log_path.connect(self, self._map.ends, self._map.indexes, self.node.coordinators, self.node.outboxes)
         self._readable = dict.fromkeys(self.node.replicas, False)
         self._on_readable(False)
@@ -126,6 +128,11 @@ class LogService:
             assert store is not None
             changed, replied = partial(self._on_datastore, replica.shard), partial(self._on_replies, replica.shard)
             self._links[name] = StoreLink(self._path, store, self._context.dialect, changed, replied, self.note_large)
+
+    def _claim_files(self) -> None:
+        for replica in self.node.replicas.values():
+            replica.copy.claim()
+        self._mark.begin()
 
     def _note_members(self, topology: Topology) -> None:
         nodes = [(place, node) for place, rack in enumerate(topology.local_dc.racks) for node in rack.nodes]
@@ -372,7 +379,8 @@ class LogService:
 
     def disk(self, shard: Shard) -> ShardFiles:
         if shard.name not in self._files:
-            self._files[shard.name] = ShardFiles(self._directory / shard.name, has_crashed=self._mark.has_crashed)
+            directory, has_crashed = self._directory / shard.name, self._mark.has_crashed
+            self._files[shard.name] = ShardFiles(directory, has_crashed=has_crashed, first=self._claim_files)
         return self._files[shard.name]
 
     def datastore(self, shard: Shard) -> Datastore:

@@ -43,7 +43,7 @@ def test_a_reload_replaces_a_value_of_several_messages_in_one_step():
 
 
 def test_a_page_stays_small_when_large_values_follow_small_ones(monkeypatch):
-    world, sizes, send_values = started(limits=Limits(log_bytes=200_000, recent_bytes=500)), [], Source._send
+    world, sizes, send_values = started(limits=Limits(log_bytes=200_000, recent_bytes=500)), [], Source.send_in_parts
     leader, _, victim = leader_first(world)
     end = FAULTS["kill"](world, victim)
     write(leader, 240)
@@ -53,11 +53,11 @@ def test_a_page_stays_small_when_large_values_follow_small_ones(monkeypatch):
         ask(leader, "SET", "pad", "x" * 100_000, **QUORUM)
     world.run(3)
 
-    def measured(source, member, values):
+    def measured(source, values, send):
         sizes.append(sum(len(one[3]) for one in values.writes))
-        return send_values(source, member, values)
+        return send_values(source, values, send)
 
-    monkeypatch.setattr(Source, "_send", measured)
+    monkeypatch.setattr(Source, "send_in_parts", measured)
     end()
     settle(world)
     assert sum(sizes) > 80 * 300_000 and max(sizes) < 1.2 * PAGE_BYTES_MOST and differences(world) == []

@@ -4,7 +4,7 @@ import pytest
 
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.membership.topology import Node, Topology
-from dynomite_mp.workers.io.log.members import NAME, remember, with_remembered
+from dynomite_mp.workers.io.log.members import CHECKED, NAME, remember, with_remembered
 
 LOCAL = Node("dc1", "r1", "one", 8101, (0,), is_local=True)
 SECOND = Node("dc1", "r2", "two", 8101, (0, 7))
@@ -41,5 +41,7 @@ def test_a_node_that_has_taken_a_token_or_an_address_replaces_the_remembered_one
 @pytest.mark.parametrize("content", ['[["r2", "tw', '[["r2"]]', "[1]", ""])
 def test_a_damaged_file_is_named_in_the_error(directory, content):
     (directory / NAME).write_text(content)
+    assert len(known(directory, LOCAL)) == 4  # from the copy with a checksum
+    (directory / CHECKED).write_bytes(bytes(8))
     with pytest.raises(DynomiteError, match=str(directory / NAME)):
         known(directory, LOCAL)
